@@ -60,7 +60,7 @@ fn step(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
         Op::Tables(changes) => nft::batch(&mut kernel.nft, changes.iter().map(message).collect()),
         Op::AwaitPort(link) => await_port(&mut kernel.route, link),
         Op::Forget(address) => {
-            conntrack::forget(&mut kernel.nft, |connection| connection.reply.from.0 == *address)
+            conntrack::forget(&mut kernel.nft, conntrack::Filter::AnsweredBy(*address), |_| true)
         }
         Op::LoopbackUp
         | Op::AddAddress(_)

@@ -206,7 +206,7 @@ impl Host {
 
     /// Stops datagrams from published ports to tasks that stopped serving.
     pub(crate) fn move_datagrams(&self, leaving: BTreeSet<Ipv4Addr>) -> Result<(), NetError> {
-        let _ended = self.clear(&names::ingress(), &Stale { leaving, ..Stale::default() })?;
+        let _ended = self.clear(&names::ingress(), &mut Stale { leaving, ..Stale::default() })?;
         let Some((_, mesh)) = self.mesh() else { return Ok(()) };
         let (file, subnet) = (self.namespaces.join(names::ingress()), self.subnet());
         self.with(|kernel| mesh::move_datagrams(kernel, &file, &mesh, subnet))
@@ -218,20 +218,20 @@ impl Host {
     }
 
     /// Ends or redirects stale connections in every namespace that translates addresses. After an
-    /// error, the next call repeats all of them.
+    /// error, the next call repeats all of them. Networks may be applied at the same time.
     pub(crate) fn sweep(&self) -> Result<(), NetError> {
         let mut stale = std::mem::take(&mut *self.networks.stale());
-        stale.update(&self.networks.named().clone().unwrap_or_default());
         let mut outcome = Outcome(Ok(()));
         for (id, _) in self.connected() {
-            outcome.note(self.clear(&names::netns(&id), &stale).map(drop));
+            outcome.note(self.clear(&names::netns(&id), &mut stale).map(drop));
         }
+        let ended = self.clear(&names::ingress(), &mut stale);
         let reset = |mut ended: Vec<Connection>| {
             ended.extend_from_slice(&stale.ended_by_ipvs);
             let failed = |source| NetError::kernel("reset clients of published ports", source);
             self.with(|kernel| reset::reset_clients(&mut kernel.nft, &ended).map_err(failed))
         };
-        outcome.note(self.clear(&names::ingress(), &stale).and_then(reset));
+        outcome.note(ended.and_then(reset));
         if outcome.0.is_err() {
             self.networks.stale().extend(stale);
         }
@@ -239,11 +239,12 @@ impl Host {
     }
 
     /// Returns the connections that were ended.
-    fn clear(&self, file: &str, stale: &Stale) -> Result<Vec<Connection>, NetError> {
+    fn clear(&self, file: &str, stale: &mut Stale) -> Result<Vec<Connection>, NetError> {
         let failed = |source| NetError::kernel(format!("clear the connections of {file}"), source);
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };
-        let ended = netns::visit(&netns, || reset::clear(stale)).map_err(failed)?;
+        let named = || self.networks.named().clone().unwrap_or_default();
+        let ended = netns::visit(&netns, || reset::clear(stale, named)).map_err(failed)?;
         if !ended.is_empty() {
             let count = ended.len();
             info!(namespace = file, count, "ended connections with tasks that are gone");

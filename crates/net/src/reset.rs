@@ -11,25 +11,27 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
 
-use crate::netlink::conntrack::{Connection, Flow};
+use crate::netlink::conntrack::{Connection, Filter, Flow, TCP};
 use crate::netlink::{Socket, conntrack, sockets};
-use crate::scope::{Fate, Stale};
+use crate::scope::{Fate, Named, Stale};
 use crate::sysctl;
 
-const TCP: u8 = 6;
-
 /// Ends or redirects connections in the calling thread's namespace that use a stale address.
-/// Returns the ended ones.
+/// Returns the ended ones. `named` returns the present networks.
 ///
-/// The kernel searches the connections of all namespaces for this, which takes milliseconds.
-pub(crate) fn clear(stale: &Stale) -> io::Result<Vec<Connection>> {
+/// The kernel searches the connections of all namespaces for this, which takes milliseconds. Reading
+/// them can take seconds on a busy host.
+pub(crate) fn clear(stale: &mut Stale, named: impl Fn() -> Named) -> io::Result<Vec<Connection>> {
     if sysctl::read("net/netfilter/nf_conntrack_count").as_deref() == Some("0") {
         return Ok(Vec::new());
     }
     let mut nft = Socket::open()?;
+    let connections = conntrack::connections(&mut nft, stale.filter())?;
+    // A new task may have got a stale address while the connections were read.
+    stale.update(&named());
     let mut diag = None;
     let mut ended = Vec::new();
-    for connection in conntrack::connections(&mut nft)? {
+    for connection in connections {
         let fate = stale.fate(&connection);
         if fate == Fate::Stays {
             continue;
@@ -63,7 +65,7 @@ pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Resul
     if ended.is_empty() {
         return Ok(());
     }
-    let all = conntrack::connections(nft)?;
+    let all = conntrack::connections(nft, Filter::All)?;
     for client in all.iter().filter(is_open).filter(|it| ended.contains(&it.reply)) {
         // If the entry is gone, the client has opened a new connection from the same port.
         if !conntrack::delete(nft, client)? {

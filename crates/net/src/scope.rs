@@ -8,7 +8,7 @@ use std::sync::Arc;
 use swarm_types::spec::service::Protocol;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, Filter, UDP};
 
 /// Every network by its id.
 pub(crate) type Named = BTreeMap<String, Arc<ClusterNetwork>>;
@@ -75,8 +75,12 @@ impl Stale {
         }
     }
 
+    /// The connections that may have another fate than [`Fate::Stays`].
+    pub(crate) fn filter(&self) -> Filter {
+        if self.ended.is_empty() && self.unlisted.is_empty() { Filter::Udp } else { Filter::All }
+    }
+
     pub(crate) fn fate(&self, connection: &Connection) -> Fate {
-        const UDP: u8 = 17;
         let translated = connection.reply.from != connection.call.to;
         let leaves = self.leaving.contains(&connection.reply.from.0);
         match self.ends(connection) {
@@ -191,6 +195,7 @@ mod tests {
         assert!(!left.stale.is_empty() && !ended.stale.is_empty());
         assert_eq!(fates(&left), [Fate::Stays, Fate::Moves, Fate::Stays, Fate::Stays]);
         assert_eq!(fates(&ended), [Fate::Ends, Fate::Ends, Fate::Ends, Fate::Stays]);
+        assert_eq!([left.stale.filter(), ended.stale.filter()], [Filter::Udp, Filter::All]);
         let same = Scope::between(&one, one.clone());
         assert!(same.changed.is_empty() && same.stale.is_empty());
     }

@@ -22,7 +22,7 @@ use crate::net::{REPLIES, Shared};
 use crate::netlink::message::Answer;
 use crate::netlink::route::{Link, Links};
 use crate::netlink::{Socket, ipsec, neighbour, nft};
-use crate::netns::THREAD;
+use crate::netns::{THREAD, on_thread};
 use crate::{obstacles, overlay};
 
 const FULL: Duration = Duration::from_secs(30);
@@ -66,8 +66,11 @@ async fn sweep(shared: Arc<Shared>) {
         shared.stale.notified().await;
         sleep(REPLIES).await;
         let start = Instant::now();
+        // A sweep takes no turn, because it would delay the next change of the networks. This node
+        // would then send clients to tasks that have stopped.
+        let sweeper = Arc::clone(&shared);
         // Errors are logged.
-        let swept = shared.work(Host::sweep).await;
+        let swept = on_thread(move || sweeper.host.sweep()).await;
         if swept.is_err() {
             shared.stale.notify_one();
             sleep(SWEEP_RETRY).await;

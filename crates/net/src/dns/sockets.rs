@@ -11,7 +11,7 @@ use ipnetwork::Ipv4Network;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::error::NetError;
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, Filter, TCP, UDP};
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::{Socket, conntrack};
@@ -25,8 +25,6 @@ pub(super) const PORT: u16 = 53;
 const PORTS: std::ops::Range<u16> = 61_053..61_063;
 
 const TABLE: &str = "swarm-dns";
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 
 /// The sockets of one namespace.
 #[derive(Debug)]
@@ -121,7 +119,7 @@ pub(super) fn redirect(port: u16) -> io::Result<()> {
         let is_refused = |flow: &Connection| {
             flow.call.to == (ADDRESS, PORT) && flow.reply.from == (ADDRESS, PORT)
         };
-        conntrack::forget(&mut socket, is_refused)?;
+        conntrack::forget(&mut socket, Filter::AnsweredBy(ADDRESS), is_refused)?;
     }
     Ok(())
 }

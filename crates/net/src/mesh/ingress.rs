@@ -9,13 +9,12 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use ipnetwork::Ipv4Network;
-use swarm_types::spec::service::Protocol;
 
-use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipvs, number, rules};
+use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipvs, rules};
 use crate::error::NetError;
 use crate::links::{self, LINK_DEFAULTS, TaskLink};
 use crate::names::{self, INGRESS, INGRESS_LINK};
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, Filter, UDP};
 use crate::netlink::nft::expr::Port;
 use crate::netlink::policy::{self, Policy};
 use crate::netlink::route::{self, Address, Link, Pair, RouteSocket};
@@ -107,16 +106,15 @@ fn forget_outdated(
     host_ports: &BTreeSet<Port>,
     subnet: Ipv4Network,
 ) -> io::Result<()> {
-    let udp = number(Protocol::Udp);
     let addresses = route::addresses(&mut kernel.route)?;
     let is_own = |ip| addresses.iter().any(|address| address.network.ip() == ip);
     let is_led = |port: Port, to: Ipv4Addr| match ports.get(&port) {
         Some(tasks) => tasks.iter().any(|task| task.local.map_or(INNER, |(ip, _)| ip) == to),
         None => to != INNER && (!subnet.contains(to) || host_ports.contains(&port)),
     };
-    conntrack::forget(&mut kernel.nft, |flow| {
+    conntrack::forget(&mut kernel.nft, Filter::Udp, |flow| {
         let (ip, port) = flow.call.to;
-        flow.protocol == udp && is_own(ip) && !is_led((udp, port), flow.reply.from.0)
+        is_own(ip) && !is_led((UDP, port), flow.reply.from.0)
     })
 }
 

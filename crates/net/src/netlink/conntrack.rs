@@ -17,8 +17,17 @@ const TUPLE_REPLY: u16 = 2;
 const PROTOCOL_INFO: u16 = 4;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
+const FILTER: u16 = 25;
+
+/// The parts of a tuple.
+const IP: u16 = 1;
+const PROTO: u16 = 2;
 
 const GENERIC: [u8; 4] = [2, 0, 0, 0];
+
+/// Numbers of protocols.
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
 
 /// One direction of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,13 +65,51 @@ impl Connection {
     }
 }
 
-/// Every IPv4 connection in the socket's namespace. Empty if the table changes too fast to be read.
-pub(crate) fn connections(socket: &mut Socket) -> io::Result<Vec<Connection>> {
-    let all = match socket.ask(Message::new(GET, NLM_F_DUMP, &GENERIC)) {
+/// The connections to read. The kernel selects them, because a busy host has hundreds of thousands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filter {
+    All,
+    Udp,
+    /// Connections whose replies come from this address.
+    AnsweredBy(Ipv4Addr),
+}
+
+impl Filter {
+    /// The request for a dump. The flags are `CTA_FILTER_F_*` of the kernel's `nf_internals.h`.
+    fn request(self) -> Message {
+        const SOURCE: u32 = 1 << 0;
+        const PROTOCOL: u32 = 1 << 3;
+        let dump = Message::new(GET, NLM_F_DUMP, &GENERIC);
+        let only = |tuple, flag: u32, part, value: &[u8]| {
+            // The flags for a direction have the same number as its tuple.
+            let dump = dump.clone().nest(FILTER, |flags| flags.attr(tuple, &flag.to_ne_bytes()));
+            dump.nest(tuple, |tuple| tuple.nest(part, |part| part.attr(1, value)))
+        };
+        match self {
+            Self::All => dump,
+            Self::Udp => only(TUPLE_ORIG, PROTOCOL, PROTO, &[UDP]),
+            Self::AnsweredBy(address) => only(TUPLE_REPLY, SOURCE, IP, &address.octets()),
+        }
+    }
+
+    fn matches(self, connection: &Connection) -> bool {
+        match self {
+            Self::All => true,
+            Self::Udp => connection.protocol == UDP,
+            Self::AnsweredBy(address) => connection.reply.from.0 == address,
+        }
+    }
+}
+
+/// IPv4 connections in the socket's namespace. Empty if the table changes too fast to be read.
+pub(crate) fn connections(socket: &mut Socket, filter: Filter) -> io::Result<Vec<Connection>> {
+    let all = match socket.ask(filter.request()) {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(Vec::new()),
         other => other?,
     };
-    Ok(all.iter().filter_map(|answer| parse(answer.body.get(4..)?)).collect())
+    let all = all.iter().filter_map(|answer| parse(answer.body.get(4..)?));
+    // Linux before 5.8 ignores the filter.
+    Ok(all.filter(|connection| filter.matches(connection)).collect())
 }
 
 fn parse(attributes: &[u8]) -> Option<Connection> {
@@ -78,8 +125,6 @@ fn parse(attributes: &[u8]) -> Option<Connection> {
 
 /// Ports are 0 for a protocol without them.
 fn flow(tuple: &[u8]) -> Option<(u8, Flow)> {
-    const IP: u16 = 1;
-    const PROTO: u16 = 2;
     let (ip, proto) = (find(tuple, IP), find(tuple, PROTO));
     let address = |kind| -> Option<Ipv4Addr> {
         let four: [u8; 4] = find(ip, kind).try_into().ok()?;
@@ -104,15 +149,54 @@ pub(crate) fn delete(socket: &mut Socket, connection: &Connection) -> io::Result
     }
 }
 
-/// Removes every connection that `is_outdated` selects.
+/// Removes every connection that `filter` and `is_outdated` select.
 ///
 /// Otherwise a client that keeps sending to a published UDP port would stay bound to the previous
 /// task of that port.
 pub(crate) fn forget(
     socket: &mut Socket,
+    filter: Filter,
     is_outdated: impl Fn(&Connection) -> bool,
 ) -> io::Result<()> {
-    let all = connections(socket)?;
+    let all = connections(socket, filter)?;
     let mut outdated = all.iter().filter(|connection| is_outdated(connection));
     outdated.try_for_each(|connection| delete(socket, connection).map(drop))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+    use crate::netlink::nft::expr::Expr;
+    use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
+    use crate::netlink::route::{self, RouteSocket};
+
+    #[test]
+    fn the_kernel_sends_only_the_selected_connections() {
+        let test = || {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            RouteSocket::open().unwrap().send([route::set_up("lo")]).unwrap();
+            // A rule that needs conntrack switches it on.
+            let rules = vec![Rule(vec![Expr::Translated, Expr::Drop])];
+            let chains = vec![RuleChain::base("output", "filter", Hook::Output, 0, rules)];
+            let table = Table { family: Family::Inet, name: "test", chains };
+            table.sync(&mut Socket::open().unwrap()).unwrap();
+            let (server, other) = (Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3));
+            let _listener = TcpListener::bind((server, 80)).unwrap();
+            let _stream = TcpStream::connect((server, 80)).unwrap();
+            UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"x", (other, 53)).unwrap();
+            let sent = |filter: Filter| -> Vec<u8> {
+                let answers = Socket::open().unwrap().ask(filter.request()).unwrap();
+                answers.iter().map(|answer| parse(&answer.body[4..]).unwrap().protocol).collect()
+            };
+
+            assert_eq!(sent(Filter::All).len(), 2);
+            assert_eq!(sent(Filter::Udp), [UDP]);
+            assert_eq!(sent(Filter::AnsweredBy(server)), [TCP]);
+        };
+        std::thread::spawn(test).join().unwrap();
+    }
 }

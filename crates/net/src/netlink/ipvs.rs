@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
-use super::conntrack::{Connection, Flow};
+use super::conntrack::{Connection, Flow, TCP};
 use super::message::{Message, find, number};
 use super::nft::expr::Port;
 use super::socket::Socket;
@@ -20,8 +20,6 @@ const SET_DEST: u8 = 6;
 const DEL_DEST: u8 = 7;
 const GET_DEST: u8 = 8;
 const SET_CONFIG: u8 = 12;
-
-const TCP: u8 = 6;
 
 const SERVICE: u16 = 1;
 const DEST: u16 = 2;

@@ -7,6 +7,7 @@ use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
 use super::cluster::{Lan, endpoint, network, service};
 use super::world::{PATIENCE, ask, connecting, question, serve, wait_until, within};
+use crate::netlink::conntrack;
 
 const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
@@ -84,7 +85,7 @@ fn a_virtual_address_leads_to_all_that_serve() {
     let backends = || -> BTreeSet<Ipv4Addr> {
         within(Some(&caller.netns), || {
             let mut nft = crate::netlink::Socket::open().unwrap();
-            let all = crate::netlink::conntrack::connections(&mut nft).unwrap();
+            let all = conntrack::connections(&mut nft, conntrack::Filter::All).unwrap();
             all.iter().map(|one| one.reply.from.0).collect()
         })
     };
