@@ -52,7 +52,7 @@ pub(crate) struct Connection {
     pub(crate) call: Flow,
     /// Addresses and ports of the answers, after all translations.
     pub(crate) reply: Flow,
-    /// Whether both ends have closed it. The kernel keeps the entry for two more minutes.
+    /// Whether both ends have closed it. The kernel keeps the entry for up to 30 s more.
     pub(crate) closed: bool,
     /// The attributes that identify the entry in the kernel.
     key: Vec<(u16, Vec<u8>)>,
@@ -102,6 +102,9 @@ impl Filter {
 }
 
 /// IPv4 connections in the socket's namespace. Empty if the table changes too fast to be read.
+///
+/// Entries in TIME_WAIT are left out. They are most of a busy table, and the kernel replaces one as
+/// soon as a client uses its port again.
 pub(crate) fn connections(socket: &mut Socket, filter: Filter) -> io::Result<Vec<Connection>> {
     let all = match socket.ask(filter.request()) {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(Vec::new()),
@@ -113,13 +116,21 @@ pub(crate) fn connections(socket: &mut Socket, filter: Filter) -> io::Result<Vec
 }
 
 fn parse(attributes: &[u8]) -> Option<Connection> {
+    // From the kernel's `enum tcp_conntrack`.
+    const LAST_ACK: u8 = 6;
+    const TIME_WAIT: u8 = 7;
+    const CLOSE: u8 = 8;
+    let tcp = find(find(attributes, PROTOCOL_INFO), 1);
+    let closed = match find(tcp, 1).first() {
+        Some(&TIME_WAIT) => return None,
+        state => matches!(state, Some(&LAST_ACK | &CLOSE)),
+    };
     let (protocol, call) = flow(find(attributes, TUPLE_ORIG))?;
     let (_, reply) = flow(find(attributes, TUPLE_REPLY))?;
-    let key = [TUPLE_ORIG, ID, ZONE].map(|kind| (kind, find(attributes, kind).to_vec()));
+    // The next connection from the same client port has the same call, and often the same id, which
+    // is a hash of the entry's memory address. Only the reply shows that it goes to another task.
+    let key = [TUPLE_REPLY, ID, ZONE].map(|kind| (kind, find(attributes, kind).to_vec()));
     let key = key.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-    // LAST_ACK, TIME_WAIT and CLOSE of the kernel's `enum tcp_conntrack`.
-    let tcp = find(find(attributes, PROTOCOL_INFO), 1);
-    let closed = find(tcp, 1).first().is_some_and(|state| (6..=8).contains(state));
     Some(Connection { protocol, call, reply, closed, key })
 }
 
@@ -140,7 +151,7 @@ fn flow(tuple: &[u8]) -> Option<(u8, Flow)> {
 pub(crate) fn delete(socket: &mut Socket, connection: &Connection) -> io::Result<bool> {
     let message = Message::new(DELETE, NLM_F_ACK, &GENERIC);
     let message = connection.key.iter().fold(message, |message, (kind, value)| {
-        let nested = if *kind == TUPLE_ORIG { 0x8000 } else { 0 };
+        let nested = if *kind == TUPLE_REPLY { 0x8000 } else { 0 };
         message.attr(kind | nested, value)
     });
     match socket.send(vec![message]) {
@@ -165,7 +176,9 @@ pub(crate) fn forget(
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::time::{Duration, Instant};
 
     use nix::sched::{CloneFlags, unshare};
 
@@ -174,20 +187,38 @@ mod tests {
     use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
     use crate::netlink::route::{self, RouteSocket};
 
-    #[test]
-    fn the_kernel_sends_only_the_selected_connections() {
-        let test = || {
+    const SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+    const OTHER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
+
+    /// Runs a test in a new namespace in which all packets go to `SERVER`.
+    fn in_namespace(test: fn()) {
+        let run = move || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             RouteSocket::open().unwrap().send([route::set_up("lo")]).unwrap();
-            // A rule that needs conntrack switches it on.
-            let rules = vec![Rule(vec![Expr::Translated, Expr::Drop])];
-            let chains = vec![RuleChain::base("output", "filter", Hook::Output, 0, rules)];
-            let table = Table { family: Family::Inet, name: "test", chains };
-            table.sync(&mut Socket::open().unwrap()).unwrap();
-            let (server, other) = (Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3));
-            let _listener = TcpListener::bind((server, 80)).unwrap();
-            let _stream = TcpStream::connect((server, 80)).unwrap();
-            UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"x", (other, 53)).unwrap();
+            lead_to(SERVER);
+            test();
+        };
+        std::thread::spawn(run).join().unwrap();
+    }
+
+    fn lead_to(address: Ipv4Addr) {
+        let rules = vec![Rule(vec![Expr::Ipv4, Expr::TranslateTo(address)])];
+        let chains = vec![RuleChain::base("output", "nat", Hook::Output, -100, rules)];
+        let table = Table { family: Family::Inet, name: "test", chains };
+        table.sync(&mut Socket::open().unwrap()).unwrap();
+    }
+
+    fn all() -> Vec<Connection> {
+        connections(&mut Socket::open().unwrap(), Filter::All).unwrap()
+    }
+
+    #[test]
+    fn the_kernel_sends_only_the_selected_connections() {
+        in_namespace(|| {
+            let _listener = TcpListener::bind((SERVER, 80)).unwrap();
+            let _stream = TcpStream::connect("127.0.0.9:80").unwrap();
+            lead_to(OTHER);
+            UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"x", "127.0.0.9:53").unwrap();
             let sent = |filter: Filter| -> Vec<u8> {
                 let answers = Socket::open().unwrap().ask(filter.request()).unwrap();
                 answers.iter().map(|answer| parse(&answer.body[4..]).unwrap().protocol).collect()
@@ -195,8 +226,45 @@ mod tests {
 
             assert_eq!(sent(Filter::All).len(), 2);
             assert_eq!(sent(Filter::Udp), [UDP]);
-            assert_eq!(sent(Filter::AnsweredBy(server)), [TCP]);
-        };
-        std::thread::spawn(test).join().unwrap();
+            assert_eq!(sent(Filter::AnsweredBy(SERVER)), [TCP]);
+        });
+    }
+
+    #[test]
+    fn a_connection_that_both_ends_have_finished_is_left_out() {
+        in_namespace(|| {
+            let listener = TcpListener::bind((SERVER, 80)).unwrap();
+            let client = TcpStream::connect("127.0.0.9:80").unwrap();
+            let (mut server, _) = listener.accept().unwrap();
+            assert_eq!(all().len(), 1);
+
+            drop(client);
+            assert_eq!(server.read(&mut [0]).unwrap(), 0);
+            drop(server);
+
+            // The client may delay its last ACK. An entry in LAST_ACK would stay for 30 s.
+            let begun = Instant::now();
+            while !all().is_empty() {
+                assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", all());
+            }
+        });
+    }
+
+    #[test]
+    fn a_late_delete_spares_the_next_connection_from_the_same_port() {
+        in_namespace(|| {
+            let (mut nft, client) =
+                (Socket::open().unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+            client.send_to(b"x", "127.0.0.9:53").unwrap();
+            let mut old = all().remove(0);
+            assert!(delete(&mut nft, &old).unwrap());
+            lead_to(OTHER);
+            client.send_to(b"x", "127.0.0.9:53").unwrap();
+            // As if the kernel had used the same memory again.
+            old.key.retain(|(kind, _)| *kind != ID);
+
+            assert!(!delete(&mut nft, &old).unwrap());
+            assert_eq!(all()[0].reply.from.0, OTHER);
+        });
     }
 }
