@@ -16,6 +16,7 @@ use containerd_client::services::v1::introspection_client::IntrospectionClient;
 use containerd_client::services::v1::leases_client::LeasesClient;
 use containerd_client::services::v1::namespaces_client::NamespacesClient;
 use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClient;
+use containerd_client::services::v1::snapshots::{PrepareSnapshotRequest, PrepareSnapshotResponse};
 use containerd_client::services::v1::tasks_client::TasksClient;
 use containerd_client::services::v1::version_client::VersionClient;
 use hyper_util::rt::TokioIo;
@@ -110,6 +111,25 @@ impl Link {
     pub(crate) fn leased(&self, lease: &str) -> Self {
         let headers = Headers { lease: lease.parse().ok(), ..self.headers.clone() };
         Self { channel: self.channel.clone(), headers }
+    }
+
+    /// Creates a writable snapshot.
+    ///
+    /// A containerd that is killed during this call can leave the directory of the snapshot without a
+    /// record. The next snapshot gets the same directory. containerd then fails once and removes it.
+    pub(crate) async fn prepare_snapshot(
+        &self,
+        request: PrepareSnapshotRequest,
+    ) -> Result<PrepareSnapshotResponse, Error> {
+        let call = "prepare snapshot";
+        match rpc(call, QUICK, self.snapshots().prepare(request.clone())).await {
+            Err(Error::Containerd { status, .. })
+                if status.message().contains("failed to rename") =>
+            {
+                rpc(call, QUICK, self.snapshots().prepare(request)).await
+            }
+            prepared => prepared,
+        }
     }
 }
 

@@ -94,7 +94,7 @@ impl Runtime {
             parent: image.top.clone(),
             labels: Labels::new(),
         };
-        let prepared = rpc("prepare snapshot", QUICK, self.link.snapshots().prepare(request)).await;
+        let prepared = self.link.prepare_snapshot(request).await;
         let missing = || self.lost(image);
         match prepared.or_present() {
             Ok(Some(prepared)) => Ok(prepared.mounts),

@@ -157,8 +157,7 @@ impl<'a> Store<'a> {
             parent: parent.into(),
             labels: Labels::new(),
         };
-        let prepared =
-            rpc("prepare snapshot", QUICK, self.link.snapshots().prepare(request)).await?;
+        let prepared = self.link.prepare_snapshot(request).await?;
         let diff = Target {
             media_type: layer.media_type.clone(),
             digest: layer.digest.clone(),

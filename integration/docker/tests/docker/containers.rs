@@ -1,5 +1,6 @@
 //! `docker run` and its relatives, by the stock command line.
 
+use std::fs;
 use std::io::Write;
 use std::process::Stdio;
 
@@ -16,6 +17,7 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
 
+    leave_half_a_snapshot(&node);
     let shell = ["run", "--rm", "busybox:test", "sh", "-c"];
     let failed = docker.run(&[&shell[..], &["echo out; echo err >&2; exit 7"]].concat());
     assert_eq!((failed.code, failed.stdout.as_str()), (Some(7), "out\n"), "{failed}");
@@ -71,4 +73,12 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!(docker.run(&["ps", "--format", "{{.Names}} {{.State}}"]).ok(), "db running");
     let _ = docker.run(&["rm", "-f", "db"]).ok();
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
+}
+
+/// Leaves what a containerd leaves that is killed while it creates a snapshot: a directory without a record.
+fn leave_half_a_snapshot(node: &Node) {
+    let snapshots = node.dir().join("c/root/io.containerd.snapshotter.v1.overlayfs/snapshots");
+    let names = fs::read_dir(&snapshots).unwrap().map(|entry| entry.unwrap().file_name());
+    let last = names.filter_map(|name| name.to_str()?.parse::<u32>().ok()).max().unwrap_or(0);
+    fs::create_dir_all(snapshots.join(format!("{}/fs", last + 1))).unwrap();
 }

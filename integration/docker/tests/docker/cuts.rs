@@ -95,7 +95,7 @@ fn a_cut_loses_and_doubles_no_container() {
             let mut possible = BTreeSet::from([*life]);
             if index == which {
                 possible.insert(after);
-                if answer.is_some_and(|status| status < 400) && after != *life {
+                if answer.as_ref().is_some_and(|(status, _)| *status < 400) && after != *life {
                     possible.remove(life);
                 }
             }
@@ -115,9 +115,12 @@ fn a_cut_loses_and_doubles_no_container() {
     }
 
     let socket = node.dir().join("run/docker.sock");
+    let expect = |call: Call, which: usize, wanted: u16| {
+        let (status, body) = ask(&socket, call, which).unwrap_or_default();
+        assert_eq!(status, wanted, "seed {seed}: {call:?} {}: {body}", CONTAINERS[which].0);
+    };
     for (index, life) in lives.iter().enumerate() {
-        let removed = ask(&socket, Call::Remove, index);
-        assert_eq!(removed, Some(if *life == Life::Gone { 404 } else { 204 }), "seed {seed}");
+        expect(Call::Remove, index, if *life == Life::Gone { 404 } else { 204 });
     }
     for left in ["state/net/leases", "state/containers", "state/container-files"] {
         let left = fs::read_dir(node.dir().join(left)).into_iter().flatten().flatten();
@@ -126,8 +129,8 @@ fn a_cut_loses_and_doubles_no_container() {
     }
     // Each port is free.
     for index in 0..CONTAINERS.len() {
-        assert_eq!(ask(&socket, Call::Create, index), Some(201), "seed {seed}");
-        assert_eq!(ask(&socket, Call::Start, index), Some(204), "seed {seed}");
+        expect(Call::Create, index, 201);
+        expect(Call::Start, index, 204);
     }
 }
 
@@ -140,8 +143,8 @@ const fn outcome(call: Call) -> Life {
     }
 }
 
-/// Makes a call, and returns its status. `None` if the daemon was killed before it answered.
-fn ask(socket: &Path, call: Call, which: usize) -> Option<u16> {
+/// Makes a call, and returns its status and body. `None` if the daemon was killed before it answered.
+fn ask(socket: &Path, call: Call, which: usize) -> Option<(u16, String)> {
     let (name, policy) = CONTAINERS[which];
     let body = format!(
         r#"{{"Image": "busybox:test", "Cmd": ["sleep", "100000"], "HostConfig": {{
@@ -165,7 +168,8 @@ fn ask(socket: &Path, call: Call, which: usize) -> Option<u16> {
     connection.write_all(request.as_bytes()).ok()?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer).ok()?;
-    answer.split(' ').nth(1)?.parse().ok()
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
 fn kill(node: &Node, cut: Cut) {
