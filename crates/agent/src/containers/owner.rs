@@ -18,7 +18,7 @@ use crate::executor::{ExecError, Executor, Exit};
 use crate::store::LocalHealth;
 
 /// Pause before a failed call of containerd is repeated.
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// What a user may ask of a container.
 #[derive(Debug)]
@@ -167,11 +167,7 @@ impl Owner {
     /// Goes on with what an earlier daemon left.
     async fn adopt(&mut self) {
         match self.record.phase() {
-            Phase::Running | Phase::Paused => {
-                if let Err(error) = self.connect().await {
-                    warn!(container = %self.id(), error = error.in_full(), "a container has no network");
-                }
-            }
+            Phase::Running | Phase::Paused => self.adopt_process().await,
             Phase::Restarting => self.live.due = Some(Instant::now()),
             Phase::Exited | Phase::Created if restart::starts_with_daemon(&self.record) => {
                 self.record.set_phase(Phase::Restarting);

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use swarm_proto::v1::ContainerRecord;
 use swarm_proto::v1::local_container::Phase;
+use swarm_runtime::Status;
 use swarm_types::Timestamp;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::owner::Owner;
+use super::owner::{Owner, RETRY};
 use super::{ContainerError, restart};
 use crate::executor::{ExecError, Executor, Exit};
 
@@ -17,6 +18,8 @@ const LOST: i32 = 255;
 /// Exit codes as a shell has them: the program cannot be run, or is not there.
 const NOT_RUN: i32 = 126;
 const NOT_FOUND: i32 = 127;
+/// How long a start waits for a containerd that does not answer.
+const CONTAINERD_RESTART: Duration = Duration::from_secs(30);
 
 impl Owner {
     /// Leaves nothing of a container that cannot be made.
@@ -28,29 +31,18 @@ impl Owner {
     }
 
     pub(super) async fn start(&mut self) -> Result<(), ContainerError> {
-        let started = self.try_start().await;
-        match &started {
-            Ok(pid) => {
-                self.live.pid = *pid;
-                self.record.set_phase(Phase::Running);
-                self.record.started_at_ns = Timestamp::now().0;
-                self.record.finished_at_ns = 0;
-                self.record.error.clear();
-                self.record.out_of_memory = false;
-            }
-            Err(error) => {
-                let why = error.in_full();
-                let is_missing =
-                    ["not found", "no such file"].iter().any(|text| why.contains(text));
-                self.record.exit_code = if is_missing { NOT_FOUND } else { NOT_RUN };
-                let never = self.record.started_at_ns == 0;
-                self.record.set_phase(if never { Phase::Created } else { Phase::Exited });
-                self.record.error = why;
-            }
-        }
         self.record.stopped = false;
+        let before = self.record.clone();
+        let Err(error) = self.try_start().await else { return Ok(()) };
+        self.record = before;
+        let why = error.to_string();
+        let is_missing = ["not found", "no such file"].iter().any(|text| why.contains(text));
+        self.record.exit_code = if is_missing { NOT_FOUND } else { NOT_RUN };
+        let never = self.record.started_at_ns == 0;
+        self.record.set_phase(if never { Phase::Created } else { Phase::Exited });
+        self.record.error = why;
         self.keep()?;
-        Ok(started.map(drop)?)
+        Err(error)
     }
 
     /// Lets the container start. Makes it if an earlier daemon was killed while it did so.
@@ -63,16 +55,53 @@ impl Owner {
         }
     }
 
-    async fn try_start(&mut self) -> Result<u32, ExecError> {
+    /// Writes the record first: the next daemon must know of every address, port and process. That
+    /// daemon completes the start in [`Self::adopt_process`].
+    async fn try_start(&mut self) -> Result<(), ContainerError> {
         self.allow_start().await?;
+        self.record.set_phase(Phase::Running);
+        self.record.started_at_ns = Timestamp::now().0;
+        self.record.finished_at_ns = 0;
+        self.record.error.clear();
+        self.record.out_of_memory = false;
+        self.keep()?;
         let started = match self.connect().await {
-            Ok(()) => self.parts.executor.start_plain(self.id()).await,
+            Ok(()) => self.start_process().await,
             Err(error) => Err(error),
         };
         if started.is_err() {
             self.release().await;
         }
-        started
+        Ok(started?)
+    }
+
+    /// Starts the process unless it runs or has run. Asks again while containerd does not answer,
+    /// because the process may run although the call failed.
+    async fn start_process(&mut self) -> Result<(), ExecError> {
+        let deadline = Instant::now() + CONTAINERD_RESTART;
+        loop {
+            match self.parts.executor.start_plain(self.id()).await {
+                Err(ExecError::Away(_)) if Instant::now() < deadline => sleep(RETRY).await,
+                started => return started.map(|pid| self.live.pid = pid),
+            }
+        }
+    }
+
+    /// Takes over a container that an earlier daemon started, or began to start. The owner's next wait
+    /// notices a process that has ended.
+    pub(super) async fn adopt_process(&mut self) {
+        if let Err(error) = self.connect().await {
+            warn!(container = %self.id(), error = error.in_full(), "a container has no network");
+        }
+        if let Err(error) = self.start_process().await {
+            warn!(container = %self.id(), error = error.in_full(), "cannot complete the start of a container");
+        }
+        // The earlier daemon may have paused or resumed the process without recording it.
+        match self.parts.executor.runtime.status(self.id().as_str()).await {
+            Ok(Status::Running { .. }) => self.record.set_phase(Phase::Running),
+            Ok(Status::Paused { .. }) => self.record.set_phase(Phase::Paused),
+            _ => {}
+        }
     }
 
     /// Frees the ports and addresses of a container that does not run.

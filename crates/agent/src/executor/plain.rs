@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use swarm_net::Attached;
-use swarm_runtime::Network;
+use swarm_runtime::{Error, Network};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId};
 
@@ -100,9 +100,11 @@ impl Containerd {
         allowed.map_err(|error| read("start", error))
     }
 
-    /// Starts a container that is connected.
+    /// Starts a container that is connected, unless it runs. Returns 0 if its process has ended.
     pub(crate) async fn start_plain(&self, task: TaskId) -> Result<Pid, ExecError> {
-        let started = self.runtime.start(task.as_str()).await;
-        started.map_err(|error| read("start", error))
+        match self.runtime.start(task.as_str()).await {
+            Err(Error::AlreadyRan { .. }) => Ok(0),
+            started => started.map_err(|error| read("start", error)),
+        }
     }
 }

@@ -14,14 +14,17 @@ use testbed::Format;
 
 /// Number of cuts, when the environment does not say.
 const CUTS: usize = 8;
-/// A cut comes at most that long after its call.
-const LATEST_MS: usize = 80;
+/// A cut comes at most that long after its call. A start takes about 300 ms on a busy machine.
+const LATEST_MS: usize = 400;
 /// How long a call may take that outlives a restart.
 const SILENCE: Duration = Duration::from_secs(60);
 /// Containers with their restart policies. Each publishes a port of its own.
 const CONTAINERS: [(&str, &str); 3] =
     [("once", "no"), ("lasting", "unless-stopped"), ("always", "always")];
 const FIRST_PORT: usize = 41_001;
+/// The container that is on [`NETWORK`]. The others are on `bridge`.
+const ON_NETWORK: usize = 1;
+const NETWORK: &str = "back";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Life {
@@ -68,7 +71,22 @@ fn a_cut_loses_and_doubles_no_container() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
-    let (mut random, mut lives) = (Random(seed), [Life::Gone; CONTAINERS.len()]);
+    // The subnet has one address for containers, so a leak fails the next start.
+    let _ = docker.run(&["network", "create", "--subnet", "10.9.0.0/30", NETWORK]).ok();
+    let socket = node.dir().join("run/docker.sock");
+    let expect = |call: Call, which: usize, wanted: u16| {
+        let (status, body) = ask(&socket, call, which).unwrap_or_default();
+        assert_eq!(status, wanted, "seed {seed}: {call:?} {}: {body}", CONTAINERS[which].0);
+    };
+    // Without this, most of a few cuts would hit the creation of a container.
+    for index in 0..CONTAINERS.len() {
+        expect(Call::Create, index, 201);
+    }
+    expect(Call::Start, ON_NETWORK, 204);
+    let (mut random, mut lives) = (Random(seed), [Life::Created; CONTAINERS.len()]);
+    lives[ON_NETWORK] = Life::Running;
+    // A container that outlived an interrupted stop counts as stopped by its user.
+    let mut is_stopped = [false; CONTAINERS.len()];
 
     for number in 0..cuts {
         let which = random.below(CONTAINERS.len());
@@ -80,45 +98,63 @@ fn a_cut_loses_and_doubles_no_container() {
             (Life::Created | Life::Exited, _) => Call::Start,
         };
         let cut = [Cut::Daemon, Cut::Containerd, Cut::Host][random.below(3)];
-        let wait = Duration::from_millis(random.below(LATEST_MS) as u64);
+        // Half of the cuts come early, because all calls but a start are short.
+        let latest = [LATEST_MS / 4, LATEST_MS][random.below(2)];
+        let wait = Duration::from_millis(random.below(latest) as u64);
         let about = format!("seed {seed}, cut {number}: {call:?} {}, {cut:?}", CONTAINERS[which].0);
 
         let answer = thread::scope(|scope| {
-            let asked = scope.spawn(|| ask(&node.dir().join("run/docker.sock"), call, which));
+            let asked = scope.spawn(|| ask(&socket, call, which));
             thread::sleep(wait);
             kill(&node, cut);
             asked.join().unwrap()
         });
 
-        let after = outcome(call);
-        for (index, life) in lives.iter_mut().enumerate() {
-            let mut possible = BTreeSet::from([*life]);
+        let is_done = answer.as_ref().is_some_and(|(status, _)| *status < 400);
+        is_stopped[which] = call == Call::Stop || (is_stopped[which] && before == Life::Running);
+        let possible = |index: usize| {
+            let mut possible = BTreeSet::from([lives[index]]);
             if index == which {
-                possible.insert(after);
-                if answer.as_ref().is_some_and(|(status, _)| *status < 400) && after != *life {
-                    possible.remove(life);
+                possible.retain(|_| !is_done);
+                possible.insert(outcome(call));
+                if call == Call::Start && !is_done {
+                    // containerd ends a process whose start was interrupted.
+                    possible.insert(Life::Exited);
                 }
             }
+            let policy = CONTAINERS[index].1;
             if cut == Cut::Host && possible.contains(&Life::Running) {
-                // The process may have started after the others were killed.
-                possible.insert(Life::Exited);
+                if index != which && policy == "no" {
+                    possible.clear();
+                }
+                if index == which || policy == "no" || is_stopped[index] {
+                    possible.insert(Life::Exited);
+                }
             }
-            *life = settled(&docker, index, &possible, &about);
-        }
-        let count =
-            |wanted: &dyn Fn(Life) -> bool| lives.iter().filter(|life| wanted(**life)).count();
-        let (there, running) = (count(&|it| it != Life::Gone), count(&|it| it == Life::Running));
-        until(&format!("{about}: nothing is there twice"), || {
-            let found = (node.containers().len(), node.processes().len());
-            if found == (there, running) { Ok(()) } else { Err(format!("{found:?}: {lives:?}")) }
-        });
+            if cut != Cut::Containerd && policy == "always" && possible.contains(&Life::Exited) {
+                // It starts with the daemon.
+                possible.insert(Life::Running);
+            }
+            possible
+        };
+        lives =
+            until(&format!("{about}, answer {answer:?}: nothing is lost or there twice"), || {
+                let mut lives = [Life::Gone; CONTAINERS.len()];
+                for (index, life) in lives.iter_mut().enumerate() {
+                    *life = settled(&docker, index, &possible(index))?;
+                }
+                let there = lives.iter().filter(|life| **life != Life::Gone).count();
+                let running = lives.iter().filter(|life| **life == Life::Running).count();
+                let leases = fs::read_dir(node.dir().join("state/net/leases")).unwrap().count();
+                let found = (node.containers().len(), node.processes().len(), leases);
+                if found == (there, running, running) {
+                    Ok(lives)
+                } else {
+                    Err(format!("containers, processes and leases are {found:?} for {lives:?}"))
+                }
+            });
     }
 
-    let socket = node.dir().join("run/docker.sock");
-    let expect = |call: Call, which: usize, wanted: u16| {
-        let (status, body) = ask(&socket, call, which).unwrap_or_default();
-        assert_eq!(status, wanted, "seed {seed}: {call:?} {}: {body}", CONTAINERS[which].0);
-    };
     for (index, life) in lives.iter().enumerate() {
         expect(Call::Remove, index, if *life == Life::Gone { 404 } else { 204 });
     }
@@ -127,7 +163,7 @@ fn a_cut_loses_and_doubles_no_container() {
         let left: Vec<_> = left.map(|entry| entry.path()).collect();
         assert!(left.is_empty(), "seed {seed}: {left:?}");
     }
-    // Each port is free.
+    // Each port and address is free.
     for index in 0..CONTAINERS.len() {
         expect(Call::Create, index, 201);
         expect(Call::Start, index, 204);
@@ -146,9 +182,10 @@ const fn outcome(call: Call) -> Life {
 /// Makes a call, and returns its status and body. `None` if the daemon was killed before it answered.
 fn ask(socket: &Path, call: Call, which: usize) -> Option<(u16, String)> {
     let (name, policy) = CONTAINERS[which];
+    let network = if which == ON_NETWORK { NETWORK } else { "bridge" };
     let body = format!(
         r#"{{"Image": "busybox:test", "Cmd": ["sleep", "100000"], "HostConfig": {{
-            "RestartPolicy": {{"Name": "{policy}"}},
+            "RestartPolicy": {{"Name": "{policy}"}}, "NetworkMode": "{network}",
             "PortBindings": {{"80/tcp": [{{"HostIp": "127.0.0.1", "HostPort": "{}"}}]}}}}}}"#,
         FIRST_PORT + which
     );
@@ -189,27 +226,19 @@ fn kill(node: &Node, cut: Cut) {
     }
 }
 
-/// Waits until a container is in a state that lasts, which must be one of the possible ones.
-fn settled(docker: &Docker, which: usize, possible: &BTreeSet<Life>, about: &str) -> Life {
+/// The state of a container, if that state lasts and is one of the possible ones.
+fn settled(docker: &Docker, which: usize, possible: &BTreeSet<Life>) -> Result<Life, String> {
     let (name, _) = CONTAINERS[which];
-    until(&format!("{about}: {name} is one of {possible:?}"), || {
-        let answer = docker.ask("GET", &format!("/containers/{name}/json"), "");
-        if answer.status == 404 {
-            return if possible.contains(&Life::Gone) {
-                Ok(Life::Gone)
-            } else {
-                Err("gone".into())
-            };
-        }
-        let state = &answer.json()["State"];
-        let process =
-            Process(state["Pid"].as_i64().and_then(|pid| pid.try_into().ok()).unwrap_or(0));
-        let life = match state["Status"].as_str() {
-            Some("created") => Life::Created,
-            Some("running") if process.0 > 0 && process.lives() => Life::Running,
-            Some("exited") => Life::Exited,
-            _ => return Err(state.to_string()),
-        };
-        if possible.contains(&life) { Ok(life) } else { Err(state.to_string()) }
-    })
+    let answer = docker.ask("GET", &format!("/containers/{name}/json"), "");
+    let state = &answer.json()["State"];
+    let process = Process(state["Pid"].as_i64().and_then(|pid| pid.try_into().ok()).unwrap_or(0));
+    let life = match state["Status"].as_str() {
+        None if answer.status == 404 => Some(Life::Gone),
+        Some("created") => Some(Life::Created),
+        Some("running") if process.0 > 0 && process.lives() => Some(Life::Running),
+        Some("exited") => Some(Life::Exited),
+        _ => None,
+    };
+    let life = life.filter(|life| possible.contains(life));
+    life.ok_or_else(|| format!("{name} is none of {possible:?}: {state}"))
 }
