@@ -383,26 +383,26 @@ impl Containers {
     ) -> Result<impl Future<Output = WaitResponse> + Send + use<>, ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
         let mut shown = self.all().get(&id).map(|it| it.shown.clone()).ok_or_else(missing)?;
-        let mut container = shown.borrow_and_update().container.clone();
-        let before = container.finished_at_ns;
+        let mut seen = shown.borrow_and_update().clone();
+        let before = seen.exits;
         Ok(async move {
             loop {
-                let phase = container.phase();
+                let phase = seen.container.phase();
                 let runs = matches!(phase, Phase::Running | Phase::Paused | Phase::Restarting);
                 let holds = match condition {
-                    Condition::Unspecified => !runs,
-                    Condition::NextExit => container.finished_at_ns > before,
+                    Condition::Unspecified => !runs || seen.exits > before,
+                    Condition::NextExit => seen.exits > before,
                     Condition::Removed => false,
                 };
                 // An error means that it was removed.
                 if holds || shown.changed().await.is_err() {
                     break;
                 }
-                container = shown.borrow_and_update().container.clone();
+                seen = shown.borrow_and_update().clone();
             }
-            let status = shown.borrow().container.task.clone().and_then(|task| task.status);
-            let status = status.unwrap_or_default();
-            let exit_code = status.container.and_then(|it| it.exit_code).or(Some(0));
+            let status = seen.container.task.and_then(|task| task.status).unwrap_or_default();
+            let last = if seen.exits > before { seen.exit_code } else { 0 };
+            let exit_code = status.container.and_then(|it| it.exit_code).or(Some(last));
             WaitResponse { exit_code, error: status.err }
         })
     }

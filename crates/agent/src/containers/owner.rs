@@ -56,6 +56,10 @@ pub(super) struct Shown {
     /// Without its health.
     pub(super) container: LocalContainer,
     pub(super) health: Option<LocalHealth>,
+    /// Counts the ends of its process. After a restart, `container` no longer shows the last one.
+    pub(super) exits: u64,
+    /// Exit code of the last of these.
+    pub(super) exit_code: i32,
 }
 
 /// The daemon that wrote the record of a container.
@@ -81,6 +85,8 @@ pub(super) struct Owner {
 #[derive(Default)]
 pub(super) struct Live {
     pub(super) pid: u32,
+    /// How often the process has ended.
+    pub(super) exits: u64,
     pub(super) address: String,
     pub(super) gateway: String,
     pub(super) ports: Vec<PortConfig>,
@@ -305,6 +311,7 @@ impl Owner {
             let runs = matches!(phase, Phase::Running | Phase::Paused);
             let goes_on = shown.container.started_at_ns == started && runs;
             shown.health = shown.health.take().filter(|_| goes_on);
+            (shown.exits, shown.exit_code) = (self.live.exits, self.record.exit_code);
             shown.container = LocalContainer {
                 task: Some((&task).into()),
                 health: None,

@@ -154,6 +154,7 @@ impl Owner {
         self.record.finished_at_ns = at.0;
         self.record.exit_code = exit.map_or(LOST, |exit| exit.code);
         self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
+        self.live.exits += 1;
         (self.live.pid, self.live.address) = (0, String::new());
         self.task.networks.clear();
         let request = self.record.request.as_ref();

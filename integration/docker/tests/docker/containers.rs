@@ -1,11 +1,12 @@
 //! `docker run` and its relatives, by the stock command line.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use docker_test::Docker;
-use node_test::{Node, until};
+use node_test::{DEADLINE, Node, until};
 use testbed::Format;
 
 /// Input of a container, more than pipes hold.
@@ -67,6 +68,8 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!(docker.run(&["exec", "db", "wc", "-l", "/data/runs"]).ok(), "3 /data/runs");
     assert!(docker.run(&["rm", "db"]).refusal().contains("container is running"));
 
+    a_wait_sees_a_restart(&node, &docker);
+
     // A daemon that is killed loses none.
     node.kill_daemon();
     node.start_daemon();
@@ -81,4 +84,23 @@ fn leave_half_a_snapshot(node: &Node) {
     let names = fs::read_dir(&snapshots).unwrap().map(|entry| entry.unwrap().file_name());
     let last = names.filter_map(|name| name.to_str()?.parse::<u32>().ok()).max().unwrap_or(0);
     fs::create_dir_all(snapshots.join(format!("{}/fs", last + 1))).unwrap();
+}
+
+fn a_wait_sees_a_restart(node: &Node, docker: &Docker) {
+    let waits = ["not-running", "next-exit"].map(|condition| {
+        let mut wait = UnixStream::connect(node.dir().join("run/docker.sock")).unwrap();
+        wait.set_read_timeout(Some(DEADLINE)).unwrap();
+        let path = format!("/containers/db/wait?condition={condition}");
+        write!(wait, "POST {path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n").unwrap();
+        // The status line comes as soon as the daemon waits.
+        let mut wait = BufReader::new(wait);
+        wait.read_line(&mut String::new()).unwrap();
+        wait
+    });
+    let _ = docker.run(&["restart", "-t", "0", "db"]).ok();
+    for mut wait in waits {
+        let mut answer = String::new();
+        wait.read_to_string(&mut answer).unwrap();
+        assert!(answer.contains(r#""StatusCode":137"#), "{answer}");
+    }
 }
