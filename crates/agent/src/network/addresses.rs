@@ -58,16 +58,17 @@ pub(super) fn free_address(
         _ => subnet,
     };
     let is_free = |address: &Ipv4Addr| {
-        let is_reserved = |it: &IpAddr| *it == IpAddr::V4(*address);
         subnet.contains(*address)
             && !taken.contains_key(address)
             && ![subnet.network(), subnet.broadcast()].contains(address)
-            && !config.gateway.iter().chain(config.reserved.values()).any(is_reserved)
+            && config.gateway != Some(IpAddr::V4(*address))
     };
+    let is_reserved =
+        |address: Ipv4Addr| config.reserved.values().any(|it| *it == IpAddr::V4(address));
     match fixed {
         // A container may ask for a reserved address.
-        Some(fixed) => (subnet.contains(fixed) && !taken.contains_key(&fixed)).then_some(fixed),
-        None => range.iter().find(is_free),
+        Some(fixed) => is_free(&fixed).then_some(fixed),
+        None => range.iter().find(|address| is_free(address) && !is_reserved(*address)),
     }
 }
 

@@ -59,6 +59,14 @@ fn a_refused_container_is_explained() {
     assert_eq!(running.status, 409, "{running:?}");
     assert!(running.json()["message"].to_string().contains("force remove"), "{running:?}");
 
+    // The addresses of the network, of its gateway and of broadcasts are not for containers.
+    let _ = docker.run(&["network", "create", "--subnet", "10.9.0.0/29", "back"]).ok();
+    for address in ["10.9.0.0", "10.9.0.1", "10.9.0.7"] {
+        let refused = docker.run(&["network", "connect", "--ip", address, "back", "web"]);
+        assert!(refused.refusal().contains(&format!("no free address {address}")), "{refused}");
+    }
+    let _ = docker.run(&["network", "connect", "--ip", "10.9.0.6", "back", "web"]).ok();
+
     // As in Docker, an unknown field does not refuse the container.
     let odd = docker.ask("POST", create, &on_host(json!({ "Memroy": 1 })));
     assert_eq!(odd.status, 201, "{odd:?}");
