@@ -32,8 +32,9 @@ use swarm_proto::v1::wait_request::Condition;
 use swarm_proto::v1::{ContainerRecord, CreateContainerRequest, LocalContainer, WaitResponse};
 use swarm_proto::{DecodeError, field};
 use swarm_runtime::{Runtime, Signal, UnknownSignal};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::{IdSource, TaskId, Timestamp};
+use swarm_types::{IdSource, TaskId, Timestamp, validate};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -281,6 +282,7 @@ impl Containers {
             ..ContainerRecord::default()
         };
         let task = records::task(&record)?;
+        check_api_label(task.spec())?;
         let image = task.spec().container().map(|spec| spec.image.clone()).unwrap_or_default();
         if self.0.parts.executor.runtime.image(&image).await?.is_none() {
             return Err(ContainerError::NoImage(image));
@@ -406,6 +408,15 @@ impl Containers {
             WaitResponse { exit_code, error: status.err }
         })
     }
+}
+
+/// Refuses what a service with the label `swarm.api` cannot have either. Other rules of services do not apply.
+fn check_api_label(spec: &TaskSpec) -> Result<(), ContainerError> {
+    let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
+    let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
+    let mut broken = invalid.violations.into_iter();
+    let broken = broken.find(|it| matches!(it.rule.0, "api-label" | "read-only-api"));
+    broken.map_or(Ok(()), |it| Err(ContainerError::Invalid(it.message)))
 }
 
 fn show(id: TaskId, shown: &Shown) -> LocalContainer {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use swarm_proto::v1::{ContainerRecord, CreateContainerRequest};
 use swarm_proto::{DecodeError, field};
+use swarm_types::defaults::API_LABEL;
 use swarm_types::object::Meta;
 use swarm_types::object::task::{ContainerStatus, Template};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{EndpointSpec, PortConfig, PublishMode};
+use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use crate::record_files::RecordFiles;
@@ -21,6 +23,10 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
     let ports = ports
         .into_iter()
         .map(|port| Ok(PortConfig { mode: PublishMode::Host, ..PortConfig::try_from(port)? }));
+    let mut spec: TaskSpec = spec.unwrap_or_default().try_into()?;
+    if let TaskRuntime::Container(container) = &mut spec.runtime {
+        container.read_only_api = container.labels.contains_key(API_LABEL);
+    }
     let template = Template {
         service: None,
         spec_version: 0,
@@ -30,7 +36,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
             ..EndpointSpec::default()
         },
         global: false,
-        spec: spec.unwrap_or_default().try_into()?,
+        spec,
     };
     let id: TaskId = field::id(&record.id, "id")?;
     let created_at = Timestamp(record.created_at_ns);

@@ -143,6 +143,22 @@ fn a_service_that_may_only_read_gets_no_other_socket() {
         let given = node.inside(&format!("{service}.1"), "stat -c %i /s");
         assert_eq!(given.ok(), read("docker.sock.read"));
     }
+    // It also works on containers without a service.
+    let docker = Docker::at(&run.join("docker.sock"));
+    let plain = |flags: &[&str]| {
+        let start = ["run", "--rm", "--label", "swarm.api=read"];
+        docker.run(&[&start[..], flags, &["busybox:test", "stat", "-c", "%i", "/s"]].concat())
+    };
+    assert_eq!(plain(&["-v", "/var/run/docker.sock:/s"]).ok(), read("docker.sock.read"));
+    for (flags, why) in [
+        (["-v", "/run:/s"], "swarm.api: read forbids"),
+        (["--pid", "host"], "must not reach its node"),
+        (["--cap-add", "sys_admin"], "must not reach its node"),
+        (["--label", "swarm.api=write"], "must be read"),
+    ] {
+        let refused = plain(&flags);
+        assert!(refused.code != Some(0) && refused.stderr.contains(why), "{refused}");
+    }
     have_no_power_over_the_host(&node);
     let sources = [name("swarm.sock"), run.display().to_string(), "/run".into(), "/proc".into()];
     for (index, source) in sources.iter().enumerate() {
