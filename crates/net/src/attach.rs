@@ -35,19 +35,21 @@ pub struct Options {
 pub struct AttachRequest {
     /// How the task reaches other hosts.
     pub mode: Mode,
-    /// Ports of the host that lead to the task. Only [`Mode::Gateway`] can have any.
+    /// Ports of the host that lead to the task. None with [`Mode::None`].
     pub ports: Vec<HostPort>,
     /// Cluster networks in the order of the task's links. The first one is `eth0`. The ingress
-    /// network comes last, followed by the link to the gateway bridge. Only [`Mode::Gateway`] can
-    /// have any.
+    /// network comes last, followed by the link to the gateway bridge. None with [`Mode::None`].
     pub networks: Vec<NetworkAttachment>,
 }
 
 /// How a task reaches other hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The task has an address on the gateway bridge. Outgoing packets get the node's address.
+    /// The task has an address on the gateway bridge. Outgoing packets get the node's address. A task
+    /// whose networks are all internal gets no such address.
     Gateway,
+    /// As [`Mode::Gateway`], also if all networks of the task are internal.
+    Bridge,
     /// Loopback only.
     None,
 }

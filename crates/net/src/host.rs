@@ -225,6 +225,7 @@ impl Host {
             self.sync_task(id, &lease)?;
         }
         let first = links.first().filter(|(network, _)| !network.ingress);
+        let first = first.filter(|_| request.mode != Mode::Bridge);
         let first = first.map(|(_, address)| IpAddr::V4(*address));
         Ok(self.attached(netns, first, lease))
     }
@@ -305,7 +306,7 @@ fn gateway_or_none(
 ) -> Result<AttachRequest, NetError> {
     let mut users = networks.iter().filter(|network| !network.ingress).peekable();
     let internal = users.peek().is_some() && users.all(|network| network.internal);
-    if !internal {
+    if !internal || request.mode == Mode::Bridge {
         return Ok(request.clone());
     }
     if !request.ports.is_empty() {

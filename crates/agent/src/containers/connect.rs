@@ -11,12 +11,22 @@ use swarm_types::spec::task::{self, NetworkTarget};
 use tracing::warn;
 
 use super::owner::Owner;
-use super::{ContainerError, records};
+use super::{ContainerError, Parts, records};
 use crate::executor::ExecError;
 use crate::executor::plain::NetworkOf;
 
 /// The network that a container has without others. It is no object that others could join.
 const BRIDGE: &str = "bridge";
+
+impl Parts {
+    /// The name of the network that a container asks for by name or id.
+    pub(super) fn network_name(&self, wanted: &str) -> Result<String, ContainerError> {
+        if wanted == BRIDGE {
+            return Ok(BRIDGE.to_owned());
+        }
+        self.networks.name_of(wanted).ok_or_else(|| ContainerError::NoNetwork(wanted.to_owned()))
+    }
+}
 
 impl Owner {
     /// Connects the container to its networks, also while it runs. Keeps the addresses that it has.
@@ -31,8 +41,11 @@ impl Owner {
             );
             return if is_there { Ok(()) } else { Err(ExecError::Spec { field: "Network", why }) };
         }
-        self.task.networks = networks.join(self.id(), &request.name, &request.networks).await?;
-        let (ports, on_bridge) = executor.connect_plain(&self.task, &request.port_ranges).await?;
+        let (bridge, others): (Vec<_>, Vec<_>) =
+            self.networks().into_iter().partition(|it| it.network == BRIDGE);
+        self.task.networks = networks.join(self.id(), &request.name, &others).await?;
+        let (ports, on_bridge) =
+            executor.connect_plain(&self.task, &request.port_ranges, !bridge.is_empty()).await?;
         networks.leave(self.id(), &self.task.networks)?;
         self.live.ports = ports;
         let text = |address: Option<IpAddr>| address.map(|it| it.to_string()).unwrap_or_default();
@@ -73,22 +86,17 @@ impl Owner {
         wanted: ContainerNetwork,
     ) -> Result<(), ContainerError> {
         let mut networks = self.networks();
-        if wanted.network != BRIDGE {
-            let name = self.parts.networks.name_of(&wanted.network);
-            let network = name.ok_or_else(|| ContainerError::NoNetwork(wanted.network.clone()))?;
-            networks.retain(|it| it.network != network);
-            networks.push(ContainerNetwork { network, ..wanted });
-        }
+        let network = self.parts.network_name(&wanted.network)?;
+        networks.retain(|it| it.network != network);
+        networks.push(ContainerNetwork { network, ..wanted });
         self.set_networks(networks, Vec::new()).await
     }
 
     pub(super) async fn remove_network(&mut self, wanted: &str) -> Result<(), ContainerError> {
         let (before, mut networks) = (self.networks(), self.networks());
-        let name = self.parts.networks.name_of(wanted).unwrap_or_else(|| wanted.to_owned());
+        let name = self.parts.network_name(wanted).unwrap_or_else(|_| wanted.to_owned());
         networks.retain(|it| it.network != name);
-        let is_on =
-            networks != before || (wanted == BRIDGE && self.task.spec().networks.is_empty());
-        if !is_on {
+        if networks == before {
             return Err(ContainerError::State(format!(
                 "container {} is not connected to network {wanted}",
                 self.id().to_hex()
@@ -103,8 +111,16 @@ impl Owner {
         self.set_networks(networks, others).await
     }
 
+    /// The networks that the container is on. A request that names no network means `bridge`.
     fn networks(&self) -> Vec<ContainerNetwork> {
-        self.record.request.as_ref().map(|it| it.networks.clone()).unwrap_or_default()
+        let named = self.record.request.as_ref().map(|it| it.networks.clone()).unwrap_or_default();
+        if named.is_empty() && self.task.spec().networks.is_empty() {
+            return vec![ContainerNetwork {
+                network: BRIDGE.to_owned(),
+                ..ContainerNetwork::default()
+            }];
+        }
+        named
     }
 
     /// Changes the networks, also while the container runs. `others` is the host's network, or none.

@@ -288,9 +288,7 @@ impl Containers {
             return Err(ContainerError::NoImage(image));
         }
         for network in &mut request.networks {
-            let name = self.0.parts.networks.name_of(&network.network);
-            network.network =
-                name.ok_or_else(|| ContainerError::NoNetwork(network.network.clone()))?;
+            network.network = self.0.parts.network_name(&network.network)?;
         }
         let record = ContainerRecord { request: Some(request.clone()), ..record };
         let reserved = self.reserve(&request.name, id)?;

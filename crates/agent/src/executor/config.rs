@@ -138,7 +138,7 @@ pub(super) fn place(task: &Task) -> Result<Place, ExecError> {
         }
     };
     let ports = match mode {
-        Mode::Gateway => ports(task).into_iter().map(host_port),
+        Mode::Gateway | Mode::Bridge => ports(task).into_iter().map(host_port),
         // A container without a network has no address, so it cannot publish ports.
         Mode::None => {
             return Ok(Place::Own(AttachRequest { mode, ports: Vec::new(), networks: Vec::new() }));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use swarm_net::Attached;
+use swarm_net::{Attached, Mode};
 use swarm_runtime::{Error, Network};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId};
@@ -68,16 +68,20 @@ impl Containerd {
     }
 
     /// Connects a container to the networks of `task`, also while it runs. Returns its ports, and its
-    /// first address. [`super::Executor::wait`] releases them.
+    /// address on `bridge` or else its first one. [`super::Executor::wait`] releases them.
     pub(crate) async fn connect_plain(
         &self,
         task: &Task,
         ranges: &PortRanges,
+        is_on_bridge: bool,
     ) -> Result<(Vec<PortConfig>, OnBridge), ExecError> {
         let config = config::container(task, &self.node)?;
         let connected = match config::place(task)? {
             Place::Host => None,
             Place::Own(mut request) => {
+                if is_on_bridge {
+                    request.mode = Mode::Bridge;
+                }
                 for port in &mut request.ports {
                     let last = ranges.get(&u32::from(port.published));
                     port.last = last.and_then(|last| u16::try_from(*last).ok()).unwrap_or_default();
@@ -88,7 +92,9 @@ impl Containerd {
         let wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
         files::renew(&self.files.join(task.id.as_str()), &wanted).map_err(local("connect"))?;
         let on_bridge = OnBridge {
-            address: connected.as_ref().and_then(|it| it.address),
+            address: connected
+                .as_ref()
+                .and_then(|it| if is_on_bridge { it.attached.address } else { it.address }),
             gateway: connected.as_ref().and_then(|it| it.attached.gateway),
         };
         Ok((config::bound(task, connected.as_ref().map(|it| &it.attached)), on_bridge))

@@ -282,7 +282,8 @@ impl Networks {
         (!named.is_empty()).then(|| TaskResolver {
             netns: attached.netns.clone(),
             networks: named.iter().map(|network| network.id.clone()).collect(),
-            internal_only: named.iter().all(|network| network.internal),
+            internal_only: request.mode != swarm_net::Mode::Bridge
+                && named.iter().all(|network| network.internal),
             ..TaskResolver::default()
         })
     }

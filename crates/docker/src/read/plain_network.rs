@@ -31,24 +31,32 @@ pub(super) fn networks(
     }
     let endpoints = config.object("NetworkingConfig")?.object("EndpointsConfig")?;
     let mut names: Vec<String> = endpoints.keys().map(str::to_owned).collect();
-    if !names.contains(&mode) {
+    if !names.contains(&mode) && !is_bridge(&mode) {
         names.push(mode.clone());
     }
     // The mode names the first network.
     names.sort_by_key(|name| *name != mode);
-    for name in names.extract_if(.., |name| matches!(name.as_str(), "" | "default" | "bridge")) {
-        let settings = endpoints.object(&name)?;
-        endpoint(name, &settings)?;
-        settings.refuse("Aliases", OWN_ONLY)?;
-        settings.object("IPAMConfig")?.refuse("IPv4Address", OWN_ONLY)?;
-    }
     let networks = names.into_iter().map(|name| endpoint(name.clone(), &endpoints.object(&name)?));
-    Ok((Vec::new(), networks.collect::<Result<_>>()?))
+    let mut networks: Vec<ContainerNetwork> = networks.collect::<Result<_>>()?;
+    if networks.iter().all(|it| is_bridge(&it.network)) {
+        // A container that names no network is on the bridge.
+        networks.clear();
+    }
+    Ok((Vec::new(), networks))
+}
+
+fn is_bridge(name: &str) -> bool {
+    matches!(name, "" | "default" | "bridge")
 }
 
 /// `EndpointSettings`: how a container is on a network.
-pub(crate) fn endpoint(network: String, settings: &Object<'_>) -> Result<ContainerNetwork> {
+pub(crate) fn endpoint(mut network: String, settings: &Object<'_>) -> Result<ContainerNetwork> {
     let ipam = settings.object("IPAMConfig")?;
+    if is_bridge(&network) {
+        settings.refuse("Aliases", OWN_ONLY)?;
+        ipam.refuse("IPv4Address", OWN_ONLY)?;
+        "bridge".clone_into(&mut network);
+    }
     for key in ["IPv6Address", "LinkLocalIPs"] {
         ipam.refuse(key, "")?;
     }

@@ -115,7 +115,7 @@ impl Ipam {
         let (networks, external) = (request.networks.clone(), had.external.clone());
         let lease = match request.mode {
             Mode::None => Lease { networks, external, ..Lease::default() },
-            Mode::Gateway => {
+            Mode::Gateway | Mode::Bridge => {
                 let ports = self.choose_ports(id, &had.ports, &request.ports, free)?;
                 let address = match had.address {
                     Some(address) => address,

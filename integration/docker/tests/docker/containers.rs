@@ -68,6 +68,7 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!(docker.run(&["exec", "db", "wc", "-l", "/data/runs"]).ok(), "3 /data/runs");
     assert!(docker.run(&["rm", "db"]).refusal().contains("container is running"));
 
+    the_bridge_is_one_of_its_networks(&docker, &runs);
     a_wait_sees_a_restart(&node, &docker);
 
     // A daemon that is killed loses none.
@@ -102,5 +103,28 @@ fn a_wait_sees_a_restart(node: &Node, docker: &Docker) {
         let mut answer = String::new();
         wait.read_to_string(&mut answer).unwrap();
         assert!(answer.contains(r#""StatusCode":137"#), "{answer}");
+    }
+}
+
+/// `runs` asks the published port of the container `db`.
+fn the_bridge_is_one_of_its_networks(docker: &Docker, runs: &dyn Fn() -> usize) {
+    let _ = docker.run(&["network", "create", "front"]).ok();
+    let _ = docker.run(&["network", "create", "--internal", "back"]).ok();
+    let format = "{{range $name, $it := .NetworkSettings.Networks}}{{$name}} {{end}}";
+    for (verb, network, expected) in [
+        ("connect", "back", "back bridge"),
+        ("disconnect", "back", "bridge"),
+        ("connect", "front", "bridge front"),
+        ("disconnect", "bridge", "front"),
+        ("disconnect", "front", "none"),
+        ("connect", "bridge", "bridge"),
+    ] {
+        let _ = docker.run(&["network", verb, network, "db"]).ok();
+        assert_eq!(docker.run(&["inspect", "db", "--format", format]).ok(), expected);
+        let routes = docker.run(&["exec", "db", "ip", "route"]);
+        assert_eq!(routes.ok().contains("default"), expected != "none", "{expected}: {routes}");
+        if expected != "none" {
+            assert_eq!(runs(), 3);
+        }
     }
 }

@@ -219,7 +219,7 @@ pub(crate) fn attached(local: &LocalTask, names: &NetworkNames) -> Value {
         });
         networks.insert(name.unwrap_or_else(|| attachment.network.to_string()), settings);
     }
-    if networks.is_empty() {
+    if networks.is_empty() || networks.contains_key("bridge") {
         let name = match task.spec().networks.first().map(|it| it.target) {
             Some(target @ (NetworkTarget::Host | NetworkTarget::None)) => words::network(target),
             _ => "bridge".to_owned(),
