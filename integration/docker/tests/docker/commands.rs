@@ -25,6 +25,7 @@ fn a_service_lives_by_the_stock_command_line() {
     a_worker(&worker);
     an_update(&docker);
     the_end(&docker);
+    a_container_reaches_a_service(&docker, &worker);
     a_promotion(&docker, &worker);
 }
 
@@ -287,6 +288,26 @@ fn the_end(docker: &Docker) {
         Value::Array(tasks) if tasks.is_empty() => Ok(()),
         tasks => Err(tasks.to_string()),
     });
+}
+
+/// A container of the worker joins an attachable network, on which a service of the manager runs.
+fn a_container_reaches_a_service(manager: &Docker, worker: &Docker) {
+    let overlay = ["network", "create", "--driver", "overlay"];
+    let _ = manager.run(&[&overlay[..], &["--attachable", "open"]].concat()).ok();
+    let _ = manager.run(&[&overlay[..], &["closed"]].concat()).ok();
+    let create = ["service", "create", "--detach", "--name", "api", "--network", "open"];
+    let place = ["--constraint", "node.role==manager", "--stop-grace-period", "0s"];
+    let serve = ["busybox:test", "httpd", "-f", "-h", "/etc"];
+    let _ = manager.run(&[&create[..], &place, &serve].concat()).ok();
+    let run = |network: &str| {
+        let ask = "for try in $(seq 50); do timeout 2 wget -qO- http://api/passwd && exit; sleep 1; done; exit 1";
+        let ask = ["busybox:test", "sh", "-c", ask];
+        worker.run(&[&["run", "--rm", "--network", network], &ask[..]].concat())
+    };
+
+    assert!(run("open").ok().starts_with("root:"));
+    let refused = run("closed");
+    assert!(refused.code != Some(0) && refused.stderr.contains("not attachable"), "{refused}");
 }
 
 /// The node answers while it becomes a manager.

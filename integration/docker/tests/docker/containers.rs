@@ -3,10 +3,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use docker_test::Docker;
-use node_test::{DEADLINE, Node, until};
+use node_test::{DEADLINE, Node, Stream, until};
 use testbed::Format;
 
 /// Input of a container, more than pipes hold.
@@ -75,6 +75,12 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     node.kill_daemon();
     node.start_daemon();
     assert_eq!(docker.run(&["ps", "--format", "{{.Names}} {{.State}}"]).ok(), "db running");
+    a_terminal_changes_its_size(&docker);
+    is_renamed_paused_and_killed(&docker);
+
+    // `prune` removes the container that has ended.
+    let _ = docker.run(&["container", "prune", "--force"]).ok();
+    assert_eq!(docker.run(&["ps", "-a", "--format", "{{.Names}}"]).ok(), "db");
     let _ = docker.run(&["rm", "-f", "db"]).ok();
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 }
@@ -127,4 +133,40 @@ fn the_bridge_is_one_of_its_networks(docker: &Docker, runs: &dyn Fn() -> usize) 
             assert_eq!(runs(), 3);
         }
     }
+}
+
+fn a_terminal_changes_its_size(docker: &Docker) {
+    let script = r#"for size in "33 77" "40 100"; do
+        until [ "$(stty size)" = "$size" ]; do sleep 0.05; done; echo "has $size"
+    done; exit 5"#;
+    let line =
+        r#"stty rows 33 cols 77; docker run -it --rm --name shell busybox:test sh -c "$INSIDE""#;
+    let mut command = Command::new("script");
+    command.args(["-q", "-e", "-c", line, "/dev/null"]).stdin(Stdio::piped());
+    command.env("DOCKER_HOST", docker.host()).env("INSIDE", script);
+    let shell = Stream::start(command);
+
+    shell.until(&["has 33 77"]);
+    assert_eq!(docker.ask("POST", "/containers/shell/resize?h=40&w=100", "").status, 200);
+    shell.until(&["has 40 100"]);
+    assert_eq!(shell.ended().code(), Some(5));
+}
+
+/// Leaves a container that has ended.
+fn is_renamed_paused_and_killed(docker: &Docker) {
+    let run =
+        ["run", "-d", "--name", "old", "--network", "none", "busybox:test", "sleep", "100000"];
+    let _ = docker.run(&run).ok();
+    let _ = docker.run(&["rename", "old", "new"]).ok();
+    assert_eq!(docker.ask("GET", "/containers/old/json", "").status, 404);
+    assert_eq!(docker.run(&["exec", "new", "ip", "route"]).ok(), "");
+    let links = docker.run(&["exec", "new", "ip", "link"]);
+    assert!(links.ok().contains("lo:") && !links.ok().contains("eth0"), "{links}");
+
+    for (verb, status) in [("pause", "paused"), ("unpause", "running")] {
+        let _ = docker.run(&[verb, "new"]).ok();
+        assert_eq!(docker.run(&["inspect", "new", "--format", "{{.State.Status}}"]).ok(), status);
+    }
+    let _ = docker.run(&["kill", "new"]).ok();
+    assert_eq!(docker.run(&["wait", "new"]).ok(), "137");
 }
