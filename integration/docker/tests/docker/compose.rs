@@ -1,6 +1,7 @@
 //! `docker compose` of Debian's package, and the networks of a node.
 
 use docker_test::{Docker, plugins};
+use mkimage::{App, Layers};
 use node_test::{Node, Ran, until};
 use testbed::Format;
 
@@ -10,6 +11,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/shop.yml")
 fn compose_runs_a_shop_whose_services_find_each_other() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
+    node.load(&App::Redis.image("redis:7", Layers::Plain).unwrap());
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
     let plugins = plugins();
     let compose = |words: &[&str]| {
@@ -32,17 +34,18 @@ fn compose_runs_a_shop_whose_services_find_each_other() {
     assert_eq!(services, ["db running healthy", "web running"]);
     assert!(compose(&["logs", "web"]).ok().contains("index.html"));
     assert_eq!(compose(&["exec", "-T", "web", "sh", "-c", "echo $DB_HOST"]).ok(), "database");
-    let asked = compose(&["run", "--rm", "-T", "web", "wget", "-qO-", "http://db/state"]);
+    let asked = compose(&["run", "--rm", "-T", "web", "redis-cli", "-h", "db", "get", "state"]);
     assert_eq!(asked.ok(), "open");
 
     // Another container joins while it runs, and shares its network with a third one.
-    let _ = docker.run(&["run", "-d", "--name", "tool", "busybox:test", "sleep", "100000"]).ok();
-    let ask = ["timeout", "2", "wget", "-qO-", "http://shop-db-1/state"];
+    let tool = ["run", "-d", "--name", "tool", "--no-healthcheck", "--entrypoint", "sleep"];
+    let _ = docker.run(&[&tool[..], &["redis:7", "100000"]].concat()).ok();
+    let ask = ["timeout", "2", "redis-cli", "-h", "shop-db-1", "get", "state"];
     let from_tool = || docker.run(&[&["exec", "tool"], &ask[..]].concat());
     assert!(from_tool().code != Some(0), "it is not on the network yet");
     let _ = docker.run(&["network", "connect", "shop_back", "tool"]).ok();
     assert_eq!(from_tool().ok(), "open");
-    let joined = ["run", "--rm", "--network", "container:tool", "busybox:test"];
+    let joined = ["run", "--rm", "--network", "container:tool", "--entrypoint", "", "redis:7"];
     assert_eq!(docker.run(&[&joined[..], &ask].concat()).ok(), "open");
     assert!(docker.run(&["network", "rm", "shop_back"]).refusal().contains("active endpoints"));
 
@@ -53,7 +56,7 @@ fn compose_runs_a_shop_whose_services_find_each_other() {
     assert_eq!(from_tool().ok(), "open");
     let _ = docker.run(&["network", "disconnect", "shop_back", "tool"]).ok();
     assert!(from_tool().code != Some(0), "it left the network");
-    let _ = docker.run(&["rm", "-f", "tool"]).ok();
+    let _ = docker.run(&["rm", "-fv", "tool"]).ok();
 
     // The next free port of the range is taken.
     let port = ["-p", "127.0.0.1:18080-18089:80"];

@@ -1,14 +1,16 @@
 services:
   db:
-    image: busybox:test
-    command: ["sh", "-c", "echo open > /data/state; exec httpd -f -h /data"]
+    image: redis:7
     volumes: ["data:/data"]
     networks:
       back: {aliases: [database]}
-    healthcheck: {test: ["CMD", "wget", "-qO-", "http://127.0.0.1/state"], interval: 1s, start_interval: 100ms, start_period: 10s}
+    healthcheck: {test: ["CMD", "redis-cli", "set", "state", "open"], interval: 1s, start_interval: 100ms, start_period: 10s}
   web:
-    image: busybox:test
-    command: ["sh", "-c", "mkdir /www; wget -O /www/index.html http://database/state && exec httpd -f -h /www"]
+    image: redis:7
+    entrypoint: []
+    command: ["sh", "-c", "redis-cli -h $$DB_HOST get state > /tmp/index.html && ls /tmp && exec httpd -f -h /tmp"]
+    user: root
+    healthcheck: {disable: true}
     depends_on:
       db: {condition: service_healthy}
     environment: {DB_HOST: database}
