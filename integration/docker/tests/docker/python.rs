@@ -16,9 +16,13 @@ pub(crate) fn programs(packages: &[&str]) -> Option<PathBuf> {
     let (programs, made) = (venv.join("bin"), venv.join("made"));
     let runs = |command: &mut Command| command.output().is_ok_and(|it| it.status.success());
     if !made.exists() {
-        let install = ["-m", "pip", "install", "--quiet", "--no-compile"];
-        let is_made = runs(Command::new("python3").args(["-m", "venv"]).arg(&venv))
-            && runs(Command::new(programs.join("python")).args(install).args(packages));
+        // A pip of its own would take longer to install than the packages.
+        let mut install = Command::new("python3");
+        install.args(["-m", "pip", "--python"]).arg(programs.join("python"));
+        install.args(["install", "--quiet", "--no-compile", "--disable-pip-version-check"]);
+        let is_made =
+            runs(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&venv))
+                && runs(install.args(packages));
         if !is_made {
             return None;
         }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 use docker_test::{Docker, skip};
 use mkimage::{App, Layers};
@@ -15,8 +16,14 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
 
 #[test]
 fn test_suites_get_a_database() {
-    let node = Node::start();
-    node.load(&App::Redis.image("redis:7", Layers::Plain).unwrap());
+    let (node, programs, modules) = thread::scope(|scope| {
+        let programs =
+            scope.spawn(|| python::programs(&["testcontainers==4.15.0", "redis==8.2.1"]));
+        let modules = scope.spawn(modules);
+        let node = Node::start();
+        node.load(&App::Redis.image("redis:7", Layers::Plain).unwrap());
+        (node, programs.join().unwrap(), modules.join().unwrap())
+    });
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
     let suite = |mut program: Command, script: &str| {
         let host = "127.0.0.1";
@@ -28,18 +35,20 @@ fn test_suites_get_a_database() {
         assert_eq!(Ran::new(script.to_owned(), &output).ok().lines().last(), Some("ok"));
     };
 
-    match python::programs(&["testcontainers==4.15.0", "redis==8.2.1"]) {
-        Some(programs) => suite(Command::new(programs.join("python")), "database.py"),
-        None => skip("Testcontainers for Python"),
-    }
-    match modules() {
-        Some(modules) => {
-            let mut program = Command::new("node");
-            program.env("NODE_PATH", modules);
-            suite(program, "database.js");
+    thread::scope(|scope| {
+        scope.spawn(|| match programs {
+            Some(programs) => suite(Command::new(programs.join("python")), "database.py"),
+            None => skip("Testcontainers for Python"),
+        });
+        match modules {
+            Some(modules) => {
+                let mut program = Command::new("node");
+                program.env("NODE_PATH", modules);
+                suite(program, "database.js");
+            }
+            None => skip("Testcontainers for Node.js"),
         }
-        None => skip("Testcontainers for Node.js"),
-    }
+    });
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 }
 
@@ -49,7 +58,9 @@ fn modules() -> Option<PathBuf> {
     let modules = folder.join("node_modules");
     if !modules.join("testcontainers").exists() {
         let mut install = Command::new("npm");
-        install.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
+        install.args(["install", "--silent", "--no-audit", "--no-fund"]);
+        // The scripts compile optional parts of an SSH client.
+        install.args(["--ignore-scripts", "--omit=optional", "--prefix"]);
         let installed = install.arg(&folder).arg(MODULE).output();
         if !installed.is_ok_and(|it| it.status.success()) {
             return None;
