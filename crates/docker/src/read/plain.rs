@@ -117,8 +117,9 @@ pub(super) fn restart(host: &Object<'_>) -> Result<(RestartMode, u32)> {
 fn container(config: &Object<'_>, host: &Object<'_>) -> Result<ContainerSpec> {
     let default = ContainerSpec::default();
     let (mut command, mut args) = (texts(config, "Entrypoint")?, texts(config, "Cmd")?);
-    if command == [""] {
-        // `--entrypoint ""` takes that of the image away.
+    let is_empty_list = config.some_texts("Entrypoint").is_ok_and(|it| it == Some(Vec::new()));
+    if command == [""] || is_empty_list {
+        // `--entrypoint ""`, or `entrypoint: []` in a compose file, takes that of the image away.
         command = std::mem::take(&mut args);
     }
     let domain = config.text("Domainname")?;
