@@ -1,9 +1,10 @@
 //! `docker compose` of Debian's package, and the networks of a node.
 
 use docker_test::{Docker, plugins};
-use mkimage::{App, Layers};
 use node_test::{Node, Ran, until};
 use testbed::Format;
+
+use crate::redis;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/shop.yml");
 
@@ -11,7 +12,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/shop.yml")
 fn compose_runs_a_shop_whose_services_find_each_other() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
-    node.load(&App::Redis.image("redis:7", Layers::Plain).unwrap());
+    redis::load(&node);
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
     let plugins = plugins();
     let compose = |words: &[&str]| {
@@ -31,7 +32,7 @@ fn compose_runs_a_shop_whose_services_find_each_other() {
     let services = compose(&["ps", "--format", "{{.Service}} {{.State}} {{.Health}}"]);
     let mut services = services.ok().lines().map(str::trim).collect::<Vec<_>>();
     services.sort_unstable();
-    assert_eq!(services, ["db running healthy", "web running"]);
+    assert_eq!(services, ["db running healthy", "web running healthy"]);
     assert!(compose(&["logs", "web"]).ok().contains("index.html"));
     assert_eq!(compose(&["exec", "-T", "web", "sh", "-c", "echo $DB_HOST"]).ok(), "database");
     let asked = compose(&["run", "--rm", "-T", "web", "redis-cli", "-h", "db", "get", "state"]);

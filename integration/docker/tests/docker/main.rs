@@ -14,6 +14,7 @@ mod images;
 mod import;
 mod policy;
 mod python;
+mod redis;
 mod refusals;
 mod requests;
 mod socket;

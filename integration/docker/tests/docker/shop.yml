@@ -10,7 +10,7 @@ services:
     entrypoint: []
     command: ["sh", "-c", "redis-cli -h $$DB_HOST get state > /tmp/index.html && ls /tmp && exec httpd -f -h /tmp"]
     user: root
-    healthcheck: {disable: true}
+    healthcheck: {test: ["CMD", "wget", "-qO-", "http://127.0.0.1/"], interval: 1s, start_interval: 100ms, start_period: 10s}
     depends_on:
       db: {condition: service_healthy}
     environment: {DB_HOST: database}

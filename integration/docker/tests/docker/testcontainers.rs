@@ -5,10 +5,9 @@ use std::process::Command;
 use std::thread;
 
 use docker_test::{Docker, skip};
-use mkimage::{App, Layers};
 use node_test::{Node, Ran};
 
-use crate::python;
+use crate::{python, redis};
 
 /// The last version for Node.js 20.
 const MODULE: &str = "testcontainers@11.11.0";
@@ -21,7 +20,7 @@ fn test_suites_get_a_database() {
             scope.spawn(|| python::programs(&["testcontainers==4.15.0", "redis==8.2.1"]));
         let modules = scope.spawn(modules);
         let node = Node::start();
-        node.load(&App::Redis.image("redis:7", Layers::Plain).unwrap());
+        redis::load(&node);
         (node, programs.join().unwrap(), modules.join().unwrap())
     });
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
