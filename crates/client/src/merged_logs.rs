@@ -11,7 +11,7 @@ use std::time::Duration;
 use swarm_types::{TaskId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{Client, ClientError, LogPart, LogQuery};
 
@@ -19,6 +19,9 @@ use crate::{Client, ClientError, LogPart, LogQuery};
 const PATIENCE: Duration = Duration::from_millis(300);
 /// Maximum length of a line that arrives in parts. A longer line is shown in several pieces.
 const MAX_LINE: usize = 4 << 20;
+/// Followers show an incomplete line, such as a question, if no further part of it arrives within
+/// this time.
+const QUIET: Duration = Duration::from_millis(500);
 
 type Parts = Result<Vec<LogPart>, ClientError>;
 
@@ -144,7 +147,14 @@ fn time(part: &LogPart) -> Timestamp {
 
 /// Joins lines that arrive in parts.
 #[derive(Debug, Default)]
-pub struct WholeLines(BTreeMap<(TaskId, bool), Vec<u8>>);
+pub struct WholeLines(BTreeMap<(TaskId, bool), BegunLine>);
+
+#[derive(Debug)]
+struct BegunLine {
+    text: Vec<u8>,
+    /// [`QUIET`] after the arrival of the last part.
+    due: Instant,
+}
 
 impl WholeLines {
     /// The complete line without the newline; `None` if more parts must follow.
@@ -155,24 +165,41 @@ impl WholeLines {
         data: &[u8],
         partial: bool,
     ) -> Option<Vec<u8>> {
-        let begun = self.0.entry((task, stderr)).or_default();
-        begun.extend(data);
-        if partial && begun.len() < MAX_LINE {
-            return None;
+        let mut text = self.0.remove(&(task, stderr)).map(|it| it.text).unwrap_or_default();
+        text.extend(data);
+        if !partial || text.len() >= MAX_LINE {
+            return Some(text);
         }
-        self.0.remove(&(task, stderr))
+        self.0.insert((task, stderr), BegunLine { text, due: Instant::now() + QUIET });
+        None
     }
 
-    /// True without incomplete lines.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Waits until [`Self::take_due`] has a line. Never returns without incomplete lines.
+    pub async fn until_due(&self) {
+        match self.0.values().map(|line| line.due).min() {
+            Some(due) => sleep_until(due).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// As [`Self::take_begun`], but only the lines that got no further part for half a second.
+    pub fn take_due(&mut self) -> Vec<(TaskId, bool, Vec<u8>)> {
+        let (now, mut due) = (Instant::now(), Vec::new());
+        self.0.retain(|&(task, stderr), line| {
+            if line.due <= now {
+                due.push((task, stderr, std::mem::take(&mut line.text)));
+            }
+            line.due > now
+        });
+        due
     }
 
     /// Removes the incomplete lines. Returns each with its task, and whether it belongs to the
     /// error output.
     pub fn take_begun(&mut self) -> impl Iterator<Item = (TaskId, bool, Vec<u8>)> + use<> {
-        std::mem::take(&mut self.0).into_iter().map(|((task, stderr), line)| (task, stderr, line))
+        std::mem::take(&mut self.0)
+            .into_iter()
+            .map(|((task, stderr), line)| (task, stderr, line.text))
     }
 }
 
@@ -236,11 +263,9 @@ mod tests {
 
         assert_eq!(lines.push(task, false, b"a", true), None);
         assert_eq!(lines.push(task, true, b"x\xff", false).unwrap(), b"x\xff");
-        assert!(!lines.is_empty());
         assert_eq!(lines.push(task, false, b"b", false).unwrap(), b"ab");
-        assert!(lines.is_empty());
         assert_eq!(lines.push(task, true, b"panic", true), None);
         assert_eq!(lines.take_begun().collect::<Vec<_>>(), [(task, true, b"panic".to_vec())]);
-        assert!(lines.is_empty());
+        assert_eq!(lines.take_begun().count(), 0);
     }
 }

@@ -127,7 +127,10 @@ impl Reader {
         };
         let mut consistency = Consistency::Linearizable;
         let (mut may_grow, mut look) = (true, Instant::now());
-        loop {
+        while may_grow || !logs.is_empty() {
+            if query.follow {
+                self.send_begun(lines.whole.take_due(), &known, sender).await;
+            }
             tokio::select! {
                 biased;
                 () = sleep_until(look), if may_grow => {
@@ -153,14 +156,24 @@ impl Reader {
                         return Ok(());
                     }
                 }
-                else => break,
+                () = lines.whole.until_due(), if query.follow => {}
             }
         }
-        for (task, stderr, text) in lines.whole.take_begun() {
+        self.send_begun(lines.whole.take_begun().collect(), &known, sender).await;
+        Ok(())
+    }
+
+    /// Sends incomplete lines as if they had ended.
+    async fn send_begun(
+        &self,
+        begun: Vec<(TaskId, bool, Vec<u8>)>,
+        known: &BTreeMap<TaskId, Task>,
+        sender: &Sender,
+    ) {
+        for (task, stderr, text) in begun {
             let task = known.get(&task);
             sender.send(line(self.shape, task, Timestamp::now(), stderr, &text, false)).await;
         }
-        Ok(())
     }
 
     async fn tasks(&self, consistency: Consistency) -> Result<Vec<Task>, ClientError> {

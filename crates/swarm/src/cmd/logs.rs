@@ -8,20 +8,14 @@
 mod format;
 mod reader;
 
-use std::time::Duration;
-
 use swarm_client::{Client, ClientError, Consistency, LogPart, LogQuery, TaskFilter, WholeLines};
 use swarm_types::{ServiceId, Task, Timestamp};
-use tokio::time::timeout;
 
 use crate::cmd::task;
 use crate::output::{Exit, Printer};
 use crate::view::moment::{self, Moment};
 use format::Lines;
 use reader::Reader;
-
-/// An incomplete line, such as a question, is shown if nothing follows within this time.
-const QUIET: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Logs {
@@ -227,16 +221,17 @@ pub(crate) async fn show(
     let mut failures = Vec::new();
     let mut whole = WholeLines::default();
     loop {
-        let next = reader.next(&source);
-        let event = if whole.is_empty() { Ok(next.await) } else { timeout(QUIET, next).await };
-        let is_last = matches!(event, Ok(Ok(None)));
-        if event.is_err() || is_last {
-            for (task, stderr, text) in whole.take_begun() {
+        if options.follow {
+            for (task, stderr, text) in whole.take_due() {
                 print(out, stderr, &lines.line(task, Timestamp::now(), &text))?;
             }
         }
-        let Ok(event) = event else { continue };
-        let Some(event) = event? else { break };
+        let event = tokio::select! {
+            biased;
+            event = reader.next(&source) => event?,
+            () = whole.until_due(), if options.follow => continue,
+        };
+        let Some(event) = event else { break };
         match event {
             reader::Event::Tasks(tasks) => {
                 if !lines.know_the_nodes_of(&tasks) {
@@ -258,6 +253,9 @@ pub(crate) async fn show(
                 }
             }
         }
+    }
+    for (task, stderr, text) in whole.take_begun() {
+        print(out, stderr, &lines.line(task, Timestamp::now(), &text))?;
     }
     if options.follow && !failures.is_empty() {
         return Err(Exit { code: 1, why: String::new() }.into());

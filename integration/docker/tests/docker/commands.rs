@@ -2,7 +2,7 @@
 
 use docker_test::Docker;
 use netns_test::Cluster;
-use node_test::until;
+use node_test::{Stream, until};
 use serde_json::Value;
 use testbed::{Format, Layers};
 
@@ -24,6 +24,7 @@ fn a_service_lives_by_the_stock_command_line() {
     let worker = Docker::at(&cluster.dir().join("w1/run/docker.sock"));
     a_worker(&worker);
     an_update(&docker);
+    long_and_incomplete_lines(&docker);
     the_end(&docker);
     a_container_reaches_a_service(&docker, &worker);
     a_promotion(&docker, &worker);
@@ -230,6 +231,19 @@ fn a_stuck_replica(docker: &Docker) {
     for ended in [&["rm", &name][..], &["rm", "--force", &name]] {
         assert_eq!(docker.run(ended).ok(), name);
     }
+}
+
+/// The client of `service logs` needs each line in one frame.
+fn long_and_incomplete_lines(docker: &Docker) {
+    let create = ["service", "create", "--detach", "--name", "talk", "--stop-signal", "KILL"];
+    let script = "printf '%040000d\\n' 7; printf panic; sleep 100000";
+    let _ = docker.run(&[&create[..], &["busybox:test", "sh", "-c", script]].concat()).ok();
+
+    let followed = Stream::start(docker.command(&["service", "logs", "--follow", "talk"]));
+
+    let _ = followed.until(&["talk.1.", &format!("| {}7", "0".repeat(39_999))]);
+    let _ = followed.until(&["talk.1.", "| panic"]);
+    assert_eq!(docker.run(&["service", "rm", "talk"]).ok(), "talk");
 }
 
 /// Their exit code is known, on this node and on the other one.

@@ -50,6 +50,9 @@ fn logs_are_labelled_cut_and_followed() {
     let chat = "while :; do echo chat > /proc/1/fd/1; usleep 100000; done";
     let _ = node.swarm(&["exec", "--detach", "web.1", "sh", "-c", chat]).ok();
     let _ = followed.until(&["web.1.", "chat"]);
+    // These lines also do not hold back an incomplete line of another task.
+    let _ = node.inside("web.2", "printf panic >> /say").ok();
+    let _ = followed.until(&["web.2.", "panic"]);
     assert_eq!(node.swarm(&["service", "scale", "-d", "web=3"]).code, Some(0));
     let _ = followed.until(&["web.3.", "three"]);
 
