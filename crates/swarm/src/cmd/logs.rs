@@ -209,11 +209,6 @@ pub(crate) async fn show(
     if let Source::Task(task) | Source::Service(_, Some(task)) = &source {
         anyhow::ensure!(options.follow || !tasks.is_empty(), silent(task));
     }
-    let has_terminal = |task: &Task| task.spec().container().is_some_and(|it| it.tty);
-    anyhow::ensure!(
-        options.look.raw || !tasks.iter().any(has_terminal),
-        "a service with a terminal has no lines to label: pass --raw"
-    );
     let mut lines = Lines::new(options.look, &nodes);
     let mut reader = Reader::new(client.clone(), query);
     lines.learn(&tasks);

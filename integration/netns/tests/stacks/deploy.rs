@@ -1,7 +1,7 @@
 //! `swarm stack deploy` changes only what differs, and reports services that cannot run.
 
 use netns_test::Cluster;
-use node_test::until;
+use node_test::{Stream, until};
 
 use crate::files::Folder;
 
@@ -21,6 +21,7 @@ services:
     command: sleep 1000000
     depends_on: {web: {condition: service_started}}
     stop_signal: SIGKILL
+    tty: true
     ports: ['8002:80']
     deploy: *quick
 networks: {front: }
@@ -84,8 +85,13 @@ fn what_happened_is_known(folder: &Folder) {
     }
     until("the logs of all services are merged by time", || {
         let logs = folder.swarm(&["stack", "logs", "--raw", "s"]);
-        if logs.ok() == "one\ntwo\nthree" { Ok(()) } else { Err(logs.to_string()) }
+        if logs.ok().lines().eq(["one", "two", "three"]) { Ok(()) } else { Err(logs.to_string()) }
     });
+    // `s_api` has a terminal.
+    let followed = Stream::start(folder.command(&["stack", "logs", "-f", "s"]));
+    let _ = followed.until(&["s_api.2.", "| two"]);
+    let _ = folder.swarm(&["exec", "s_web.1", "sh", "-c", "echo four >/proc/1/fd/1"]).ok();
+    let _ = followed.until(&["s_web.1.", "| four"]);
 
     let history = folder.swarm(&["history", "--since", "1d", "s_api"]);
     let lines: Vec<&str> = history.ok().lines().collect();
