@@ -284,8 +284,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`] if the task does not exist, or if its restart policy allows no new
-    /// task.
+    /// [`ClientError::Refused`] if the task does not exist, has ended, or belongs to a job.
     pub async fn restart_task(&self, task: TaskId) -> Result<(), ClientError> {
         let request = v1::RestartTaskRequest { request_id: request_id(), id: field::put_id(task) };
         call!(self.control().restart_task(request))?;

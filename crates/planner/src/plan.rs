@@ -85,6 +85,8 @@ pub enum Reason {
     NoNode,
     /// Another node has fewer tasks.
     Uneven,
+    /// A user restarts the task. The control API stops it with this reason.
+    Restarted,
 }
 
 impl fmt::Display for Reason {
@@ -115,6 +117,7 @@ impl fmt::Display for Reason {
             Self::Placed => "node found",
             Self::NoNode => "no suitable node",
             Self::Uneven => "another node has fewer tasks",
+            Self::Restarted => "a user restarts the task",
         })
     }
 }

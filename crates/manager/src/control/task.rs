@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use swarm_planner::Verdict;
+use swarm_planner::{Reason, Verdict};
 use swarm_proto::shared::TemplateWriter;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, NodeId, RequestId, ServiceId, Task, TaskId, TaskState};
 use tonic::Status;
 
@@ -71,12 +70,7 @@ impl Control {
         nodes.sort_by(|left, right| left.hostname.cmp(&right.hostname));
         Ok(v1::ExplainTaskResponse { nodes, applied_index: view.index(), age_ms: view.age_ms })
     }
-}
 
-/// Text in `task.desired_reason` of a restarted task.
-const RESTARTED: &str = "a user restarts the task";
-
-impl Control {
     pub(super) async fn restart_task(
         &self,
         request: RequestId,
@@ -86,24 +80,22 @@ impl Control {
         // A repeated request gets the first answer.
         if snapshot.request(&request).is_none() {
             let task = snapshot.task(&id).ok_or_else(|| not_found(id))?;
-            let (service, restart) =
-                (&task.template.service_annotations.name, &task.spec().restart);
-            let why = match restart.condition {
-                _ if task.service().is_none() || task.job_iteration.is_some() => {
-                    "restarts no tasks"
-                }
-                RestartCondition::None => "restarts no tasks",
-                // A restart by the user would also count.
-                _ if restart.max_attempts > 0 => "limits how often its tasks restart",
-                _ => "",
+            let service = &task.template.service_annotations.name;
+            let refuse = |why: &str| {
+                Err(Status::failed_precondition(format!(
+                    "cannot restart task {}: {why}; run `swarm service update --force {service}`",
+                    task.name()
+                )))
             };
-            if !why.is_empty() {
-                return Err(Status::failed_precondition(format!(
-                    "service {service} {why}: replace them by `swarm service update --force {service}`"
-                )));
+            if task.service().is_none() || task.job_iteration.is_some() {
+                return refuse("it belongs to a job");
+            }
+            // The reason of a task that was already told to stop cannot change.
+            if !task.wanted() && task.status.state.is_terminal() {
+                return refuse("it has ended");
             }
         }
-        let (desired, reason) = (TaskState::Shutdown, RESTARTED.to_owned());
+        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted.to_string());
         self.change(request, Vec::new(), Change::SetDesired { task: id, desired, reason }).await?;
         Ok(v1::RestartTaskResponse {})
     }

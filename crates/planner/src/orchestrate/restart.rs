@@ -7,6 +7,7 @@ use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::restart_delay::SKEW;
+use crate::Reason;
 
 /// Maximum number of start times in a task. A higher limit within a window can never be reached.
 const MOST_STARTS: usize = 1_000;
@@ -30,12 +31,14 @@ pub(super) struct Attempts {
 impl Attempts {
     /// The attempts with that version of the spec, in that run of a job. `slot` has all tasks of
     /// the slot, oldest first. A task that ended before it ran only counts if it ended by itself.
+    /// A task that a user restarted does not count: its successor continues the attempt.
     fn of(slot: &[&Task], run: Run) -> Self {
         let mut all = Self::default();
         for task in slot.iter().filter(|task| run_of(task) == run) {
             let (count, starts) = (task.earlier_attempts, task.earlier_starts.clone());
             all = all.max(Self { count, starts });
-            if task.ran_at != Timestamp::default() || task.ended_by_itself() {
+            let has_tried = task.ran_at != Timestamp::default() || task.ended_by_itself();
+            if has_tried && !is_restarted(task) {
                 all.count += 1;
                 all.starts.push(started_at(task));
             }
@@ -72,7 +75,7 @@ impl Attempts {
 }
 
 /// Whether `task` may be replaced by a new task in its slot. `is_lost` is true if its node is down,
-/// drained or unsuitable.
+/// drained or unsuitable. A task that a user restarted is replaced under every policy.
 ///
 /// `slot` has all tasks of the slot, oldest first. Every attempt except the first, with the same
 /// spec and in the same run of a job, is a restart. With a window, a restart only counts if it
@@ -82,6 +85,9 @@ impl Attempts {
 /// The leader's clock can be behind the times in the state. So with a window, a restart more than
 /// [`SKEW`] after `now` is ignored, and restarts with equal times count as one.
 pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool) -> bool {
+    if is_restarted(task) {
+        return true;
+    }
     let policy = &task.spec().restart;
     let after_this_end = match policy.condition {
         RestartCondition::None => {
@@ -109,9 +115,14 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool
     u64::try_from(restarts.len()).is_ok_and(|restarts| restarts < policy.max_attempts)
 }
 
-/// True for a task that was stopped before it ran.
+/// True for a task that the planner stopped before it ran.
 pub(super) fn was_withdrawn(task: &Task) -> bool {
-    !task.wanted() && !task.ended_by_itself() && task.ran_at == Timestamp::default()
+    let is_unused = !task.ended_by_itself() && task.ran_at == Timestamp::default();
+    !task.wanted() && is_unused && !is_restarted(task)
+}
+
+fn is_restarted(task: &Task) -> bool {
+    task.desired == TaskState::Shutdown && task.desired_reason == Reason::Restarted.to_string()
 }
 
 /// When a task started, or could have started. The window does not include the restart delay and

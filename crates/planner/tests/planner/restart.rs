@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::{Reason, Scope};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{ServiceId, TaskState, Timestamp, defaults};
+use swarm_types::{Change, ServiceId, TaskState, Timestamp, defaults};
 
 use crate::world::World;
 
@@ -66,6 +66,27 @@ fn a_task_that_is_never_restarted_may_still_be_replaced_on_another_node() {
             ends(&mut world, web, TaskState::Failed);
             assert!(world.wanted(web).is_empty(), "its end is its own");
         }
+    }
+}
+
+#[test]
+fn a_restart_by_a_user_works_under_every_policy_and_is_no_attempt() {
+    let once = RestartPolicy { max_attempts: 1, ..when(RestartCondition::OnFailure) };
+    let in_window = RestartPolicy { window: Duration::from_secs(3600), ..once.clone() };
+    for (policy, failures) in [(when(RestartCondition::None), 1), (once, 2), (in_window, 2)] {
+        let (mut world, web) = running(policy);
+        for _ in 0..failures {
+            for _ in 0..3 {
+                world.pass(Duration::from_secs(1));
+                let task = world.wanted_in(web, 1).id;
+                let reason = Reason::Restarted.to_string();
+                world.change(Change::SetDesired { task, desired: TaskState::Shutdown, reason });
+                world.run();
+                assert_eq!(world.wanted_in(web, 1).status.state, TaskState::Running);
+            }
+            ends(&mut world, web, TaskState::Failed);
+        }
+        assert!(world.wanted(web).is_empty(), "the policy still holds for failures");
     }
 }
 

@@ -207,30 +207,33 @@ fn a_failing_check(docker: &Docker) {
     assert_eq!(docker.run(&["service", "rm", "sick"]).ok(), "sick");
 }
 
-/// Its service starts another one.
+/// Its service starts another one. Only `docker kill` uses up the one attempt.
 fn a_stuck_replica(docker: &Docker) {
-    let listed = docker.run(&["ps", "--filter", "name=web", "--format", "{{.Names}}"]);
-    let name = listed.ok().to_owned();
+    let create = ["service", "create", "--detach", "--name", "stuck", "--stop-signal", "KILL"];
+    let policy = ["--restart-max-attempts", "1", "--restart-delay", "1ms"];
+    let rest = ["--constraint", "node.role==manager", "busybox:test", "sleep", "100000"];
+    let _ = docker.run(&[&create[..], &policy, &rest].concat()).ok();
+    let other_than = |old: &str| {
+        until("a new container runs", || {
+            match docker.run(&["ps", "--filter", "name=stuck", "--format", "{{.Names}}"]) {
+                new if new.ok().lines().count() == 1 && new.ok() != old => Ok(new.ok().to_owned()),
+                listed => Err(listed.to_string()),
+            }
+        })
+    };
+    let mut name = other_than("");
 
-    assert_eq!(docker.run(&["restart", &name]).ok(), name);
-
-    until("both replicas run, and one is new", || {
-        let tasks = docker.run(&[
-            "service",
-            "ps",
-            "--no-trunc",
-            "web",
-            "--format",
-            "{{.Name}}.{{.ID}} {{.CurrentState}}",
-        ]);
-        let running = tasks.ok().lines().filter(|line| line.contains(" Running "));
-        let running: Vec<&str> = running.collect();
-        let is_new = running.iter().all(|line| !line.starts_with(&name));
-        if running.len() == 2 && is_new { Ok(()) } else { Err(tasks.to_string()) }
-    });
-    for ended in [&["rm", &name][..], &["rm", "--force", &name]] {
-        assert_eq!(docker.run(ended).ok(), name);
+    for command in [&["restart"][..], &["kill"], &["stop"], &["rm", "--force"]] {
+        assert_eq!(docker.run(&[command, &[&name]].concat()).ok(), name);
+        let old = name;
+        name = other_than(&old);
+        assert_eq!(docker.run(&["rm", &old]).ok(), old);
     }
+    assert_eq!(docker.run(&["service", "rm", "stuck"]).ok(), "stuck");
+    until("only the tasks of web are left", || match docker.ask("GET", "/tasks", "").json() {
+        Value::Array(tasks) if tasks.len() == 2 => Ok(()),
+        tasks => Err(tasks.to_string()),
+    });
 }
 
 /// The client of `service logs` needs each line in one frame.

@@ -4,6 +4,7 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use netns_test::Cluster;
+use node_test::until;
 
 use crate::files::Folder;
 
@@ -19,7 +20,7 @@ fn a_service_without_restart_runs_once_with_each_up() {
         let text = format!(
             "services:
   init: {{image: 'busybox:test', command: \"sh -c 'exit {code}'\"}}
-  web: {{image: 'busybox:test', command: sleep 1000000, depends_on: [init]}}"
+  web: {{image: 'busybox:test', command: sleep 1000000, stop_signal: KILL, depends_on: [init]}}"
         );
         folder.write("compose.yaml", &text);
     };
@@ -35,6 +36,18 @@ fn a_service_without_restart_runs_once_with_each_up() {
     let again = folder.swarm(&["up", "-p", "s"]);
     assert!(again.ok().contains("service s_init") && !again.ok().contains("s_web"), "{again}");
     assert_eq!(runs(), 2);
+
+    // A user can still restart a task that runs.
+    let running = ["service", "ps", "--filter", "desired-state=running", "--format"];
+    let web = || folder.swarm(&[&running[..], &["{{.ID}} {{.CurrentState}}", "s_web"]].concat());
+    let old = web().ok().split(' ').next().unwrap().to_owned();
+    assert_eq!(folder.swarm(&["task", "restart", "s_web.1"]).ok(), "s_web.1");
+    until("another task runs", || match web() {
+        new if new.ok().contains(" Running") && !new.ok().starts_with(&old) => Ok(()),
+        new => Err(new.to_string()),
+    });
+    let ended = folder.swarm(&["task", "restart", &old]);
+    assert!(ended.refusal().contains("it has ended"), "{ended}");
 
     write(3);
     let failed = folder.swarm(&["up", "-p", "s"]);

@@ -76,11 +76,12 @@ pub(crate) async fn stop(State(api): Shared, Path(name): Path<String>, query: Qu
     if find(&api, &name).await?.status.state.is_terminal() {
         return reply::not_modified();
     }
-    end(&api, &running(&api, &name).await?, &query, true).await?;
+    end(&api, &running(&api, &name).await?, &query).await?;
     reply::no_content()
 }
 
-/// The same, but refuses when no other container would start.
+/// Managers start another container under every restart policy. A worker cannot ask for that, so it
+/// refuses unless the policy replaces every container that ends.
 pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     if let Some(done) = change_own(&api, &name, ContainerChange::Restart(grace(&query)?)).await? {
         return Ok(done);
@@ -88,7 +89,8 @@ pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query:
     let task = running(&api, &name).await?;
     let policy = &task.spec().restart;
     let is_again = policy.condition == RestartCondition::Any && policy.max_attempts == 0;
-    end(&api, &task, &query, is_again && task.job_iteration.is_none()).await?;
+    let grace = time_to_end(&task, &query)?;
+    replace(&api, &task, grace, is_again && task.job_iteration.is_none()).await?;
     reply::no_content()
 }
 
@@ -106,31 +108,55 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
     if !force {
         return Err(of_service(&task));
     }
-    end(&api, &running(&api, &name).await?, &query, true).await?;
+    end(&api, &running(&api, &name).await?, &query).await?;
     reply::no_content()
 }
 
-/// Ends a container. If the managers do not replace it, that is an error, unless `may_signal`.
-async fn end(api: &Api, task: &Task, query: &Query, may_signal: bool) -> Result<(), ApiError> {
+/// Ends a container. A service that restarts no tasks, such as a migration, does not run again.
+async fn end(api: &Api, task: &Task, query: &Query) -> Result<(), ApiError> {
+    let grace = time_to_end(task, query)?;
+    match task.spec().restart.condition {
+        RestartCondition::None => signal(api, task, grace).await,
+        _ => replace(api, task, grace, true).await,
+    }
+}
+
+fn time_to_end(task: &Task, query: &Query) -> Result<Duration, ApiError> {
     let spec = task.spec().container();
     let own = spec.map_or(Duration::ZERO, |it| it.stop_grace_period + it.shutdown_delay);
-    let grace = query.number::<i64>("t")?.and_then(|seconds| u64::try_from(seconds).ok());
-    let grace = grace.map_or(own, Duration::from_secs);
+    let asked = query.number::<i64>("t")?.and_then(|seconds| u64::try_from(seconds).ok());
+    Ok(asked.map_or(own, Duration::from_secs))
+}
+
+/// Has the managers replace a container. If they cannot, that is an error, unless `may_signal`.
+async fn replace(
+    api: &Api,
+    task: &Task,
+    grace: Duration,
+    may_signal: bool,
+) -> Result<(), ApiError> {
     match api.client.restart_task(task.id).await {
-        Ok(()) if has_ended(api, task, grace + MARGIN).await => return Ok(()),
+        Ok(()) => kill_after(api, task, grace + MARGIN).await,
         // Workers cannot ask for a new task. The service starts one only if its restart policy allows it.
-        Err(error) if may_signal && error.is_in_the_way() => {
-            let signal = spec.map_or("", |it| it.stop_signal.as_str());
-            let signal = if signal.is_empty() { "SIGTERM" } else { signal };
-            api.client.signal_task(task.id, signal).await?;
-            if has_ended(api, task, grace).await {
-                return Ok(());
-            }
-        }
-        Err(error) => return Err(error.into()),
-        Ok(()) => {}
+        Err(error) if may_signal && error.is_in_the_way() => signal(api, task, grace).await,
+        Err(error) => Err(error.into()),
     }
-    Ok(api.client.signal_task(task.id, "SIGKILL").await?)
+}
+
+/// Ends a container by its stop signal.
+async fn signal(api: &Api, task: &Task, grace: Duration) -> Result<(), ApiError> {
+    let signal = task.spec().container().map_or("", |it| it.stop_signal.as_str());
+    let signal = if signal.is_empty() { "SIGTERM" } else { signal };
+    api.client.signal_task(task.id, signal).await?;
+    kill_after(api, task, grace).await
+}
+
+/// Kills a container that does not end in time.
+async fn kill_after(api: &Api, task: &Task, limit: Duration) -> Result<(), ApiError> {
+    if !has_ended(api, task, limit).await {
+        api.client.signal_task(task.id, "SIGKILL").await?;
+    }
+    Ok(())
 }
 
 async fn has_ended(api: &Api, task: &Task, limit: Duration) -> bool {
