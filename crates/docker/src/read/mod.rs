@@ -28,6 +28,7 @@ pub(crate) use node::{availability, node};
 pub(crate) use object::{Object, ReadError};
 pub(crate) use plain::plain;
 pub(crate) use plain_network::endpoint;
+pub(crate) use plain_network::port;
 pub(crate) use secret::{config, secret};
 pub(crate) use service::{names_replicas, service};
 pub(crate) use task::{Networks, named_networks};

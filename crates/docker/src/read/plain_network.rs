@@ -132,7 +132,7 @@ fn range(text: &str) -> Option<(u16, u16)> {
 }
 
 /// `80`, `80/tcp`, `53/udp`
-fn port(key: &str) -> Option<(u16, Protocol)> {
+pub(crate) fn port(key: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = key.split_once('/').unwrap_or((key, "tcp"));
     let all = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
     let protocol = all.into_iter().find(|it| it.as_str() == protocol)?;

@@ -84,9 +84,18 @@ fn an_image_is_made(docker: &Docker, dir: &Path) {
     assert!(has("etc/motd") && has("data/") && !has("data/new") && !has("etc/group"), "{names:?}");
 
     let change = r#"CMD ["cat", "/etc/motd"]"#;
-    let made = docker.run(&["commit", "-c", change, "-m", "a note", "box", "made:1"]);
+    let made =
+        docker.run(&["commit", "-c", change, "-c", "EXPOSE 81", "-m", "a note", "box", "made:1"]);
     assert!(made.ok().starts_with("sha256:"), "{made}");
     assert_eq!(docker.run(&["run", "--rm", "made:1"]).ok(), "hello");
+    let id = docker.run(&["create", "--expose", "53/udp", "made:1"]);
+    for (port, found) in [("81", id.ok()), ("53/udp", id.ok()), ("53", "")] {
+        let filter = format!("expose={port}");
+        assert_eq!(docker.run(&["ps", "-aq", "--no-trunc", "--filter", &filter]).ok(), found);
+    }
+    let exposed = docker.run(&["inspect", id.ok(), "--format", "{{json .Config.ExposedPorts}}"]);
+    assert_eq!(exposed.ok(), r#"{"53/udp":{},"81/tcp":{}}"#);
+    let _ = docker.run(&["rm", id.ok()]).ok();
     assert_eq!(docker.run(&["inspect", "box", "--format", "{{.State.Status}}"]).ok(), "running");
     let _ = docker.run(&["restart", "-t", "0", "box"]).ok();
     let _ = docker.run(&["stop", "-t", "0", "box"]).ok();

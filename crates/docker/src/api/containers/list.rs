@@ -12,6 +12,7 @@ use super::super::{Shared, list as list_of};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
+use crate::read;
 use crate::view::filter::Filters;
 use crate::view::json::{self, NetworkNames};
 
@@ -46,14 +47,21 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
             && matches(local, &filters, &networks)
     });
+    let used: BTreeSet<String> = tasks.iter().map(|local| image(&local.task).to_owned()).collect();
+    let mut configs = BTreeMap::new();
+    for name in used {
+        let config = super::image_config(&api.client, &name).await;
+        configs.insert(name, config);
+    }
+    tasks.retain(|local| {
+        filters.any("expose", |wanted| {
+            let exposed = json::exposed_ports(local, &configs[image(&local.task)]);
+            has_port(exposed.iter().filter_map(|port| read::port(port)), wanted)
+        })
+    });
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     tasks.truncate(limit);
-    let used: BTreeSet<&str> = tasks.iter().map(|local| image(&local.task)).collect();
-    let mut configs = BTreeMap::new();
-    for name in used {
-        configs.insert(name, super::image_config(&api.client, name).await);
-    }
     list_of(tasks.iter().map(|local| {
         json::container_summary(local, &networks, &images, &configs[image(&local.task)])
     }))
@@ -108,9 +116,6 @@ fn matches(local: &LocalTask, filters: &Filters, networks: &NetworkNames) -> boo
         && filters.labels("label", &json::container_labels(task))
         && filters.any("publish", |wanted| {
             has_port(task.status.ports.iter().map(|it| (it.published, it.protocol)), wanted)
-        })
-        && filters.any("expose", |wanted| {
-            has_port(task.status.ports.iter().map(|it| (it.target, it.protocol)), wanted)
         })
 }
 

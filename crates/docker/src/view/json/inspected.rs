@@ -1,6 +1,6 @@
 //! A container as `GET /containers/{id}/json` shows it: with what it has from its image and its node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use swarm_client::{Image, LocalTask, LocalVolume};
@@ -56,10 +56,28 @@ pub(crate) fn container(local: &LocalTask, around: &Surroundings) -> Value {
         "Config": config(task, &spec, &around.image_config),
         "NetworkSettings": { "Ports": ports(task), "Networks": attached(local, &around.networks) },
     });
+    for port in exposed_ports(local, &around.image_config) {
+        shown["Config"]["ExposedPorts"][port] = json!({});
+    }
     if let Some(container) = &local.container {
         show_request(&mut shown, container);
     }
     shown
+}
+
+/// The ports that the image or `docker run --expose` names, and the published ones, as `80/tcp`.
+pub(crate) fn exposed_ports(local: &LocalTask, image: &Value) -> BTreeSet<String> {
+    let request = local.container.as_deref().map(request).unwrap_or_default();
+    let named = [image, &request].into_iter().filter_map(|it| it["ExposedPorts"].as_object());
+    let published = local.task.status.ports.iter();
+    let published = published.map(|it| format!("{}/{}", it.target, it.protocol.as_str()));
+    named.flat_map(|ports| ports.keys().cloned()).chain(published).collect()
+}
+
+/// The body of the request that created the container.
+fn request(container: &LocalContainer) -> Value {
+    let body = container.request.as_ref().map_or(&[][..], |request| &request.docker);
+    serde_json::from_slice(body).unwrap_or_default()
 }
 
 /// Adds to a container that belongs to no service what only its request says.
@@ -67,8 +85,7 @@ fn show_request(shown: &mut Value, container: &LocalContainer) {
     shown["RestartCount"] = container.restarts.into();
     shown["NetworkSettings"]["IPAddress"] = container.address.as_str().into();
     shown["NetworkSettings"]["Gateway"] = container.gateway.as_str().into();
-    let request = container.request.as_ref().map_or(&[][..], |request| &request.docker);
-    let request: Value = serde_json::from_slice(request).unwrap_or_default();
+    let request = request(container);
     for (part, wanted) in [("HostConfig", &request["HostConfig"]), ("Config", &request)] {
         let fields = wanted.as_object().into_iter().flatten();
         for (key, value) in fields.filter(|(key, value)| !value.is_null() && !is_filled_in(key)) {
@@ -160,7 +177,6 @@ fn config(task: &Task, spec: &ContainerSpec, image: &Value) -> Value {
         _ => image["Healthcheck"].clone(),
     };
     for (key, value) in [
-        ("ExposedPorts", image["ExposedPorts"].clone()),
         ("Healthcheck", healthcheck),
         ("StopSignal", or_image(&spec.stop_signal, "StopSignal").into()),
     ] {

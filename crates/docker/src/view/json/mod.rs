@@ -24,7 +24,7 @@ pub(crate) use cluster::cluster;
 pub use cluster::cluster_spec;
 pub use image::image;
 pub(crate) use image::{image_history, image_id, image_summary, image_with};
-pub(crate) use inspected::{Surroundings, container};
+pub(crate) use inspected::{Surroundings, container, exposed_ports};
 pub(crate) use instance::{
     NetworkNames, attached, container_labels, container_state, container_summary, health, is_image,
 };
