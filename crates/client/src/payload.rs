@@ -110,6 +110,24 @@ impl Client {
         self.roll_out(config, spec).await
     }
 
+    /// Removes the older versions of secrets that no service uses or can be rolled back to.
+    ///
+    /// # Errors
+    ///
+    /// The first call that failed.
+    pub async fn remove_old_secrets(&self) -> Result<(), ClientError> {
+        self.remove_old_versions::<Secret>().await
+    }
+
+    /// As [`Self::remove_old_secrets`], for configs.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub async fn remove_old_configs(&self) -> Result<(), ClientError> {
+        self.remove_old_versions::<Config>().await
+    }
+
     async fn roll_out<T: Payload>(
         &self,
         present: &T,

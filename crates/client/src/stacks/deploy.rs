@@ -125,11 +125,9 @@ impl Client {
             let (service, is_changed) = self.deploy_service(present, false, spec, told).await?;
             (deployed.service, deployed.is_changed) = (service, deployed.is_changed || is_changed);
         }
-        if !how.dry_run && !stack.secrets.is_empty() {
+        if !how.dry_run {
             let removed = self.remove_old_versions::<Secret>().await;
             removed.map_err(StackError::at("remove old versions of secrets"))?;
-        }
-        if !how.dry_run && !stack.configs.is_empty() {
             let removed = self.remove_old_versions::<Config>().await;
             removed.map_err(StackError::at("remove old versions of configs"))?;
         }

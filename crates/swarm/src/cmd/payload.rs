@@ -195,7 +195,8 @@ pub(crate) async fn run_config(
                 let config = client.config(name, Consistency::Linearizable).await?.value;
                 client.remove_config(config.id).await
             };
-            remove_each(&args.names, out, remove).await
+            remove_each(&args.names, out, remove).await?;
+            Ok(client.remove_old_configs().await?)
         }
     }
 }
@@ -250,7 +251,8 @@ pub(crate) async fn run_secret(
                 let secret = client.secret(name, Consistency::Linearizable).await?.value;
                 client.remove_secret(secret.id).await
             };
-            remove_each(&args.names, out, remove).await
+            remove_each(&args.names, out, remove).await?;
+            Ok(client.remove_old_secrets().await?)
         }
     }
 }

@@ -145,11 +145,37 @@ fn a_config_with_new_content_rolls_out_and_back() {
     let history = folder.swarm(&["stack", "history", "s"]);
     assert!(history.ok().contains("stack rollback by root on m1"), "{history}");
 
+    old_versions_go(&folder);
+
     let _ = folder.swarm(&["config", "create", "page", "motd"]).ok();
     folder.write("a.yaml", &FIRST.replace("content: hello", "name: page, content: hello"));
     let refused = deploy("--detach=false");
     let why = "config page has other data and is not part of this stack";
     assert!(refused.refusal().contains(why), "{refused}");
+}
+
+/// After `s_motd` was rotated.
+fn old_versions_go(folder: &Folder) {
+    let names = |kind| folder.swarm(&[kind, "ls", "--format", "{{.Name}}"]).ok().to_owned();
+    let state = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "s_web"];
+    until("the update has completed", || match folder.swarm(&state) {
+        state if state.ok() == "completed" => Ok(()),
+        state => Err(state.to_string()),
+    });
+    assert!(names("config").contains("s_motd.v"));
+    let without = FIRST.replace("configs: [motd]", "");
+    folder.write("a.yaml", &without.replace("configs: {motd: {content: hello}}", ""));
+    let _ = folder.swarm(&["stack", "deploy", "-c", "a.yaml", "s"]).ok();
+    assert_eq!(names("config"), "s_motd");
+
+    let _ = folder.swarm(&["secret", "create", "key", "motd"]).ok();
+    let create = ["service", "create", "--detach", "--name", "idle", "--replicas", "0"];
+    let _ = folder.swarm(&[&create[..], &["--secret", "key", "busybox:test"]].concat()).ok();
+    let _ = folder.swarm(&["secret", "rotate", "--detach", "key", "a.yaml"]).ok();
+    let _ = folder.swarm(&["service", "rm", "idle"]).ok();
+    assert_eq!(names("secret"), "key\nkey.v1");
+    let _ = folder.swarm(&["secret", "rm", "key"]).ok();
+    assert_eq!(names("secret"), "");
 }
 
 #[test]
