@@ -64,6 +64,8 @@ pub struct Progress {
     pub unplaced: Option<String>,
     /// State of the monitor period; `None` before all slots run.
     pub verify: Option<Verify>,
+    /// The last task that failed during the wait. Its output may show the reason.
+    pub failed: Option<TaskId>,
 }
 
 /// State of the task in a slot.
@@ -153,9 +155,9 @@ impl Client {
         loop {
             let observation = self.observe(awaited.service.id).await?;
             let (seen, outcome) = convergence.judge(&observation, started.elapsed());
-            progress(&seen);
             let service = &observation.row.service;
             let hopeless = failures.judge(&observation.tasks, service, awaited.ends);
+            progress(&Progress { failed: failures.last(), ..seen });
             // A running update handles failures itself. A migration, however, would be repeated
             // forever.
             let goes_on = service.is_updating() && !awaited.ends;

@@ -102,6 +102,7 @@ impl Convergence {
                 .collect(),
             unplaced: (!known && now >= FIRST_TASKS).then(|| no_node(service)),
             verify,
+            failed: None,
         };
         let stable = all && verify.is_none();
         (progress, self.outcome(observation, all, stable))

@@ -54,8 +54,14 @@ impl Timeout {
     }
 }
 
-/// Returns the error for a service that does not run in time, with the reason.
-pub(crate) fn late(service: &str, after: &str, progress: Option<&Progress>) -> anyhow::Error {
+/// Returns the error for a service that does not run in time, with the reason and the last output
+/// of a failed task.
+pub(crate) async fn late(
+    service: &str,
+    after: &str,
+    progress: Option<&Progress>,
+    client: &Client,
+) -> anyhow::Error {
     let mut text = format!("service {service}: not all tasks run after {after}");
     if let Some(progress) = progress {
         let _ = write!(text, ": {}/{} running", progress.running, progress.wanted);
@@ -63,7 +69,11 @@ pub(crate) fn late(service: &str, after: &str, progress: Option<&Progress>) -> a
             let _ = write!(text, ", {reason}");
         }
     }
-    anyhow::anyhow!("{text}; the change goes on: see `swarm service ps {service}`")
+    let output = match progress.and_then(|it| it.failed) {
+        Some(task) => last_output(task, client).await,
+        None => String::new(),
+    };
+    anyhow::anyhow!("{text}; the change goes on: see `swarm service ps {service}`{output}")
 }
 
 /// Returns the error for a service that does not run, with the reason and the last output of the

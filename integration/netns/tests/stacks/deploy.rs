@@ -201,6 +201,13 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let back = folder.swarm(&["up", "-p", "s"]);
     assert!(back.refusal().contains("service s_web: update rolled back due to "), "{back}");
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
+
+    let create = ["service", "create", "--name", "loop", "--timeout", "4s"];
+    let what = ["busybox:test", "sh", "-c", "sleep 0.5; echo no database; exit 5"];
+    let late = folder.swarm(&[&create[..], &what].concat());
+    let error = late.refusal().split_once("not all tasks run after 4s").map_or("", |it| it.1);
+    assert!(error.contains("non-zero exit (5)"), "{late}");
+    assert!(error.ends_with("Its last output:\n  no database"), "{late}");
 }
 
 #[test]

@@ -87,7 +87,7 @@ pub(crate) async fn until_done(
     let awaited = Awaited { service, ends: false, needs_update: false };
     let outcome = tokio::select! {
         outcome = client.wait_converged(awaited, show) => outcome?,
-        after = wait.timeout.over() => return Err(waiting::late(name, &after, last.as_ref())),
+        after = wait.timeout.over() => return Err(waiting::late(name, &after, last.as_ref(), client).await),
         _ = tokio::signal::ctrl_c() => {
             out.note("Operation continuing in background.");
             out.note(format_args!("Use `swarm service ps {name}` to check progress."));
@@ -208,6 +208,7 @@ mod tests {
             ],
             unplaced: None,
             verify: None,
+            failed: None,
         }
     }
 

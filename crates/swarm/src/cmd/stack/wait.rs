@@ -50,11 +50,11 @@ pub(crate) async fn until_running(
     let interrupted = tokio::select! {
         done = waiting => return done.map(drop),
         after = timeout.over() => {
-            let last = last.borrow();
+            let last = last.take();
             let is_late = |it: &Progress| it.running < it.wanted || it.verify.is_some();
             let late = last.iter().position(|it| it.as_ref().is_none_or(is_late));
             let late = late.unwrap_or_default();
-            return Err(waiting::late(names[late], &after, last[late].as_ref()));
+            return Err(waiting::late(names[late], &after, last[late].as_ref(), client).await);
         }
         interrupted = tokio::signal::ctrl_c() => interrupted,
     };
@@ -122,6 +122,7 @@ mod tests {
             slots,
             unplaced: None,
             verify,
+            failed: None,
         };
         let running = || slot(1, TaskState::Running, "old");
         let late = slot(2, TaskState::New, "waiting for service db to run");
