@@ -3,7 +3,7 @@
 use docker_test::Docker;
 use netns_test::Cluster;
 use node_test::{Stream, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testbed::{Format, Layers};
 
 #[test]
@@ -77,10 +77,15 @@ fn objects(docker: &Docker) {
     assert_eq!(made.ok().len(), 25, "{made}");
     let shown = ["network", "inspect", "back", "--format", "{{.Scope}} {{.Attachable}}"];
     assert_eq!(docker.run(&shown).ok(), "swarm true");
+    let is_listed =
+        |is_unused| dangling(docker, "network", is_unused).lines().any(|it| it == "back");
+    assert!(is_listed(true) && !is_listed(false));
     assert_eq!(docker.run(&["network", "rm", "back"]).ok(), "back");
 
     assert_eq!(docker.run(&["volume", "create", "data"]).ok(), "data");
     assert_eq!(docker.run(&["volume", "ls", "--quiet"]).ok(), "data");
+    assert_eq!(dangling(docker, "volume", true), "data");
+    assert_eq!(docker.run(&["images", "--quiet", "--filter", "dangling=true"]).ok(), "");
     let create = ["service", "create", "--detach", "--quiet", "--name", "near", "--replicas", "0"];
     let made = docker.run(&[&create[..], &["--network", "host", "busybox:test"]].concat());
     assert_eq!(made.ok().len(), 25, "{made}");
@@ -160,9 +165,18 @@ fn its_containers(docker: &Docker) {
     let code = docker.run(&["exec", &id[..12], "sh", "-c", "echo out; echo err >&2; exit 7"]);
     assert_eq!((code.code, &*code.stdout, &*code.stderr), (Some(7), "out\n", "err\n"));
     // Docker's client takes whole seconds, so only the next one includes this event.
-    let past = ["events", "--since", "0", "--until=-1s", "--filter", "event=exec_die"];
-    let code = ["--format", "{{.Action}} {{.Actor.Attributes.exitCode}}"];
-    assert_eq!(docker.run(&[&past[..], &code].concat()).ok(), "exec_die 0\nexec_die 7");
+    let past = ["events", "--since", "0", "--until=-1s", "--format", "{{json .}}"];
+    let kinds =
+        ["event=exec_create", "event=exec_start", "event=exec_die"].map(|it| ["--filter", it]);
+    let events = docker.run(&[&past[..], kinds.as_flattened()].concat()).objects();
+    let step = |event: &Value| {
+        let step = event["Action"].as_str()?.strip_prefix("exec_")?;
+        let code = event["Actor"]["Attributes"]["exitCode"].as_str();
+        Some(code.map_or_else(|| step.to_owned(), |code| format!("{step} {code}")))
+    };
+    let steps: Vec<String> = events.iter().filter_map(step).collect();
+    let expected = "create: hostname, start: hostname, die 0, create: sh, start: sh, die 7";
+    assert_eq!(steps.join(", "), expected);
     assert_eq!(docker.run(&["logs", name]).ok(), "begun 1");
     assert!(docker.run(&["top", name]).ok().contains("sleep 100000"));
     let stats = docker.run(&["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}"]);
@@ -211,8 +225,10 @@ fn a_failing_check(docker: &Docker) {
 fn a_stuck_replica(docker: &Docker) {
     let create = ["service", "create", "--detach", "--name", "stuck", "--stop-signal", "KILL"];
     let policy = ["--restart-max-attempts", "1", "--restart-delay", "1ms"];
+    let host = ["--init", "--ulimit", "nofile=100:200", "--limit-pids", "50"];
+    let more = ["--sysctl", "net.core.somaxconn=99", "--mount", "src=kept,dst=/kept"];
     let rest = ["--constraint", "node.role==manager", "busybox:test", "sleep", "100000"];
-    let _ = docker.run(&[&create[..], &policy, &rest].concat()).ok();
+    let _ = docker.run(&[&create[..], &policy, &host, &more, &rest].concat()).ok();
     let other_than = |old: &str| {
         until("a new container runs", || {
             match docker.run(&["ps", "--filter", "name=stuck", "--format", "{{.Names}}"]) {
@@ -222,6 +238,7 @@ fn a_stuck_replica(docker: &Docker) {
         })
     };
     let mut name = other_than("");
+    its_settings(docker, &name);
 
     for command in [&["restart"][..], &["kill"], &["stop"], &["rm", "--force"]] {
         assert_eq!(docker.run(&[command, &[&name]].concat()).ok(), name);
@@ -234,6 +251,33 @@ fn a_stuck_replica(docker: &Docker) {
         Value::Array(tasks) if tasks.len() == 2 => Ok(()),
         tasks => Err(tasks.to_string()),
     });
+}
+
+/// The container of `stuck` is shown with the settings of its service.
+fn its_settings(docker: &Docker, name: &str) {
+    let shown = docker.ask("GET", &format!("/containers/{name}/json"), "").json();
+    let volume = docker.run(&["volume", "inspect", "kept", "--format", "{{.Mountpoint}}"]);
+    for (field, expected) in [
+        ("/HostConfig/Init", json!(true)),
+        ("/HostConfig/Ulimits", json!([{ "Name": "nofile", "Soft": 100, "Hard": 200 }])),
+        ("/HostConfig/PidsLimit", json!(50)),
+        ("/HostConfig/Sysctls", json!({ "net.core.somaxconn": "99" })),
+        ("/HostConfig/Mounts/0/Source", json!("kept")),
+        ("/Config/StopSignal", json!("KILL")),
+        ("/Mounts/0/Source", json!(volume.ok())),
+    ] {
+        assert_eq!(shown.pointer(field), Some(&expected), "{field}");
+    }
+    assert_eq!(
+        (dangling(docker, "volume", true), dangling(docker, "volume", false)),
+        (String::new(), "kept".to_owned())
+    );
+}
+
+/// Names of the volumes or networks that are unused, or of those in use.
+fn dangling(docker: &Docker, kind: &str, is_unused: bool) -> String {
+    let filter = format!("dangling={is_unused}");
+    docker.run(&[kind, "ls", "--filter", &filter, "--format", "{{.Name}}"]).ok().to_owned()
 }
 
 /// The client of `service logs` needs each line in one frame.

@@ -127,6 +127,10 @@ fn a_config_with_new_content_rolls_out_and_back() {
     ] {
         assert!(planned.stdout.lines().any(|it| it == line), "{line}: {planned}");
     }
+    assert_eq!(
+        folder.swarm(&["stack", "diff", "-c", "a.yaml", "s"]).ok(),
+        planned.stdout.trim_end()
+    );
     assert_eq!((planned.code, shown().as_str()), (Some(2), "hello"));
     let _ = deploy("--detach=false").ok();
     assert_eq!((deploy("--dry-run").code, shown().as_str()), (Some(0), "bye"));
@@ -152,6 +156,17 @@ fn a_config_with_new_content_rolls_out_and_back() {
     let refused = deploy("--detach=false");
     let why = "config page has other data and is not part of this stack";
     assert!(refused.refusal().contains(why), "{refused}");
+
+    let text =
+        "services: {a: {image: 'busybox:test', logging: {driver: fluentd}, deploy: {replicas: 0}}}";
+    folder.write("a.yaml", text);
+    let refused = deploy("--detach");
+    assert!(refused.refusal().contains("LogDriver"), "{refused}");
+    let rest = deploy("--ignore-unsupported");
+    assert!(
+        rest.ok().contains("Creating service s_a") && rest.stderr.contains("LogDriver"),
+        "{rest}"
+    );
 }
 
 /// After `s_motd` was rotated.
@@ -239,6 +254,15 @@ services:
         let tasks = folder.swarm(&["service", "ps", "-q", "s_migrate"]);
         assert_eq!(tasks.ok().lines().count(), runs, "{tasks}");
     }
+
+    // The migration of the next release fails, so the old task keeps serving.
+    let failing = text.replacen("command: 'true'", "command: 'false', restart: 'no'", 1);
+    folder.write("compose.yaml", &failing.replace("sleep 1000000", "sleep 2000000"));
+    let failed = folder.swarm(&["up", "-p", "s"]);
+    assert!(failed.refusal().contains("service s_migrate: a task failed"), "{failed}");
+    let running = ["service", "ps", "-q", "--filter", "desired-state=running", "s_api"];
+    let command = folder.swarm(&["exec", folder.swarm(&running).ok(), "cat", "/proc/1/cmdline"]);
+    assert!(command.ok().contains("1000000"), "{command}");
 }
 
 #[test]
