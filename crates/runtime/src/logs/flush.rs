@@ -38,7 +38,7 @@ pub(crate) fn make(dir: &Path) -> io::Result<()> {
 }
 
 /// Asks the writer for all it has, without waiting for it.
-fn ask(dir: &Path) -> Writer {
+pub(super) fn ask(dir: &Path) -> Writer {
     let Some(mut fifo) = open(dir) else { return Writer::Gone };
     // A full FIFO asks already.
     let _ = fifo.write(&[0]);

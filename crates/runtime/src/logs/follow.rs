@@ -19,6 +19,8 @@ use crate::{Error, Runtime, Status};
 
 /// Shortest and longest time between two looks for more.
 const PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(200)];
+/// Interval at which the follower of a silent log asks the writer for an incomplete line.
+const ASK_WRITER: Duration = Duration::from_secs(1);
 /// Time until containerd is asked again when it did not answer.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -36,6 +38,8 @@ pub struct LogReader {
     /// Whether the log is complete. The reader then stops after the last line.
     complete: bool,
     pause: Duration,
+    /// Earliest time at which to ask the writer for an incomplete line.
+    ask_at: Instant,
     until: Option<std::time::SystemTime>,
 }
 
@@ -62,8 +66,8 @@ impl LogReader {
             Follow::UntilEnd => Some(Box::pin(ended(runtime, id.to_owned()))),
         };
         let (reader, until) = (Some(reader), query.until);
-        let complete = false;
-        Ok(Self { dir, reader, step: None, ended, complete, pause: PAUSE[0], until })
+        let (complete, ask_at) = (false, Instant::now() + ASK_WRITER);
+        Ok(Self { dir, reader, step: None, ended, complete, pause: PAUSE[0], ask_at, until })
     }
 
     /// The next lines, some thousand at most; `None` at the end. Safe to drop and call again.
@@ -120,7 +124,13 @@ impl LogReader {
 
     /// Waits for more, a moment, or learns that there will be none.
     async fn wait(&mut self) {
-        let look = Instant::now() + self.pause;
+        let now = Instant::now();
+        // The writer keeps an incomplete line in memory until a reader asks for it.
+        if self.pause == PAUSE[1] && now >= self.ask_at {
+            flush::ask(&self.dir);
+            self.ask_at = now + ASK_WRITER;
+        }
+        let look = now + self.pause;
         self.pause = (self.pause * 2).min(PAUSE[1]);
         let over = match &mut self.ended {
             Some(ended) => tokio::select! {
