@@ -1,5 +1,5 @@
-//! Chooses the address that other nodes use. As in Docker: the requested address, otherwise the one
-//! that the daemon listens on, otherwise the host's only address.
+//! Chooses the advertise address, at which other nodes reach this node. The order is Docker's: the
+//! requested address, then the listen address, then the host's only address.
 
 use std::ffi::OsString;
 use std::fs;
@@ -112,13 +112,13 @@ fn of_interface(name: &str, interfaces: &[Interface]) -> Result<IpAddr, NodeErro
     only(named, &format!("interface {name}"))
 }
 
-/// The address to advertise if the user names none: the one that the daemon listens on, or the only
-/// address of the host, or the one from which the host reaches the managers.
+/// The default advertise address: the listen address, else the host's only address, else the source
+/// address of the route to the managers.
 pub(crate) fn usual(managers: &[String], listened: SocketAddr) -> Result<SocketAddr, NodeError> {
     choose("", listened, &interfaces()).or_else(|error| towards(managers, listened).ok_or(error))
 }
 
-/// The address from which this host reaches one of the managers, with the port of `listened`.
+/// The source address of the route to a manager, with the port of `listened`.
 pub(crate) fn towards(managers: &[String], listened: SocketAddr) -> Option<SocketAddr> {
     let seen = managers.iter().find_map(|manager| {
         let any = if listened.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };

@@ -195,8 +195,8 @@ pub(crate) fn restored_cluster(
     })
 }
 
-/// The time in seconds, so that of two clusters with one backup the later one has the higher epoch. The
-/// epoch in the backup may have been followed by others.
+/// The epoch of a restored cluster is the current time in seconds. The old cluster may have raised its
+/// epoch after the backup, and a later restore of the same backup must get a higher epoch.
 fn next_epoch(before: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     now.max(before.saturating_add(1))

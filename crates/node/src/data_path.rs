@@ -42,8 +42,8 @@ impl DataPath {
         }
     }
 
-    /// The present address, because the interface may have got another one. Without any, the
-    /// address stays the same, so that no packet leaves by another interface.
+    /// The interface's current address, which may have changed. If the interface has no address, this
+    /// returns the old address, so that no packet leaves by another interface.
     pub(crate) fn present(&self, here: &[Interface]) -> Ipv4Addr {
         let now = addresses(self.interface.as_deref().unwrap_or_default(), here);
         if now.contains(&self.addr) { self.addr } else { *now.first().unwrap_or(&self.addr) }

@@ -149,7 +149,7 @@ pub enum NodeError {
     /// The command needs a manager.
     #[error("this node is not a manager: run this on one, `swarm node ls` there shows which are")]
     NoManager,
-    /// A forced new cluster would run beside the present one.
+    /// `--force-new-cluster` would create a second cluster while the first still has a quorum.
     #[error(
         "a quorum of this swarm's managers answers: it is not lost; to be rid of managers, run \
          `swarm node demote` and `swarm node rm`, which keeps the swarm in one piece"

@@ -16,7 +16,7 @@ pub(crate) enum Event {
     },
     /// The node is to be a manager, but the cluster has removed its store for good, as `manager` says.
     StoreRemoved { manager: String },
-    /// The host of this manager has another address. `managers` are those of the other managers.
+    /// The address of this manager's host has changed. `managers` has the addresses of its peers.
     AddressChanged { managers: Vec<String> },
     /// A part cannot go on.
     Failed(NodeError),

@@ -15,7 +15,7 @@ const VOUCHERS: &str = "swarm-vouchers.crt";
 pub(crate) struct NodeIdentity {
     pub(crate) files: CertificateFiles,
     pub(crate) credentials: Credentials,
-    /// Credentials of the manager: those of the node until the manager has a key of its own.
+    /// Credentials of the manager. They equal the node's credentials until the manager has its own key.
     pub(crate) manager: Credentials,
     pub(crate) root_pem: String,
 }

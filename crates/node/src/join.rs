@@ -108,7 +108,7 @@ pub(crate) struct Admitted {
     pub(crate) epoch: u64,
 }
 
-/// Asks the managers one after the other until one admits the node, or refuses it for good.
+/// Asks the managers in turn, until a manager admits the node or refuses it permanently.
 async fn admitted(with: &Joining, key: NodeKey) -> Result<Admitted, NodeError> {
     let credentials = Credentials::joining(&with.token).map_err(NodeError::certificates)?;
     let request = v1::IssueNodeCertificateRequest {

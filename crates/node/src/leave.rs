@@ -1,7 +1,7 @@
 //! `Leave`: whether a node may leave its cluster, and how a manager leaves the raft group before.
 //!
-//! If the other managers do not remove this one, the node leaves all the same and reports the
-//! remaining steps. The node object stays until a user removes it.
+//! If the removal from the raft group fails, the node still leaves and reports the remaining steps. The
+//! node object stays until a user removes it.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::NodeError;
 use crate::parts::Parts;
 use crate::role_change::wanted_role;
 
-/// How long the other managers may take to remove this one.
+/// Deadline for the removal of this manager from the raft group.
 const PARTING: Duration = Duration::from_secs(8);
 /// How long a manager may serve this node with an outdated replica.
 const LAG: Duration = Duration::from_secs(2);
@@ -53,11 +53,11 @@ pub(crate) fn refusal(parts: Option<&Parts>) -> NodeError {
 /// Removes this manager from the raft group, because its vote would count as missing. Returns `None`
 /// without a store that knows the other managers.
 pub(crate) async fn withdraw(parts: &Parts) -> Option<Result<(), MembershipError>> {
-    // One of the background tasks joins the raft group again when this manager is removed.
+    // Stop the background tasks first: `RaftJoin` would join the raft group again after the removal.
     parts.stop_background().await;
     let raft = &parts.manager.as_ref()?.raft;
     match raft.info().members.len() {
-        // The other managers may count the store that this one had before.
+        // The store is empty, but the raft group may still list this node's previous store as a voter.
         0 => None,
         1 => Some(Ok(())),
         _ => Some(tokio::select! {

@@ -196,7 +196,7 @@ impl Lifecycle {
         let data_path = DataPath::choose(&joining.addresses.data_path, &interfaces)?;
         dir.clear()?;
         self.keys = None;
-        // Check first what may fail on this host: after the request, the cluster has the node.
+        // Run the local checks first: once the request succeeds, the cluster lists this node.
         daemon.net.set_manager_port(listened.port()).await?;
         let _ = daemon.net.get().await?;
         let as_manager = manager_address(listened, advertise, &joining.remotes).await;
@@ -223,8 +223,8 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Leaves the cluster. Only volumes and images stay. Returns a warning if the other managers may
-    /// still count this one.
+    /// Leaves the cluster. Only volumes and images stay. Returns a warning if the raft group may still
+    /// list this manager as a voter.
     async fn leave(&mut self, force: bool) -> Result<String, NodeError> {
         let daemon = self.daemon.clone();
         // A manager without a store runs as a worker. Only `node.toml` has its role.
@@ -478,7 +478,7 @@ impl Lifecycle {
     }
 }
 
-/// Address of a manager on this node for the others, once its port can be opened.
+/// The advertise address for a manager on this node, once its port can be opened.
 async fn manager_address(
     listened: SocketAddr,
     advertise: Option<SocketAddr>,

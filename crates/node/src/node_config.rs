@@ -1,9 +1,9 @@
 //! `node.toml` in the state directory: the cluster and role of this node.
 //!
 //! Joining or creating a cluster writes `founding.toml` first and renames it at the end. Leaving
-//! removes `node.toml`. Without `node.toml` the node is in no cluster. Data beside a
-//! `founding.toml` was never acknowledged and may be replaced. Data with neither file is refused,
-//! since it may be valuable.
+//! removes `node.toml`. Without `node.toml` the node is in no cluster. While `founding.toml` exists,
+//! the data was never acknowledged and may be replaced. Data with neither file is refused, since it may
+//! be valuable.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -52,7 +52,8 @@ pub(crate) enum Part {
         managers: Vec<String>,
     },
     Worker {
-        /// Address others reach it at; `None` leaves it to the managers.
+        /// The advertise address. With `None`, the managers use the source address of the node's
+        /// connection.
         advertise: Option<SocketAddr>,
         /// Managers it joined by, `HOST:PORT` each.
         managers: Vec<String>,
@@ -67,7 +68,7 @@ impl Part {
         }
     }
 
-    /// Address others reach the node at, if it was chosen here.
+    /// The advertise address, if this node chose it.
     pub(crate) const fn advertise(&self) -> Option<SocketAddr> {
         match self {
             Self::Manager { advertise, .. } => Some(*advertise),

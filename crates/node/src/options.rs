@@ -10,7 +10,7 @@ use swarm_net::Balancer;
 
 use crate::api::ContainerPolicy;
 
-/// Port of managers, unless another one is set.
+/// Default port of managers.
 pub(crate) const PORT: u16 = 2377;
 /// Default path of the socket of Docker's API.
 pub(crate) const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";
@@ -26,7 +26,7 @@ const BRIDGE: &str = "swarm0";
 /// Settings of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// Directory for the state of the node: `node.toml`, `raft/`, `certificates/`, `logs/`, and others.
+    /// Directory for the state of the node, such as `node.toml`, `raft/`, `certificates/` and `logs/`.
     pub state_dir: PathBuf,
     /// Directory for the node's socket.
     pub run_dir: PathBuf,
@@ -34,20 +34,20 @@ pub struct Options {
     pub containerd: PathBuf,
     /// containerd's namespace that holds the node's containers.
     pub containerd_namespace: String,
-    /// Address of the managers' port, unless `init` or `join` names another one.
+    /// Default listen address of a manager. `init` and `join` can override it.
     pub listen_addr: SocketAddr,
     /// Parent of the containers' cgroups.
     pub cgroup_parent: String,
     /// Preferred subnet of the gateway bridge. The first start chooses it, or another subnet if a
     /// route of the host is in the way. Later starts keep the choice.
     pub gateway_subnet: Ipv4Network,
-    /// Load balancer of the routing mesh; `None` keeps the one in use since the host started.
+    /// Load balancer of the routing mesh. `None` keeps the balancer that has been in use since boot.
     pub mesh: Option<Balancer>,
     /// Socket of Docker's API; `None` for no socket.
     pub docker_socket: Option<PathBuf>,
     /// Port of Docker's API for clients with a certificate; `None` for no port.
     pub docker_tcp: Option<TcpOptions>,
-    /// What containers without a service may do, such as those of `docker run`.
+    /// Permissions of containers without a service, as `docker run` starts them.
     pub containers: ContainerPolicy,
     /// Labels of the host, which the node reports to its cluster.
     pub labels: BTreeMap<String, String>,

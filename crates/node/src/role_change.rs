@@ -79,7 +79,7 @@ async fn certify(
     }
 }
 
-/// The role in the certificate that the node shows to others.
+/// The role in the node's current certificate.
 fn shown(credentials: &Credentials) -> Option<NodeRole> {
     credentials.certificate().map(|certificate| certificate.identity.role)
 }

@@ -43,8 +43,8 @@ pub(crate) enum Store {
 }
 
 impl Files {
-    /// The state to start in. A manager without a store gets one from the other managers, and is a
-    /// worker until one of them answers.
+    /// The state to start in. A manager without a store runs as a worker until another manager answers
+    /// and sends it the store.
     pub(crate) const fn state(self) -> (NodeState, Store) {
         match self {
             // The next `init` or `join` decides about a store that is left.

@@ -49,7 +49,7 @@ impl MemberView {
         }
     }
 
-    /// Address of the node for others; empty if it is not known yet.
+    /// The node's advertise address; empty if it is not known yet.
     pub(crate) fn address(&self) -> String {
         match (self.config.part.advertise(), &*self.agent.borrow()) {
             (Some(advertise), _) => advertise.to_string(),

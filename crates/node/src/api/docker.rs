@@ -45,7 +45,8 @@ const CONTAINED: &str = "a container of this node";
 /// What the API is served on.
 pub(super) struct Sockets {
     listeners: Listeners,
-    /// They tell the holders of the sockets that a daemon serves them.
+    /// Open connections to the processes that hold the sockets. While its connection is open, a holder
+    /// knows that a daemon serves its socket.
     alive: Vec<Option<UnixStream>>,
 }
 
@@ -96,7 +97,7 @@ fn read_only(socket: &Path) -> PathBuf {
     name.into()
 }
 
-/// The socket, and the connection that tells its holder that a daemon serves it.
+/// Returns the socket, and a connection to its holder that must stay open while the daemon serves.
 async fn open_socket(
     path: &Path,
 ) -> Result<(tokio::net::UnixListener, Option<UnixStream>), NodeError> {

@@ -13,7 +13,7 @@ use swarm_types::Timestamp;
 use crate::daemon::Daemon;
 use crate::view::View;
 
-/// Metrics of a node in a cluster. A worker has only those of its tasks, disks and certificates.
+/// Metrics of a node in a cluster. A worker reports only its tasks, disks and certificates.
 pub(crate) async fn of(view: &View, daemon: &Daemon) -> v1::MetricsResponse {
     let Some(member) = &view.member else { return v1::MetricsResponse::default() };
     let files = daemon.dir.certificate_files().ok();

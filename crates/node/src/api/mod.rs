@@ -1,4 +1,4 @@
-//! What the daemon serves on its host: the node's own socket, and Docker's API.
+//! The daemon's local APIs: the node's own socket, and Docker's API.
 
 mod control;
 pub(crate) mod docker;

@@ -242,7 +242,8 @@ impl NodeService {
         member.ok_or_else(|| Status::aborted("the node has left the cluster already"))
     }
 
-    /// Refuses early what the owner of the state would refuse after all preparations.
+    /// Fails if the node is in a cluster. The lifecycle task checks this too, but only after the
+    /// request is prepared.
     async fn refuse_member(&self) -> Result<(), Status> {
         match self.view().await?.member {
             Some(_) => Err(refused(&NodeError::Member)),
@@ -262,7 +263,7 @@ impl NodeService {
         let mut networks = networks.map_err(Status::invalid_argument)?;
         let net = self.daemon.net.get().await.map_err(|error| refused(&error.into()))?;
         networks.host = net.current_facts().await;
-        // `Init` opens the network again if the managers' port is another one.
+        // `Init` opens the network again if the request changes the managers' port.
         drop(net);
         let spec = settings(request.spec)?;
         let (ids, now) = (&mut IdSource::system(), Timestamp::now());

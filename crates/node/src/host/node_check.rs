@@ -1,4 +1,4 @@
-//! Looks for faults of a running node and of its ways to others, for `swarm doctor`.
+//! Checks a running node and its network paths to other nodes, for `swarm doctor`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

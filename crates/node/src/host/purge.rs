@@ -36,8 +36,8 @@ pub enum Purge {
 ///
 /// # Errors
 ///
-/// [`NodeError::Taken`] while a daemon runs, [`NodeError::Containerd`] when containerd cannot be
-/// asked for the containers; else what could not be removed.
+/// [`NodeError::Taken`] while a daemon runs, [`NodeError::Containerd`] when containerd cannot be asked
+/// for the containers; otherwise the error of the removal that failed.
 pub async fn purge(options: &Options, mut told: impl FnMut(Purge)) -> Result<(), NodeError> {
     let _only = InstanceLock::claim()?;
     let path = socket::path(options);

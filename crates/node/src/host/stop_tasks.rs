@@ -1,7 +1,7 @@
 //! `swarm daemon --stop-tasks`: ends the tasks of this host in order, before it shuts down.
 //!
-//! The daemon cannot tell a shutdown of the host from its own stop. A systemd unit of its own calls
-//! this while the daemon still runs, and only at a shutdown.
+//! The daemon cannot distinguish a shutdown of the host from its own stop. A separate systemd unit runs
+//! this command while the daemon still runs, and only at a shutdown.
 
 use std::time::Duration;
 

@@ -100,9 +100,9 @@ impl ManagerParts {
         Ok(Some(manager))
     }
 
-    /// Waits until the other managers admit a new one. If they refuse, the manager stops and
-    /// `node.toml` goes. If their answer is lost, they may count its vote. A vote that is counted but
-    /// never given can stop the cluster, so the manager stays.
+    /// Waits until the raft group admits this new manager. After a refusal, the manager stops and
+    /// `node.toml` is removed. If the answer is lost, the manager keeps running: the group may list it
+    /// as a voter, and a missing voter can cost the quorum.
     async fn admitted(mut self, daemon: &Daemon, join: RaftJoin) -> Result<Self, NodeError> {
         let admitted = daemon.unless_stopping(join.within(raft_join::ADMISSION)).await;
         let Err(error) = admitted.and_then(|admitted| admitted) else { return Ok(self) };
@@ -112,7 +112,8 @@ impl ManagerParts {
         }
         let raft = self.raft.clone();
         self.stop().await;
-        // The others may have admitted the manager while it stopped. The next start then continues.
+        // Keep `node.toml` if the raft group may have admitted this manager. The next start completes
+        // the join.
         if !matches!(error, NodeError::Stopping) && raft_join::undecided(&error, &raft).is_none() {
             NodeConfig::end(daemon.dir.path())?;
         }
@@ -122,7 +123,7 @@ impl ManagerParts {
     /// Stops the manager and its store. Transfers the leadership before, so that writes need not wait
     /// for an election.
     pub(crate) async fn stop(self) {
-        // The other managers vote over this manager's port.
+        // Transfer leadership before the server stops: the election needs this manager's port.
         if let Err(error) = self.raft.hand_over(Instant::now() + self.raft.hand_over_time()).await {
             tracing::warn!(%error, "no other manager leads yet");
         }

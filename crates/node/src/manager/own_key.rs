@@ -31,7 +31,7 @@ pub(crate) const LOOK_UNSETTLED: Duration = Duration::from_secs(5);
 pub(crate) struct OwnKey {
     pub(crate) file: SealedCertificates,
     pub(crate) authority: Authority,
-    /// Credentials of the manager; those of its node until it has a key of its own.
+    /// Credentials of the manager. They equal the node's credentials until the manager has its own key.
     pub(crate) credentials: Credentials,
 }
 
@@ -55,8 +55,8 @@ impl OwnKey {
     /// Uses the key that the cluster knows, and keeps its certificate valid. With autolock
     /// (`is_locked`) it also replaces a key that is missing or sealed with an older store key.
     ///
-    /// `node` comes from the session, because the manager's own replica may be behind. Returns
-    /// false while a key change is unfinished and no session tells which key the cluster knows.
+    /// `node` comes from the session, because the manager's own replica may be behind. Returns false
+    /// while a key change is unfinished and the node has no session to learn the cluster's key from.
     pub(crate) async fn follow(
         &self,
         sealer: &Sealer,
@@ -70,8 +70,8 @@ impl OwnKey {
             let is_first = all.len() == 1 && !self.authority.has_manager_key();
             let is_settled = is_new && all.len() < 2 && !is_first;
             if all.len() > 1 || is_first {
-                // The cluster knows only one of these keys, and managers refuse the other one. Without
-                // a session the node cannot ask which, so it tries them in turn.
+                // Managers accept only the key that the cluster has stored. Without a session the node
+                // cannot ask which key that is, so it tries the keys in turn.
                 let shown = self.credentials.certificate().map(|it| it.fingerprint);
                 all.retain(|it| Some(it.certificate.fingerprint) != shown);
                 if is_first && all.is_empty() {

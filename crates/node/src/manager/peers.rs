@@ -22,8 +22,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long a manager may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// Updates the addresses of a manager: its own, if the host has another one, and those of the other
-/// managers, as the agent last knew them. The agent must not run.
+/// Updates this manager's address if the host's address has changed, and takes the addresses of its
+/// peers from the agent's last session. The agent must not run.
 pub(crate) async fn update(daemon: &Daemon, config: &mut NodeConfig) -> Result<(), NodeError> {
     let listened = config.listened(&daemon.options);
     let Part::Manager { advertise, managers } = &mut config.part else { return Ok(()) };

@@ -49,7 +49,7 @@ pub(crate) struct RaftJoin {
     addr: String,
     /// Managers that are known without the store, `HOST:PORT` each.
     known: Vec<String>,
-    /// File for the reason if this manager is a copy of another one.
+    /// File that records the refusal if this manager is a clone of an existing member.
     refused: PathBuf,
 }
 
@@ -92,8 +92,8 @@ impl RaftJoin {
         }
     }
 
-    /// Asks whenever the store seems to be no member. Returns when the cluster has removed the store
-    /// for good, with the manager that said so.
+    /// Asks to join whenever the store does not seem to be a member. Returns when the cluster has
+    /// removed the store permanently, with the manager that reported the removal.
     pub(crate) async fn keep(self) -> String {
         loop {
             if self.leads() {
@@ -145,8 +145,8 @@ impl RaftJoin {
         }
     }
 
-    /// Sends the address of this store to the other managers, if the members list another one.
-    /// Without this manager they may have no quorum to change the list.
+    /// Sends this store's address to its peers if the member list has an outdated address. Without this
+    /// manager, the peers may lack the quorum to update the list.
     async fn announce_address(&self) {
         let info = self.raft.info();
         if self.is_at_home(&info) || !info.members.contains_key(&info.member) {
@@ -166,8 +166,8 @@ impl RaftJoin {
         self.raft.give_way(why.to_owned());
     }
 
-    /// Asks one manager after the other until one adds the store. A silent manager does not delay
-    /// the next request for long.
+    /// Asks the managers in turn until a manager adds the store. A manager that does not answer delays
+    /// the next request only briefly.
     async fn ask_all(&self) -> Result<(), (String, Status)> {
         let members = self.raft.info().members;
         let others = members.values().filter(|member| member.node != self.node);
@@ -209,9 +209,9 @@ impl RaftJoin {
     }
 }
 
-/// Asks one manager after the other. A silent manager may be adding the store, so its request stays
-/// open while the next one is asked, and while managers that refused are asked again. Ends with the
-/// first manager that agrees or refuses for good, or with the last refusal.
+/// Asks the managers in turn. An unanswered request stays open, because that manager may be adding the
+/// store. Managers that refused are asked again. Returns the first success or permanent refusal, or
+/// else the last refusal.
 async fn first_to_agree<F>(
     managers: Vec<String>,
     ask: impl Fn(String) -> F,
@@ -313,7 +313,7 @@ mod tests {
         assert_eq!((refusals.get(), began.elapsed().as_secs()), (3, 2 * PATIENCE.as_secs()));
     }
 
-    /// Whether the store stays, after that answer of the others.
+    /// Whether the node keeps its store after the managers answered with `code`.
     fn stays(code: Code, raft: &Raft) -> bool {
         let (remote, why) = ("10.0.0.1:2377".to_owned(), String::new());
         undecided(&NodeError::NotAdmitted { remote, why, code }, raft).is_some()

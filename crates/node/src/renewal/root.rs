@@ -1,8 +1,8 @@
 //! Follows the rotation of the root certificate.
 //!
 //! First the node gets a certificate of the next root, which nodes that trust the present root accept
-//! too. Once all nodes have one, the managers name the next root, and the node trusts only that.
-//! After each step the node tells the managers in a new session.
+//! too. Once all nodes have one, the managers name the next root, and the node trusts only that. After
+//! each step the node reports its progress to the managers in a new session.
 
 use swarm_agent::AgentState;
 use swarm_crypto::ca::CertificateFiles;
@@ -14,7 +14,8 @@ use super::own;
 use crate::error::with_causes;
 use crate::identity::NodeIdentity;
 
-/// Compares root and issuer of this node with those that the managers want, and reports them.
+/// Compares this node's root and issuer with the cluster's desired root, and reports them to the
+/// managers.
 #[derive(Debug)]
 pub(crate) struct RootRotation {
     credentials: Credentials,

@@ -1,4 +1,4 @@
-//! Renewals by the node's own store and by others.
+//! Renewals of certificates, by the node's own manager and by remote managers.
 
 use swarm_crypto::ca::{NodeKey, RootCa};
 use swarm_crypto::{Identity, KeyFile};

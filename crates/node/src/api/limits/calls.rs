@@ -5,7 +5,7 @@
 pub(super) enum Call {
     /// It gives no power over the host.
     Free,
-    /// Only users of the host may make it. The text names what it does.
+    /// Refused for clients in containers. The text describes the call in the error message.
     OfHost(&'static str),
     /// Its first message decides.
     CreateContainer,
@@ -27,7 +27,8 @@ pub(super) enum Call {
 
 use Call::{Free, OfHost};
 
-/// What a stolen token or key of the cluster gives away is more than a container may have.
+/// Containers may not read tokens or keys of the cluster: with them, a container could escape its
+/// limits.
 const CLUSTER: Call = OfHost("a change of the nodes of the swarm");
 const KEYS: Call = OfHost("a key, token or setting of the swarm");
 /// Nodes start the image that has the right name, also for containers with power over the host.

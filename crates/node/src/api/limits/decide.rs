@@ -1,8 +1,8 @@
-//! Decides what the clients of this node's sockets may do with containers. Pure.
+//! Decides which container operations a client of this node's sockets may use. Does no I/O.
 //!
 //! Two things limit a client: the setting `containers` of the node, and whether the client is in a
-//! container itself. The second kind of client has no power over the host, unless the node allows that
-//! to tasks. Otherwise every tool that mounts the socket would be root on the host.
+//! container itself. A client in a container has no power over the host, unless the node allows that to
+//! tasks. Otherwise every tool that mounts the socket would be root on the host.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -91,7 +91,7 @@ pub(super) enum Wish<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Permission {
     Full,
-    /// What is made gets this value of [`CONTAINERS_LABEL`].
+    /// Allowed with limits. New objects get this value for [`CONTAINERS_LABEL`].
     Limited(&'static str),
 }
 

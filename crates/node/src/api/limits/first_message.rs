@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(super) struct Opened<T> {
     pub(super) message: T,
     parts: request::Parts,
-    /// What came with the message and follows it.
+    /// Bytes that were read past the end of the first message.
     after: Vec<u8>,
     body: Body,
 }

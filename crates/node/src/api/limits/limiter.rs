@@ -65,7 +65,8 @@ impl Limiter {
         })
     }
 
-    /// The request, or why it is refused. Marks what is made with limits.
+    /// Returns the request, or the reason to refuse it. Labels the objects that a limited client
+    /// creates.
     pub(super) async fn admit(&self, request: Request<Body>) -> Result<Request<Body>, Status> {
         let (policy, origin, sockets) = (self.policy, self.origin, &*self.sockets);
         let has_limits = !Limits { policy, origin, sockets, allowed: &self.allowed() }.are_none();
@@ -80,7 +81,8 @@ impl Limiter {
                 let task = task(request.message.spec.as_ref())?;
                 let permission = self.check(Wish::Create(&task))?;
                 if !request.message.network_of.is_empty() {
-                    // It could be that of the host. Even of another one, all of 127.0.0.1 is open.
+                    // Sharing a network counts as entering its container: the network may be the
+                    // host's, and it exposes all ports on 127.0.0.1.
                     let other =
                         Entered { of_service: false, ..self.entered(&request.message.network_of)? };
                     self.enter(&other, false)?;
@@ -191,7 +193,8 @@ impl Limiter {
         let new = task(spec.as_deref())?;
         let old = self.task_of(id);
         let permission = match &old {
-            // Tools scale services of others, whose containers stay as they are.
+            // A tool may scale a service that it did not create, because the container spec does not
+            // change.
             Some(old) if is_same(old, &new, |secret| self.is_of_contained(secret)) => {
                 match old.container().and_then(value) {
                     Some(CONTAINED) => Permission::Limited(CONTAINED),
@@ -261,7 +264,7 @@ impl Limiter {
         self.container(id).ok_or_else(missing)
     }
 
-    /// A container of this node, or on a manager one of any node.
+    /// Finds a container of this node. A manager also finds containers of other nodes.
     fn container(&self, id: TaskId) -> Option<Entered> {
         let labels = |task: &TaskSpec| task.container().map(|it| it.labels.clone());
         if let Some(spec) = self.containers.spec(id) {
@@ -314,7 +317,7 @@ fn mark(spec: Option<&mut v1::TaskSpec>, permission: Permission) {
     }
 }
 
-/// Gives a volume or secret the label of those that clients in containers made, or takes it away.
+/// Sets or removes the label that marks a volume or secret as created by a client in a container.
 fn label(labels: &mut BTreeMap<String, String>, is_of_contained: bool) {
     labels.remove(CONTAINERS_LABEL);
     if is_of_contained {

@@ -1,8 +1,8 @@
 //! Limits what the clients of this node's sockets may do with the host.
 //!
-//! - [`calls`]: the table of all calls, and what each asks for.
-//! - [`decide`]: who may do what.
-//! - [`limiter`]: reads what a call asks for, and checks it.
+//! - [`calls`]: the table of all calls, with the permission that each needs.
+//! - [`decide`]: the permissions of each kind of client.
+//! - [`limiter`]: checks a request against these permissions.
 //! - [`first_message`]: reads the settings in a request.
 //!
 //! Every call passes the [`Limiter`] before it reaches its service.
@@ -49,7 +49,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let next = self.services.clone();
-        // The one that is ready makes the call.
+        // Call the service that `poll_ready` was called on, not its clone.
         let (mut services, limiter) =
             (std::mem::replace(&mut self.services, next), self.limiter.clone());
         Box::pin(async move {
