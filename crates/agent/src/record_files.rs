@@ -43,7 +43,7 @@ impl<T: Message + Default> RecordFiles<T> {
         Ok(records)
     }
 
-    /// Whether there is a record, also one that cannot be read.
+    /// Whether the record's file exists, even if it is unreadable.
     pub(crate) fn has(&self, id: &str) -> bool {
         self.dir.join(id).exists()
     }

@@ -283,7 +283,8 @@ impl ContainerOutput {
 }
 
 impl ContainerSender {
-    /// Waits until there is room for a message. False when the container takes no more. Can be cancelled.
+    /// Waits until there is room for a message. Returns false if the container's input is closed.
+    /// Cancel safe.
     pub async fn has_room(&self) -> bool {
         self.0.reserve().await.is_ok()
     }

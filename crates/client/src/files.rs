@@ -35,7 +35,7 @@ impl Client {
     }
 
     /// Reads a file or directory of a container as a tar. `None` means the whole root file system,
-    /// without what is mounted there.
+    /// without mounts.
     ///
     /// # Errors
     ///

@@ -46,7 +46,7 @@ where
     let (sender, receiver) = mpsc::channel(IN_FLIGHT);
     let mut call = std::pin::pin!(call(ReceiverStream::new(receiver)));
     tokio::select! {
-        // A refusal needs no more of the source, which may never come.
+        // Return an early refusal at once: reading the rest of the source could block forever.
         answer = &mut call => Ok(answer),
         sent = send(source, first, chunk, sender) => {
             sent?;

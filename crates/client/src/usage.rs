@@ -13,7 +13,7 @@ pub struct Usage {
     pub task: Option<TaskId>,
     /// The node; `None` for the asked one.
     pub node: Option<NodeId>,
-    /// Oldest first. Periods in which nothing ran are left out.
+    /// Oldest first. Periods without a running task are left out.
     pub points: Vec<UsagePoint>,
 }
 

@@ -53,8 +53,8 @@ impl Client {
         self.watch(kinds, None).await
     }
 
-    /// What the managers know of the time since `since`, oldest first, then an empty list, and then all later
-    /// events.
+    /// Streams the stored events since `since`, oldest first. An empty list marks their end, and live
+    /// events follow.
     ///
     /// # Errors
     ///

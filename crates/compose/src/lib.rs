@@ -6,7 +6,7 @@
 //! [`change`] says for each service whether a deploy creates, updates or leaves it. [`Objects`] writes
 //! files for services that exist.
 //!
-//! Pure: files and variables come from a [`Host`], and nothing here speaks to a cluster.
+//! Pure: files and variables come from a [`Host`], and this crate never calls a cluster.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! Docker's API for a swarm and its tasks, as the stock clients speak it.
+//! Docker's API for a swarm and its tasks, compatible with the stock clients.
 //!
 //! [`serve`] answers on a socket and, for clients with a certificate, over TCP. A second socket only
 //! answers reads. Its handlers call one node: the control API of the cluster, and the services of the

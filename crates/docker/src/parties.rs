@@ -68,8 +68,8 @@ impl Drop for Place {
     }
 }
 
-/// Whether the connected process is in a container whose control group is below `parent`. True if nobody
-/// knows, since the process has ended.
+/// Whether the connected process is in a container whose control group is below `parent`. Also true if
+/// the process has ended, because its control group is then unknown.
 #[must_use]
 pub fn is_in_container(stream: &UnixStream, parent: &str) -> bool {
     is_within(&party(stream), parent)
@@ -90,7 +90,8 @@ fn party(stream: &UnixStream) -> String {
     group.unwrap_or_else(|| format!("user {}", peer.uid()))
 }
 
-/// Whether the process that connected has ended. False before Linux 6.5, which cannot tell.
+/// Whether the process that connected has ended. Always false before Linux 6.5, which lacks
+/// `SO_PEERPIDFD`.
 fn has_ended(stream: &UnixStream) -> bool {
     match getsockopt(stream, PeerPidfd) {
         Ok(process) => {

@@ -40,7 +40,7 @@ pub struct Listeners {
     pub read_only: Option<UnixListener>,
     /// The port for clients with a certificate.
     pub port: Option<TcpPort>,
-    /// Control group above those of this node's containers.
+    /// The parent control group of this node's containers.
     pub containers: String,
 }
 

@@ -46,8 +46,8 @@ pub fn metric_family<const N: usize>(
     family
 }
 
-/// Services and nodes are left out while this manager hears no leader with a quorum: its replica may
-/// be old, and other managers report the present state.
+/// Services and nodes are left out while this manager has no contact with a leader that has a quorum:
+/// its replica may be old, and other managers report the present state.
 pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
     let (snapshot, is_fit) = (core.raft.snapshot(), core.is_fit());
     let mut families = vec![

@@ -1,9 +1,9 @@
 //! Images and containers of one node, through containerd.
 //!
 //! A [`Runtime`] is a cheap handle on one containerd and one of its namespaces. Every call can be
-//! repeated with the same arguments and continues where the earlier one stopped. Every request has
-//! a deadline. While containerd restarts, calls fail with [`Error::Unavailable`] and containers
-//! keep running.
+//! repeated with the same arguments and continues where the earlier call stopped. Every request has a
+//! deadline. While containerd restarts, calls fail with [`Error::Unavailable`] and containers keep
+//! running.
 //!
 //! This crate knows no services or tasks. Its callers decide which containers run.
 //!

@@ -19,7 +19,7 @@ const PLACE: &str = ".image";
 /// The directories of a snapshot, as overlayfs stacks them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Layers {
-    /// The directory that the container writes to, and the one that overlayfs needs for that.
+    /// The upper directory and the work directory of overlayfs.
     own: Option<(PathBuf, PathBuf)>,
     /// Topmost first.
     below: Vec<PathBuf>,
@@ -46,12 +46,12 @@ impl Layers {
         })
     }
 
-    /// The image alone, without what the container wrote.
+    /// Only the layers of the image, without the container's changes.
     pub(crate) fn image(self) -> Self {
         Self { own: None, ..self }
     }
 
-    /// The image and what the container wrote, read-only. This is safe while the container runs.
+    /// The image with the container's changes, read-only. This is safe while the container runs.
     pub(crate) fn read_only(mut self) -> Self {
         self.below.splice(0..0, self.own.take().map(|(upper, _)| upper));
         self
@@ -75,8 +75,8 @@ impl Layers {
         vec![Mount { r#type: kind, source, options, ..Mount::default() }]
     }
 
-    /// Mounts them in a mount namespace that only this thread has. Use the thread for nothing else
-    /// afterwards. `dir` exists or can be made.
+    /// Mounts the layers in a new mount namespace of the calling thread. Do not reuse the thread
+    /// afterwards. `dir` must exist, or it must be possible to create it.
     pub(crate) fn mount(&self, dir: &Path) -> io::Result<OwnedFd> {
         let place = dir.join(PLACE);
         fs::create_dir_all(&place)?;

@@ -42,9 +42,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command that other programs call. Shells call `complete`. The others outlive the daemon:
-/// `log-writer DIR`, which containerd calls for a container's output, `dns RUN_DIR`, and
-/// `docker-socket PATH`. `None` for any other command.
+/// Runs a command that other programs call. Shells call `complete`. Three helpers outlive the daemon:
+/// `log-writer DIR`, which containerd calls for a container's output, `dns RUN_DIR`, and `docker-socket
+/// PATH`. `None` for any other command.
 fn run_helper(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let name = args.next()?;
     if name == "log-writer" {

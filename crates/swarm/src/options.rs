@@ -188,7 +188,7 @@ fn at(command: Words, path: &str, change: impl FnOnce(Words) -> Words) -> Words 
     command.mut_subcommand(first, |sub| at(sub, rest, change))
 }
 
-/// The words of the command, and what was given to it.
+/// The full name of the innermost subcommand, and its arguments.
 fn innermost(matches: &ArgMatches) -> (String, &ArgMatches) {
     let (mut path, mut leaf) = (Vec::new(), matches);
     while let Some((name, below)) = leaf.subcommand() {

@@ -1,7 +1,7 @@
-//! Finds what changed on the page since a browser last heard of it.
+//! Finds the changes of the page since the version that a browser has.
 //!
-//! The page has a few parts with items in each. Every item and every list knows the version of the
-//! page that changed it, so the server need not remember what it sent to whom.
+//! The page has a few parts with items in each. Every item and every list records the version of its
+//! last change, so the server keeps no state for each browser.
 
 use std::collections::HashMap;
 
@@ -37,7 +37,7 @@ pub(crate) struct Page {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Versioned {
     part: Part,
-    /// When the order of the items changed, or one of them.
+    /// The last version in which an item or the order of the items changed.
     changed: u64,
     /// The same for each item.
     items: Vec<u64>,
@@ -55,7 +55,8 @@ impl Page {
         Self { version, parts: parts.into_iter().map(versioned).collect() }
     }
 
-    /// The next version; `None` if nothing changed. The parts are the same, in the same order.
+    /// The next version; `None` if the page is unchanged. `parts` must list the same parts in the same
+    /// order each time.
     pub(crate) fn next(&self, parts: Vec<Part>) -> Option<Self> {
         let version = self.version + 1;
         let parts: Vec<Versioned> = self

@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     pub(crate) recovers: bool,
     /// The tasks that the page shows, by service and slot.
     of_service: HashMap<ServiceId, Vec<(TaskId, Look)>>,
-    /// The same tasks by node; `None` has those that wait for one.
+    /// The same tasks by node. Unassigned tasks have the key `None`.
     on_node: HashMap<Option<NodeId>, Vec<(TaskId, Look)>>,
 }
 
@@ -249,7 +249,7 @@ impl Cluster {
         Some(UpdateProgress { replaced: replaced.min(row.desired), all: row.desired, goes_back })
     }
 
-    /// Why a node needs attention; empty for one that does not.
+    /// Why a node needs attention; empty for a healthy node.
     pub(crate) fn trouble(&self, node: &Node) -> String {
         match node.status.state {
             NodeState::Ready if self.managers.standing(node) == Some(Standing::Unreachable) => {
@@ -264,7 +264,7 @@ impl Cluster {
     }
 }
 
-/// The state of each task that is shown: those that have not ended, and the last one of each slot if
+/// The tasks to show, with their states: all tasks that have not ended, and the last task of a slot if
 /// it failed.
 fn looks(tasks: &HashMap<TaskId, Task>, now: Timestamp) -> Vec<(&Task, Look)> {
     let place = |task: &Task| (task.service(), task.slot, task.node.filter(|_| task.slot == 0));

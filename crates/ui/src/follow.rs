@@ -1,6 +1,6 @@
-//! Keeps the page like the cluster while somebody looks at it.
+//! Keeps the page up to date while a browser is connected.
 //!
-//! One task reads the state for all browsers. The events of the manager tell when to read it again.
+//! One task reads the state for all browsers. It reads the state again after the manager's events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::view::events::Feed;
 /// took, so that many changes in a large cluster cost little CPU.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
 const SHARE: u32 = 100;
-/// How often CPU and memory of the nodes are read, and how long the task goes on when nobody looks.
+/// Interval for reading CPU and memory of the nodes. The task also ends after this time without a
+/// browser.
 const MINUTE: Duration = Duration::from_secs(60);
 /// Age of the oldest events on a new page.
 const PAST_NS: i64 = 2 * 24 * 3600 * 1_000_000_000;
@@ -28,7 +29,7 @@ const RETRY: Duration = Duration::from_secs(2);
 /// How long a browser may have to wait for the first page.
 const FIRST: Duration = Duration::from_secs(10);
 
-/// What browsers show, and what it was made of.
+/// The rendered page, and the state from which it was rendered.
 #[derive(Debug)]
 pub(crate) struct Shown {
     pub(crate) page: Arc<Page>,
@@ -47,7 +48,7 @@ pub(crate) struct Follower {
     wanted: Notify,
 }
 
-/// What the task keeps from one read to the next.
+/// State that the task keeps between two reads.
 #[derive(Default)]
 struct State {
     cluster: Arc<Cluster>,
@@ -91,7 +92,7 @@ impl Follower {
         }
     }
 
-    /// Publishes a page after each change. Returns when nobody looks any more.
+    /// Publishes a page after each change. Returns when no browser is connected.
     async fn follow(&self, state: &mut State) -> Result<(), ClientError> {
         let past = || Timestamp(Timestamp::now().0 - PAST_NS);
         let since = state.feed.last().map_or_else(past, |last| Timestamp(last.0 + 1));

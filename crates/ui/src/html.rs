@@ -48,7 +48,7 @@ impl Html {
     }
 }
 
-/// Escapes what is written to it. Also works within quoted attributes.
+/// A writer that escapes HTML. The result is also safe within quoted attributes.
 struct Text<'a>(&'a mut String);
 
 impl Write for Text<'_> {

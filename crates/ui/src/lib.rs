@@ -1,4 +1,4 @@
-//! The web page of a manager, which `swarm ui` opens. It shows the cluster and changes nothing.
+//! The web page of a manager, which `swarm ui` opens. The page is read-only.
 //!
 //! The server renders everything. [`follow`] reads the [`cluster`] after each event, [`view`] makes
 //! markup of it, and [`changes`] finds the parts that a browser lacks. `assets/script.js` puts them
@@ -38,7 +38,7 @@ use tokio_util::task::TaskTracker;
 use follow::Follower;
 use sessions::Sessions;
 
-/// Port of the page, unless another one is asked for or a process of the host has it.
+/// Default port of the page.
 const PORT: u16 = 2378;
 /// Streams to browsers at a time. A page has one, and a second one for the details that are open.
 const MOST_STREAMS: usize = 128;
@@ -51,7 +51,7 @@ pub enum OpenError {
     /// The node has no manager that could show the cluster.
     #[error(transparent)]
     Cluster(#[from] ClientError),
-    /// The address stands for all networks of the host.
+    /// The address is a wildcard, such as 0.0.0.0.
     #[error(
         "the page would be open to every network of this host: name one address instead of {0}"
     )]
@@ -166,7 +166,7 @@ impl Ui {
         });
         tokio::select! {
             () = connections::serve(connections, &self.running, &self.stopping) => {}
-            // Nobody can open the port again before it is closed.
+            // Hold the lock until the port is closed, so that a new `swarm ui` does not find it in use.
             _ports = self.unused(address) => {}
         }
     }
@@ -196,7 +196,7 @@ impl Ui {
     }
 }
 
-/// Opens the port. Without an address, any free one of this host if [`PORT`] is taken.
+/// Opens the port. Without an address, uses [`PORT`] on the loopback, or a free port if that is taken.
 async fn listen(address: Option<SocketAddr>) -> Result<(TcpListener, SocketAddr), OpenError> {
     let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let wanted = address.unwrap_or(local(PORT));

@@ -2,10 +2,10 @@
 //!
 //! Every site that a user visits can send requests to this port. So a request needs the cookie of a
 //! session, which browsers only send from the page itself, and an IP address or `localhost` as host:
-//! the name of another site may be made to lead here.
+//! DNS rebinding could point the name of another site to this port.
 //!
-//! Browsers send cookies to all ports of a host. So the page has a path that nobody can guess, and
-//! the cookie belongs to that path: `/INVITATION/`.
+//! Browsers send cookies to all ports of a host. So the page has a random path, and the cookie belongs
+//! to that path: `/INVITATION/`.
 
 use std::convert::Infallible;
 use std::io::Write;
@@ -30,7 +30,7 @@ use crate::view::detail::Subject;
 use crate::view::{document, notice};
 use crate::{Ui, detail};
 
-/// Headers of every answer. Nothing is loaded from elsewhere, and the markup has no scripts.
+/// Headers of every answer. They forbid resources from other origins and inline scripts.
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",

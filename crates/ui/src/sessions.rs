@@ -1,5 +1,5 @@
-//! Who may see the page: whoever opens an address that `swarm ui` printed, once and in time, until
-//! the session ends.
+//! Sessions of the page. An address that `swarm ui` printed starts a session. The address works once
+//! and expires.
 //!
 //! Pure: callers pass the time, and ids from [`swarm_types::IdSource`], which have 129 random bits.
 
@@ -88,7 +88,7 @@ impl fmt::Debug for Sessions {
     }
 }
 
-/// Takes the same time wherever the texts differ, so that nobody can guess one character after the other.
+/// Compares in constant time, so that an attacker cannot guess the id character by character.
 fn is_same(id: &SessionId, text: &str) -> bool {
     let (id, text) = (id.as_str().as_bytes(), text.as_bytes());
     id.len() == text.len() && id.iter().zip(text).fold(0, |all, (a, b)| all | (a ^ b)) == 0

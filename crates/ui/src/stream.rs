@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::follow::{Shown, Updates};
 
-/// How often a browser hears that the connection works.
+/// Interval of keep-alive events to the browser.
 const TICK: Duration = Duration::from_secs(15);
 
 /// An event. Markup has no newlines, so it is one line.
@@ -43,7 +43,7 @@ pub(crate) async fn changes(
     }
 }
 
-/// Tells the browser that the connection works. Returns when the session has ended.
+/// Sends keep-alive events to the browser. Returns when the session has ended.
 pub(crate) async fn ticks(sender: &Sender, lasts: impl Fn() -> bool) {
     while lasts() && sender.send(event(Some("tick"), "")).await {
         sleep(TICK).await;

@@ -53,8 +53,8 @@ impl App {
         }
     }
 
-    /// What the installers of its packages run. Each start of a Python program takes 0.5 s of CPU time
-    /// instead of 0.1 s when its modules are not compiled.
+    /// The commands that the install scripts of its packages would run. Each start of a Python program
+    /// takes 0.5 s of CPU time instead of 0.1 s when its modules are not compiled.
     const fn installed(self) -> &'static [&'static str] {
         match self {
             Self::Redis | Self::Nginx => &[],

@@ -46,7 +46,7 @@ fn pool() -> impl Iterator<Item = Ipv4Network> {
     starts.filter_map(|start| Ipv4Network::new(Ipv4Addr::from_bits(start), PREFIX).ok())
 }
 
-/// The address `fixed`, or the first one that no container has.
+/// Returns `fixed` if it is given, otherwise the first free address.
 pub(super) fn free_address(
     config: &IpamConfig,
     fixed: Option<Ipv4Addr>,

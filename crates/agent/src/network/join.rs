@@ -30,7 +30,7 @@ impl Networks {
     ///
     /// # Errors
     ///
-    /// [`LocalNetworkError`]; nothing is left then.
+    /// [`LocalNetworkError`]. A failed call leaves no part of the network behind.
     pub async fn create(&self, spec: NetworkSpec) -> Result<Network, LocalNetworkError> {
         let mut used: Vec<Ipv4Network> =
             self.shared.received().networks.values().map(|network| network.subnet).collect();
@@ -51,8 +51,8 @@ impl Networks {
         self.shared.local.remove(id)
     }
 
-    /// The name of the network that a container asks for by name or id; `None` if there is none. A name
-    /// that this node does not know may be one of the cluster.
+    /// Resolves the name or id of a network to its name; `None` if there is no such network. An unknown
+    /// name may belong to a network of the cluster.
     pub(crate) fn name_of(&self, wanted: &str) -> Option<String> {
         let local = self.shared.local.find(wanted).map(|network| network.spec.annotations.name);
         let in_cluster = self.shared.attachments().is_some();
@@ -64,7 +64,7 @@ impl Networks {
         self.shared.local.keep_only(running);
     }
 
-    /// Gives a container its addresses on networks, in this order. It keeps those that it has.
+    /// Assigns a container an address on each network, in the given order. Existing addresses stay.
     ///
     /// # Errors
     ///

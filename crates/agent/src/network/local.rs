@@ -166,7 +166,8 @@ impl LocalNetworks {
         Ok(())
     }
 
-    /// Gives a container an address, or the one that it has already. `names` resolve to it.
+    /// Assigns a container an address, or returns its existing address. `names` resolve to that
+    /// address.
     pub(super) fn join(
         &self,
         id: NetworkId,

@@ -172,7 +172,7 @@ impl Networks {
     ///
     /// # Errors
     ///
-    /// What the kernel or the disk refused; call again.
+    /// When a call to the kernel or a write to the disk fails. The call can be repeated.
     pub async fn leave_cluster(&self) -> Result<(), NetError> {
         *self.shared.attachments() = None;
         *self.shared.received() = Received::default();

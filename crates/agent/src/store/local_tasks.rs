@@ -31,7 +31,7 @@ pub struct LocalTask {
 pub struct Attempts {
     /// Tasks that ended without an order.
     pub ended: u64,
-    /// Those of them that ran out of memory.
+    /// Number of these tasks that ran out of memory.
     pub out_of_memory: u64,
 }
 

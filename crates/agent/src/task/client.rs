@@ -1,8 +1,8 @@
 //! Tasks that live as long as a client is attached to them: those of `swarm run --like`.
 //!
-//! The node starts such a task when its client is there, so that no output is lost, and no command runs
-//! whose user has given up. It ends the task when the client is gone, whether the client was killed or
-//! the connection to it broke.
+//! The node starts such a task only after its client has attached. So no output is lost, and a
+//! cancelled command never runs. It ends the task when the client is gone, whether the client was
+//! killed or the connection to it broke.
 
 use std::time::Duration;
 

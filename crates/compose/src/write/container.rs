@@ -57,7 +57,8 @@ pub(super) fn service(container: &ContainerSpec, label: Option<&String>) -> Serv
     }
 }
 
-/// The image as a file named it, unless another one or a certain build of it runs.
+/// The image as the original compose file spelled it, if that name equals `running`. Otherwise
+/// `running`.
 fn image(running: &str, label: Option<&String>) -> String {
     let is_same = |label: &&String| {
         let (running, label) = (running.parse::<ImageRef>(), label.parse::<ImageRef>());

@@ -28,7 +28,7 @@ use crate::{IMAGE_LABEL, NAMESPACE_LABEL};
 
 pub use names::file_name;
 
-/// Folder of the files with the data of configs, beside the compose files.
+/// Folder for the data of configs, relative to the compose files.
 pub const CONFIGS: &str = "configs";
 
 /// Objects of a swarm.

@@ -8,7 +8,7 @@ pub(super) struct Named {
     pub(super) key: String,
     /// The full name; empty if key and stack imply it.
     pub(super) name: String,
-    /// The object belongs to no stack, or to another one.
+    /// The object is not part of this stack.
     pub(super) external: bool,
 }
 
@@ -31,7 +31,8 @@ impl<'a> Names<'a> {
             return Named { key: key.to_owned(), name: String::new(), external };
         }
         let mut key = file_name(full);
-        // `back` of no stack beside `shop_back`, whose key is `back`.
+        // Keys can collide: an external `back` and the stack's own `shop_back` both have the key
+        // `back`.
         while self.own.contains(format!("{prefix}{key}").as_str()) {
             key.push_str("-external");
         }

@@ -16,7 +16,7 @@ use crate::Member;
 /// Stack, service, and the name that commands accept for the task.
 type Place = [String; 3];
 
-/// Counters of one place. Two tasks share it while one replaces the other.
+/// Counters of a slot. During an update, the old and the new task share them.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Usage {
     restarts: u64,

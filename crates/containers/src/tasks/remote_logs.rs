@@ -119,8 +119,8 @@ impl Left {
     }
 }
 
-/// How long to wait for a node. One that is known to be down must not delay the lines of other tasks, unless
-/// the caller waits for more lines anyway.
+/// How long to wait for a node. A node that is down must not delay the lines of other tasks, unless the
+/// caller follows the log anyway.
 const fn patience(is_down: bool, follow: bool) -> Duration {
     if is_down && !follow { Duration::ZERO } else { ANSWER }
 }

@@ -69,14 +69,14 @@ pub(crate) async fn record(local: LocalNode) {
     }
 }
 
-/// The usage of these tasks. Those of nodes that do not answer are left out.
+/// The usage of these tasks. Tasks on nodes that do not answer are left out.
 pub(super) async fn of_tasks(local: &LocalNode, places: Places) -> Vec<v1::Usage> {
     let mut usage = local.usage.of(&places.here);
     usage.extend(of_others(local, places.elsewhere.into_iter()).await);
     usage
 }
 
-/// The usage of each node as a whole, without those that do not answer.
+/// The total usage of each node. Nodes that do not answer are left out.
 pub(super) async fn of_nodes(cluster: &Cluster) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
     let others = raft.snapshot().nodes().map(|node| (node.id, Vec::new())).collect::<Vec<_>>();
@@ -103,7 +103,7 @@ async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1
     let request = remote.request(v1::UsageRequest { tasks: tasks.clone() })?;
     let mut client = remote.client();
     let mut usage = client.usage(request).await?.into_inner().usage;
-    // A hostile node could send those of other tasks, or more than there can be.
+    // A hostile node could report tasks that it was not asked about, or too many points.
     usage.retain(|it| match tasks.is_empty() {
         true => it.task.is_empty(),
         false => tasks.contains(&it.task),
@@ -119,7 +119,7 @@ async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1
 }
 
 impl UsageHistory {
-    /// Adds a point for each running task, and forgets what is older than an hour.
+    /// Adds a point for each running task, and drops points older than an hour.
     fn add(&self, counts: impl Iterator<Item = Counts>, now: SystemTime) {
         let mut series = self.lock();
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -146,7 +146,7 @@ impl UsageHistory {
         });
     }
 
-    /// Those of the tasks that ran here within the hour.
+    /// The usage of the given tasks, if they ran on this node within the last hour.
     fn of(&self, tasks: &[TaskId]) -> Vec<v1::Usage> {
         let series = self.lock();
         let known = tasks.iter().filter_map(|task| Some((*task, series.get(task)?)));

@@ -1,4 +1,4 @@
-//! `/networks`: networks of the cluster, those of this node, and the predefined ones of each node.
+//! `/networks`: the cluster's networks, this node's local networks, and the predefined networks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -78,7 +78,7 @@ fn is_predefined(network: &Value) -> bool {
     network["Scope"] == "local" && json::node_networks().iter().any(|it| it["Id"] == network["Id"])
 }
 
-/// Networks that a service names or a task is on, by id, and those that a container of this node names.
+/// The networks that are in use by a service, a task, or a container of this node.
 async fn used(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     let mut used = used_here(api).await?;
     let (services, tasks) = match api.client.services(Consistency::Stale).await {
@@ -100,7 +100,7 @@ async fn used(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     Ok(used)
 }
 
-/// Networks that the containers of this node name, also those that do not run.
+/// The networks that this node's containers use, including stopped containers.
 async fn used_here(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     let containers = api.client.containers().await?;
     let requests = containers.into_iter().filter_map(|it| it.container?.request);

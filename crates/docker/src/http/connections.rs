@@ -22,8 +22,8 @@ pub(crate) const MOST_CONNECTIONS: usize = 1024;
 /// How long a caller may take to send the head of a request.
 const HEAD_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Serves the connections of one listener concurrently. Each listener has its own limit, so that a
-/// busy one does not block the others. A connection comes with the function that answers its
+/// Serves the connections of one listener concurrently. Each listener has its own limit, so that a busy
+/// listener blocks only its own clients. A connection comes with the function that answers its
 /// requests, and with a value that is dropped at its end.
 pub async fn serve<C, A, F, P>(
     connections: impl Stream<Item = (C, A, P)>,

@@ -1,4 +1,4 @@
-//! HTTP as Docker's clients speak it: versions in paths, error bodies, and streams. The web page of
+//! Docker's conventions for HTTP: versions in paths, error bodies, and streams. The web page of
 //! managers uses [`connections`] and [`stream`] too.
 
 pub(crate) mod body;

@@ -1,11 +1,12 @@
-//! What one spec says and another one does not.
+//! Finds the settings of a service that are lost in its compose file.
 
 use serde_json::Value;
 use swarm_types::text::ellipsis;
 
 /// Lists whose order matters.
 const ORDERED: [&str; 3] = ["Args", "Command", "Test"];
-/// Values that may differ: names and images are written in another way, the others are chosen anew.
+/// Fields that may differ: names and images are spelled differently here, and the rest is generated
+/// again.
 const DIFFERENT: [&str; 6] = [
     "ContainerSpec.Image",
     "ForceUpdate",

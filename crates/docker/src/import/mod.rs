@@ -28,7 +28,8 @@ use crate::view::with_defaults;
 pub use nodes::ImportedNode;
 pub use volumes::{ImportedVolume, unplaced_volumes, volumes};
 
-/// Label of a service that `swarm import` has stopped. Its previous spec is the one to import.
+/// Label of a service that `swarm import` has stopped. The import reads such a service from its
+/// previous spec.
 pub const STOPPED_LABEL: &str = "swarm.import.stopped";
 /// Name of the stack for services that belong to none.
 const STANDALONE: &str = "standalone";
@@ -76,7 +77,7 @@ pub struct StackFile {
     pub stack: String,
     /// The file.
     pub text: String,
-    /// What a deploy of the file does not do, by name.
+    /// Settings that a deploy of the file would lose or refuse.
     pub warnings: Vec<String>,
 }
 
@@ -89,7 +90,7 @@ impl StackFile {
 }
 
 impl Import {
-    /// Reads the answers. Leaves out what it does not understand, with a warning.
+    /// Reads the answers. Skips each unreadable object with a warning.
     #[must_use]
     pub fn read(answers: &Answers) -> Self {
         let mut import = Self { nodes: nodes::nodes(answers), ..Self::default() };
@@ -226,7 +227,8 @@ impl Import {
         stacks.map(file).collect()
     }
 
-    /// Compares what a deploy of a file would create with the answers.
+    /// Reads the file as a deploy does, and returns a warning for each difference from Docker's
+    /// answers.
     fn check(&self, stack: &str, text: &str) -> Vec<String> {
         let files = ConfigFiles(&self.objects.configs);
         let source = Source { name: format!("{stack}.yml"), text: text.as_bytes().to_vec() };
@@ -303,7 +305,7 @@ fn predefined(answers: &Answers) -> BTreeMap<&str, &str> {
     all.filter(|(_, name)| PREDEFINED.contains(name)).collect()
 }
 
-/// Replaces the ids of predefined networks, which are others here, by their names.
+/// Replaces the ids of predefined networks by their names, because the ids differ in this cluster.
 fn name_predefined(spec: &mut Value, predefined: &BTreeMap<&str, &str>) {
     for network in rows_mut(spec, "/TaskTemplate/Networks") {
         if let Some(target) = network.get_mut("Target")

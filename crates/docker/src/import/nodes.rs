@@ -1,4 +1,4 @@
-//! The nodes of the other swarm, and the constraints that name them.
+//! The nodes of the Docker swarm, and the constraints that name them.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(super) fn nodes(answers: &Answers) -> Vec<ImportedNode> {
     rows(&answers.nodes).map(node).collect()
 }
 
-/// Replaces ids of nodes in constraints by host names: the ids are others here.
+/// Replaces node ids in constraints by host names, because the ids differ in this cluster.
 pub(super) fn localize(spec: &mut Value, nodes: &[ImportedNode]) {
     for constraint in rows_mut(spec, CONSTRAINTS) {
         let is_meant =

@@ -130,7 +130,7 @@ fn volumes_are_found_on_the_nodes_of_their_tasks() {
     );
 }
 
-/// A service of a stack that uses the network of another one.
+/// A service of `stack` that is attached to `network`.
 fn service_on(stack: &str, network: &str) -> Value {
     let labels = json!({ "com.docker.stack.namespace": stack });
     let container = json!({ "Image": "web:1" });

@@ -46,8 +46,8 @@ pub fn volumes(answers: &Answers) -> Vec<ImportedVolume> {
     volumes.into_values().collect()
 }
 
-/// Names of the volumes of services that are not in `found`: no running task shows the node with the data. Leaves
-/// out those of services that `swarm import` has stopped, since it has copied them.
+/// Names of the volumes that services use and `found` lacks: no running task shows which node has their
+/// data. Skips services that `swarm import` has stopped, because their volumes are already copied.
 #[must_use]
 pub fn unplaced_volumes(services: &Value, found: &[ImportedVolume]) -> BTreeSet<String> {
     let services = rows(services).map(|service| &service["Spec"]);

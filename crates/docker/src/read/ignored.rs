@@ -1,4 +1,4 @@
-//! What a request for a container asks for in vain. As in Docker, the container is made all the same.
+//! Settings of a container that have no effect here. As in Docker, the container is still created.
 
 use serde_json::Value;
 

@@ -6,7 +6,7 @@ use swarm_proto::v1::change_container_request::Update;
 use super::plain::{REFUSED, resources, restart};
 use super::{Object, ReadError};
 
-/// Limits that can be changed. A zero leaves what the container has.
+/// Limits that can be changed. A zero keeps the container's current value.
 const CHANGED: [&str; 7] =
     ["CpuPeriod", "CpuQuota", "Memory", "MemoryReservation", "MemorySwap", "NanoCpus", "PidsLimit"];
 
@@ -23,7 +23,7 @@ pub(crate) fn update(body: &Value, made: &[u8]) -> Result<Update, ReadError> {
         let Some(value) = change.some_integer::<i64>(key)?.filter(|value| *value != 0) else {
             continue;
         };
-        // The other way to say how much processor time there is.
+        // `NanoCpus` and the pair of period and quota are alternative forms of the same CPU limit.
         let others: &[&str] = match key {
             "NanoCpus" => &["CpuPeriod", "CpuQuota"],
             "CpuPeriod" | "CpuQuota" => &["NanoCpus"],

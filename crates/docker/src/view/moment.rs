@@ -29,8 +29,8 @@ impl Moment {
     }
 }
 
-/// Reads `10m`, `2d`, `2026-01-02T03:04:05Z`, `2026-01-02` or `1767323045.5`. A date without a zone is one of this
-/// host's zone.
+/// Reads `10m`, `2d`, `2026-01-02T03:04:05Z`, `2026-01-02` or `1767323045.5`. A date without a zone is
+/// in this host's time zone.
 ///
 /// # Errors
 ///

@@ -10,11 +10,11 @@ use swarm_types::{Service, Task, TaskState};
 /// Number of tasks of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TaskCounts {
-    /// Those that run; of a job, also those that have completed.
+    /// Number of running tasks. For a job, completed tasks count too.
     pub(crate) running: u64,
     /// Of these, the ones that an update does not have to replace.
     pub(crate) updated: u64,
-    /// Those that should run; of a job, completions.
+    /// Number of tasks that should run. For a job, the number of completions.
     pub(crate) desired: u64,
 }
 
@@ -62,8 +62,8 @@ fn present<'s>(
     tasks.filter(move |task| task.job_iteration == iteration && !snapshot.is_lost(task))
 }
 
-/// Number of slots with at least one of these tasks. During an update a slot may have two. The
-/// tasks must be ordered by slot.
+/// Number of slots that these tasks occupy. During an update a slot may have two tasks. The tasks must
+/// be ordered by slot.
 fn places<'t>(tasks: impl Iterator<Item = &'t Arc<Task>>) -> u64 {
     let (mut count, mut last, mut nodes) = (0, None, BTreeSet::new());
     for task in tasks {

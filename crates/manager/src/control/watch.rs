@@ -1,9 +1,8 @@
 //! Object events for users: `swarm events`.
 //!
 //! A watch reads the events of the store and has no queue of its own. The store keeps a bounded
-//! backlog; a client that falls further behind gets an error and starts again. Events carry ids,
-//! names and Docker's attributes, never a spec, so they cannot contain secrets. [`past`] adds those
-//! of the past.
+//! backlog; a client that falls further behind gets an error and starts again. Events carry ids, names
+//! and Docker's attributes, never a spec, so they cannot contain secrets. [`past`] adds earlier events.
 
 mod past;
 

@@ -13,13 +13,13 @@ use crate::{Error, Runtime};
 const RESOURCES: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
 
 impl Runtime {
-    /// Changes the limits of a container, now and after each start. Its score for the case that memory is
-    /// short stays.
+    /// Changes the limits of a container, now and after each start. Its `oom_score_adj` stays.
     ///
     /// # Errors
     ///
-    /// [`Error::BadConfig`] when the host cannot bound it so, [`Error::NotFound`], and
-    /// [`Error::Containerd`] when the container uses more than it may. Nothing is changed then.
+    /// [`Error::BadConfig`] when the host cannot enforce the limits, [`Error::NotFound`], and
+    /// [`Error::Containerd`] when the container uses more than a new limit. After an error the old
+    /// limits stay.
     pub async fn update(&self, id: &str, wanted: Resources) -> Result<(), Error> {
         let _turn = self.lives.lock(id).await;
         let mut record = self.container(id).await?;
@@ -52,7 +52,8 @@ impl Runtime {
     }
 }
 
-/// The bounds for a container that runs. For runc, an absent bound is one that stays.
+/// The limits to send to runc for a running container. runc keeps the old value of a limit that is
+/// absent.
 fn present(wanted: Resources, bounds: &LinuxResources) -> serde_json::Result<Value> {
     let bounds = serde_json::to_value(bounds)?;
     let or = |is_bound: bool, key: &str, free: Value| match is_bound {

@@ -15,7 +15,7 @@ use crate::{Error, Runtime, full_name, lease};
 const UNCOMPRESSED: &str = "containerd.io/uncompressed";
 /// The only compressed layer that containerd writes. Docker's is the same under another name.
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
-/// Repository of images that nobody named. They are only found by their digest.
+/// Repository of images that were committed without a name. They are only found by their digest.
 const NAMELESS: &str = "localhost/commit";
 
 /// An image that is to be made of a container.
@@ -32,8 +32,8 @@ pub struct Commit {
 }
 
 impl Runtime {
-    /// Makes an image of a container: that of the container, and a layer with what it changed. Volumes do
-    /// not count. Returns the digest of its manifest.
+    /// Creates an image from a container's image and a layer with the container's changes, without
+    /// volumes. Returns the digest of its manifest.
     ///
     /// # Errors
     ///
@@ -115,7 +115,7 @@ impl Runtime {
         Err(Error::ImageMissing { reference: format!("of container {id}") })
     }
 
-    /// Has containerd write the layer with what a container changed.
+    /// Asks containerd to write a layer with the container's changes.
     async fn layer_of(
         &self,
         store: &Store<'_>,

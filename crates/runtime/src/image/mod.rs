@@ -1,18 +1,18 @@
 //! Stores images in containerd.
 //!
-//! All parts of an image are written under a lease, which protects them from garbage collection.
-//! When all blobs are stored and all layers unpacked, the image record is created. It protects them
-//! from then on, and the lease is deleted.
+//! All parts of an image are written under a lease, which protects them from garbage collection. When
+//! all blobs are stored and all layers unpacked, the image record is created. The record then protects
+//! them, and the lease is deleted.
 //!
 //! - `store`: writes blobs, snapshots and records.
-//! - [`Runtime::load`]: loads images from an archive. A failed load keeps nothing. If its future is
+//! - [`Runtime::load`]: loads images from an archive. A failed load removes its parts. If its future is
 //!   dropped, the lease expires later.
 //! - `pull`: downloads an image from a registry. An interrupted pull keeps its parts for the next
 //!   attempt.
 //! - `push`: uploads an image to a registry.
 //! - `commit`: makes an image of a container.
 //! - `digest`: looks up a tag in its registry.
-//! - `unused`: finds images that nothing needs.
+//! - `unused`: finds unused images.
 //! - `remove`: removes names of images.
 //! - `save`: writes archives and adds names.
 //! - `shared`: the locks that these functions share.

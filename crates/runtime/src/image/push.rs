@@ -1,7 +1,7 @@
 //! Uploads an image to its registry.
 //!
-//! The registry gets only the blobs that it lacks. If another of its repositories has one, it takes the
-//! blob from there. A lease protects the content meanwhile.
+//! The registry gets only the blobs that it lacks. It mounts a blob that another of its repositories
+//! has. A lease protects the content during the upload.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::{Auth, Error, RegistryError, Runtime, content, lease, reference};
 
 /// Between two looks at an upload.
 const QUIET: Duration = Duration::from_millis(100);
-/// A registry may take no bytes for so long, also while it stores what it got.
+/// Longest time without progress of an upload, including the time that the registry needs to store a
+/// blob.
 const SILENCE: Duration = Duration::from_secs(120);
 
 /// An image that a registry has.
@@ -35,12 +36,12 @@ pub struct Pushed {
 }
 
 impl Runtime {
-    /// Uploads an image to the registry that its name names.
+    /// Uploads an image to the registry in its name.
     ///
     /// # Errors
     ///
     /// [`Error::ImageMissing`] when the node does not have it. [`Error::Registry`]: if it is transient,
-    /// another attempt may succeed, and sends only what the registry lacks.
+    /// another attempt may succeed, and sends only the missing blobs.
     pub async fn push(
         &self,
         reference: &str,
@@ -87,7 +88,7 @@ impl Runtime {
         to.manifest(which, &target.media_type, &bytes).await?;
 
         let size = bytes.len() as u64;
-        // Another image may have got the name meanwhile.
+        // The name may have moved to a different image during the upload.
         let now = self.record(name.clone()).await?.and_then(|record| record.target);
         if now.is_some_and(|now| now.digest == target.digest) {
             let (media_type, digest) = (&target.media_type, &target.digest);
@@ -145,7 +146,7 @@ impl Runtime {
             return Ok(Phase::Present);
         }
         let begun = match to.begin(digest, other.map(String::as_str)).await {
-            // The login is not for the other repository.
+            // The login has no access to the repository to mount from, so upload the blob.
             Err(RegistryError::Denied { .. }) if other.is_some() => to.begin(digest, None).await,
             begun => begun,
         };

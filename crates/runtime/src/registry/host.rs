@@ -53,7 +53,7 @@ impl Host {
         Self::silent_for(Some(STALL), endpoint, domain, scope, auth)
     }
 
-    /// For uploads: a registry says nothing while it gets a blob.
+    /// For uploads: a registry sends no bytes while it receives a blob.
     pub(super) fn for_uploads(
         endpoint: Endpoint,
         domain: &str,

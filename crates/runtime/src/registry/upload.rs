@@ -132,8 +132,8 @@ impl Destination {
     }
 }
 
-/// Where a blob goes, by the `Location` in the answer of a registry. `None` if others could read the blob on its
-/// way, or if the registry names another server without encryption: it could be one of this host.
+/// The upload URL from a registry's `Location` header. `None` for plain HTTP to a different origin: the
+/// blob would be readable in transit, and the server could be a service of this host.
 fn place_for_blob(asked: &Url, location: &str) -> Option<Url> {
     // It may be relative.
     let place = asked.join(location).ok()?;

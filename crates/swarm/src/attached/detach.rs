@@ -1,4 +1,4 @@
-//! Finds the detach keys in what the user types, and does not forward them to the command.
+//! Finds the detach keys in the user's input, and does not forward them to the command.
 
 /// The detach keys in order. An empty list turns detaching off.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

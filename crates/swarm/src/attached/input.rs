@@ -1,4 +1,4 @@
-//! What the user does while connected with a process: types, changes the window, sends signals.
+//! The user's input to an attached process: keys, changes of the window size, and signals.
 
 use std::collections::VecDeque;
 

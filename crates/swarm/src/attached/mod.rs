@@ -19,7 +19,7 @@ pub(crate) use detach::{Keys, keys};
 use input::Input;
 pub(crate) use signals::Signals;
 
-/// What the user gave on the command line.
+/// The options for streams from the command line.
 #[derive(Debug)]
 pub(crate) struct Streams {
     /// Passes input to the process.
@@ -33,11 +33,11 @@ pub(crate) struct Streams {
 /// A process, and who gets the signals that this program receives.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Process {
-    /// One that `swarm exec` runs: signals end this program, and the command ends with it.
+    /// A command of `swarm exec`. A signal ends this program, and the command ends with it.
     Command,
-    /// The first one of a container without a service: it gets the signals.
+    /// The main process of a container without a service. Signals are forwarded to it.
     Container(TaskId),
-    /// The first one of a task: it gets the signals.
+    /// The main process of a task. Signals are forwarded to it.
     Task(TaskId),
 }
 

@@ -8,12 +8,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub(crate) struct Signals(Vec<(u8, Signal)>);
 
 impl Signals {
-    /// Those that end this program, except SIGINT: it ends at once then.
+    /// Catches SIGTERM and SIGHUP. SIGINT is not caught, so it ends this program at once.
     pub(crate) fn that_end() -> std::io::Result<Self> {
         Self::of(&[15, 1])
     }
 
-    /// Those that a process in a container gets in place of this program.
+    /// Catches the signals that this program forwards to the process in the container.
     pub(crate) fn to_forward() -> std::io::Result<Self> {
         Self::of(&[15, 1, 2, 3, 10, 12])
     }
@@ -27,7 +27,7 @@ impl Signals {
         taken.collect::<std::io::Result<_>>().map(Self)
     }
 
-    /// Waits for one of the signals, and returns its number. Can be cancelled and called again.
+    /// Waits for the next signal, and returns its number. Cancel safe.
     pub(crate) async fn next(&mut self) -> u8 {
         std::future::poll_fn(|context| {
             let ready = self.0.iter_mut().find_map(|(number, signal)| {

@@ -1,6 +1,6 @@
 //! `swarm events [--since TIME] [--until TIME] [--filter KEY=VALUE] [--format FORMAT]`
 //!
-//! Prints every new event on a line until interrupted. `--since` prints those of the past before.
+//! Prints every new event on a line until interrupted. `--since` prints earlier events first.
 
 use std::collections::BTreeMap;
 

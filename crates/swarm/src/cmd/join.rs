@@ -18,7 +18,7 @@ use crate::terminal;
 
 /// Default port of managers.
 const PORT: u16 = 2377;
-/// Time after which the command says what it waits for.
+/// Time after which the command prints that it is still waiting.
 const SILENCE: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args, Debug)]

@@ -25,8 +25,8 @@ pub(super) async fn run(
     }
 }
 
-/// Finds a task by name or id. A service with a single task stands for that task. `instead` is the
-/// command that the error suggests for services with several tasks.
+/// Finds a task by name or id. The name of a service works too if the service has a single task.
+/// `instead` is the command that the error suggests for services with several tasks.
 pub(super) async fn find(wanted: &str, instead: &str, client: &Client) -> anyhow::Result<Task> {
     let found = client.task(wanted, Consistency::Linearizable).await;
     or_service(found, instead, client).await

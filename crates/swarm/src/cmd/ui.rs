@@ -55,9 +55,8 @@ pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow:
     Ok(())
 }
 
-/// The command that makes a port of this host reachable from the other end of an SSH session, as
-/// `SSH_CONNECTION` describes it: addresses and ports of client and server. `None` for a port that
-/// is reachable without.
+/// The `ssh` command that forwards `listen` to the user's machine. `session` is the value of
+/// `SSH_CONNECTION`: addresses and ports of client and server. `None` if the port needs no forwarding.
 fn forward(session: &str, listen: SocketAddr) -> Option<String> {
     let server = session.split(' ').nth(2).filter(|_| listen.ip().is_loopback())?;
     Some(format!("ssh -N -L {}:{listen} {server}", listen.port()))

@@ -28,7 +28,7 @@ pub(crate) fn answer(args: impl Iterator<Item = OsString>) -> String {
     }
     let [line, replaced] = args.as_slice() else { return String::new() };
     let words = split(line);
-    // `:` and `=` begin a new word for bash, so it does not replace what stands before them.
+    // Bash splits words at `:` and `=`, and replaces only the text after them.
     let kept = words.last().map_or(0, |word| word.len().saturating_sub(replaced.len()));
     let found = candidates(words).into_iter();
     let lines = found.filter_map(|found| {

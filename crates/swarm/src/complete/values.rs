@@ -52,7 +52,7 @@ fn with_values(arg: Arg, path: &[String], socket: &Path) -> Arg {
     if is_file {
         return arg.add(ArgValueCompleter::new(PathCompleter::any()));
     }
-    // The nodes of `swarm dev` are those of another cluster.
+    // `swarm dev` has its own nodes, so do not complete its arguments from this daemon's cluster.
     let is_of_swarm = path.get(1).is_none_or(|group| group != "dev");
     if let Some(kinds) = kinds(&value, path).filter(|_| is_of_swarm) {
         let socket = socket.to_owned();
@@ -83,7 +83,7 @@ fn refused_line(arg: &Arg, path: &[String]) -> Vec<String> {
     [path, &[value]].concat()
 }
 
-/// Returns the words that an argument takes. Its parser names them when it refuses another one.
+/// Returns the values that an argument accepts. They come from the parser's error for an invalid value.
 fn words(refused: &[String], begun: &OsStr) -> Vec<CompletionCandidate> {
     let Err(error) = Cli::whole().try_get_matches_from(refused) else { return Vec::new() };
     let reason = error.source().map(ToString::to_string).unwrap_or_default();

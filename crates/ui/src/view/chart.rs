@@ -11,7 +11,7 @@ const PERIODS: u32 = 120;
 /// the page reads them every two.
 const PRESENT: u32 = 4;
 
-/// What the height of a chart stands for.
+/// The values at the top of the charts' vertical axes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
     /// Thousandths of a CPU; 0 if unknown.
@@ -79,7 +79,7 @@ pub(crate) fn memory_now(points: &[UsagePoint], limits: Limits, now: Timestamp) 
     }
 }
 
-/// The last point; `None` if nothing has run since.
+/// The last point; `None` if it is outdated because no task has run since.
 fn present(points: &[UsagePoint], now: Timestamp) -> Option<&UsagePoint> {
     points.last().filter(|point| period(now) < point.period.saturating_add(PRESENT))
 }
@@ -140,7 +140,7 @@ fn line(
         }
     }
     let (Some(first), Some(last)) = (corners.first(), corners.last()) else { return html };
-    // A point is about the time since the one before.
+    // A point covers the period before its time, so the line starts one step earlier.
     let first = (first.0.saturating_sub(step), first.1);
     let corner = |(column, row): &(u32, u64)| format!("{column},{row}");
     let path = std::iter::once(&first).chain(&corners).map(corner).collect::<Vec<_>>().join(" ");

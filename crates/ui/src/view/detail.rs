@@ -1,5 +1,5 @@
-//! One task, service or node beside the others: why it does not run, its last failures, and its use
-//! of CPU and memory.
+//! The details of a task, service or node: why it does not run, its last failures, and its use of CPU
+//! and memory.
 
 use std::str::FromStr;
 
@@ -20,7 +20,7 @@ const FAILURES: usize = 5;
 const CLOSE: &str = "<button id=close aria-label=Close title=\"Close (Esc)\">×</button></header>\
                      <div id=facts>";
 
-/// What the details are about. Its text form is `task/ID`, `service/ID` or `node/ID`.
+/// The object whose details are shown. Its text form is `task/ID`, `service/ID` or `node/ID`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Subject {
     Task(TaskId),

@@ -28,11 +28,11 @@ pub(crate) struct Feed {
 struct Entry {
     number: u64,
     at: Timestamp,
-    /// What the sentence is about, and an address on the page.
+    /// Name of the event's object, and the link to its details.
     name: String,
     link: String,
     text: String,
-    /// Number of failures of the same slot that this entry stands for.
+    /// Number of failures of the same slot that are merged into this entry.
     failures: u32,
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct Overview<'a> {
     pub(crate) feed: &'a Feed,
     /// CPU and memory of each node.
     pub(crate) usage: &'a [Usage],
-    /// Why the cluster cannot be read any more.
+    /// The error of the last read of the cluster, if it failed.
     pub(crate) failure: Option<&'a str>,
     pub(crate) now: Timestamp,
 }

@@ -25,7 +25,8 @@ pub(super) fn part(overview: &Overview<'_>) -> Part {
     Part { begin: "<ol id=nodes>", end: "</ol>", items }
 }
 
-/// The names of services beside their tasks: without the stack, unless two stacks have the name.
+/// The service name to show on each task. The stack's prefix is left out, unless two stacks have a
+/// service of that name.
 fn labels(cluster: &Cluster) -> HashMap<ServiceId, &str> {
     let mut uses = HashMap::<&str, usize>::new();
     for row in &cluster.services {

@@ -1,5 +1,5 @@
-//! `docker buildx` makes a builder and connects to it. A script stands for BuildKit, whose image cannot be
-//! made here: nothing is built.
+//! `docker buildx` creates a builder and connects to it. A script replaces BuildKit, whose image is not
+//! available to tests, so no image is built.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -17,7 +17,7 @@ const BUILDCTL: &str = "\
 exit 0
 ";
 const BUILDKITD: &str = "#!/bin/sh\nexec sleep 100000\n";
-/// Stands for `docker`: buildx reads the arguments, and the image is there already.
+/// A fake `docker`: buildx only parses the arguments, and the image already exists.
 const BAKE: &str = r#"#!/bin/sh
 set -e
 PATH=$REST docker "$@" --print >plan

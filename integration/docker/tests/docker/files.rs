@@ -113,7 +113,7 @@ fn events_are_in_order(docker: &Docker) {
     assert_eq!(all.join(" "), expected);
 }
 
-/// The first push sends everything, the others nothing.
+/// Only the first push uploads blobs. Later pushes find or mount them.
 fn a_registry_gets_it(node: &Node, docker: &Docker) {
     let dir = node.dir().join("registry");
     fs::create_dir(&dir).unwrap();

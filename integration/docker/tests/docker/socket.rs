@@ -46,7 +46,8 @@ fn from_inside(docker: &Docker, container: &str, asked: &Command) -> Ran {
     Ran::new(format!("{asked:?} in {container}"), &output)
 }
 
-/// An attacker who takes over a container with the socket is not root on the host, and reads nothing of others.
+/// An attacker who takes over a container with the socket is not root on the host, and cannot read the
+/// data of other containers.
 fn have_no_power_over_the_host(node: &Node) {
     const IMAGE: &str = "busybox:test";
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

@@ -16,8 +16,8 @@ struct Browser<'a> {
     cookie: &'a str,
 }
 
-/// The page shows the tasks of the only service `web`: the failure of one that ends, and the log of
-/// another one as it is written.
+/// The page shows the tasks of the only service `web`: the failure of the task `ends`, and the live log
+/// of the task `writes`.
 pub(crate) fn shows_tasks_as_they_are(node: &Node, ends: Process, writes: &str) {
     assert!(node.netns().run(|| TcpStream::connect(HOST)).is_err(), "open before it was asked for");
     let opened = node.swarm(&["ui", "--no-browser"]);

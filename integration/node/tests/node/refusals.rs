@@ -169,7 +169,7 @@ fn a_task_that_does_not_run_is_named_with_its_state_and_reason() {
     refused(&logs, &["web.1 (", "has written nothing: pending", "no suitable node"]);
     let explained = node.swarm(&["explain", "web.1"]);
     assert!(explained.ok().contains("node has no label a=b"), "{explained}");
-    // A service with a single task stands for it.
+    // The name of a service with a single task selects that task.
     assert_eq!(node.swarm(&["explain", "web"]).ok(), explained.ok());
     let _ = node.swarm(&["service", "scale", "--detach", "web=2"]).ok();
     let exec = node.swarm(&["exec", "web", "true"]);

@@ -11,8 +11,8 @@ use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 
-/// Changes a container, and waits for its event. Returns false if nothing had to change. A state that does not
-/// allow it is a conflict.
+/// Changes a container, and waits for its event. Returns false if the container was already in the
+/// desired state. Fails with a conflict if its state forbids the change.
 pub(super) async fn apply(
     api: &Api,
     id: TaskId,

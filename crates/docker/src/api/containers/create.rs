@@ -27,7 +27,7 @@ pub(crate) async fn create(State(api): Shared, query: Query, body: Json) -> Outc
     reply::created(&object!({ "Id": id.to_hex(), "Warnings": warnings }))
 }
 
-/// Gives a container the network of another one.
+/// Makes the new container share the network namespace of the container `of`.
 fn share_network(request: &mut CreateContainerRequest, of: &Task) -> Result<(), ApiError> {
     if !request.ports.is_empty() {
         let text = "conflicting options: port publishing and the container type network mode";

@@ -106,7 +106,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Out
     reply::json(&describe(&api, &local).await)
 }
 
-/// The container with what it has from its image and its node.
+/// The container's JSON, completed with data of its image and its node.
 async fn describe(api: &Api, local: &LocalTask) -> Value {
     let image = local.task.spec().container().map_or("", |it| it.image.as_str());
     let ((networks, images), image_config, volumes) = tokio::join!(

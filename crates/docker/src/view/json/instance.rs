@@ -195,7 +195,7 @@ fn first_network(local: &LocalTask) -> Option<String> {
 pub(crate) fn attached(local: &LocalTask, names: &NetworkNames) -> Value {
     let task = &local.task;
     let mut networks = Map::new();
-    // One that does not run has no addresses.
+    // A stopped container has no addresses, so take its networks from the request that created it.
     let request = local.container.as_ref().and_then(|container| container.request.as_ref());
     for asked in request.into_iter().flat_map(|request| &request.networks) {
         let id = names.iter().find(|(_, name)| **name == asked.network).map(|(id, _)| id.as_str());

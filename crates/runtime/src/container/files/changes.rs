@@ -20,7 +20,7 @@ const DEPTH: usize = 256;
 /// Most bytes of paths in an answer.
 const PATHS: usize = 64 << 20;
 
-/// What a container did to a file of its image.
+/// How a container changed a file of its image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
     /// It changed the content, the owner or the mode; or a file below the directory.

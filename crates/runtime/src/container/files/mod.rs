@@ -58,7 +58,7 @@ pub struct FileStat {
 /// How files are written to a container.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Unpacking {
-    /// Refuses to replace a directory by another file, and the other way round.
+    /// Refuses to replace a directory by a non-directory, or a non-directory by a directory.
     pub keep_kinds: bool,
     /// The container's user gets the files, not the owners that the tar names.
     pub for_user: bool,
@@ -192,7 +192,8 @@ impl Runtime {
             let unpack = || {
                 let mut tar = decompress::plain(BufReader::with_capacity(PIECE, pieces))?;
                 unpacker.unpack(&mut tar)?;
-                // A sender whose last bytes nobody reads takes the connection for broken.
+                // Read the tar's padding too. Otherwise the sender's last write fails with a broken
+                // connection.
                 io::copy(&mut tar.take(PADDING), &mut io::sink()).map(drop)
             };
             unpack().map_err(Error::io(CALL))
@@ -200,7 +201,7 @@ impl Runtime {
         .await
     }
 
-    /// The root file system of a container as a tar, without what is mounted there.
+    /// The root file system of a container as a tar, without mounts.
     ///
     /// # Errors
     ///

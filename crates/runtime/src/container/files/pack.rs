@@ -22,7 +22,7 @@ use super::root::proc;
 const DEPTH: usize = 1024;
 /// Most bytes of names that are remembered for hard links. Further files are written in full under each name.
 const LINKED: usize = 64 << 20;
-/// Memory for such a file beside its name.
+/// Bytes of memory for each such file, not counting its name.
 const ENTRY: usize = 64;
 /// Names that are longer get an entry of their own before that of the file.
 const NAME: usize = 100;
@@ -113,7 +113,7 @@ impl<W: Write> Packer<W> {
                 self.capability(&content)?;
                 let size = u64::try_from(stat.st_size).unwrap_or_default();
                 header.set_size(size);
-                // A file that shrinks meanwhile is filled up: its size is written already.
+                // Pad a file that shrinks during the read with zeros: the header already has its size.
                 let content = content.take(size).chain(io::repeat(0)).take(size);
                 self.entry(&mut header, &path, b"", content)?;
             }

@@ -156,7 +156,8 @@ impl Runtime {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = open(path("root"), flags, Mode::empty());
         let mounts = open(path("ns/mnt"), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-        // If it has ended meanwhile, another process may have its number.
+        // Check the pid again: if the process ended before the open, the kernel may have reused its
+        // pid.
         let runs = pid(self.status(id).await?) == Some(first);
         let opened = dir.ok().zip(mounts.ok()).filter(|_| runs);
         Ok(opened.map(|(dir, _mounts)| Root { top: Top(dir), _mounts, _turn: None }))

@@ -36,7 +36,7 @@ pub(super) struct Unpacker<'a> {
     pub(super) to: PathBuf,
     /// Gets all files; `None` means the owners that the tar names.
     pub(super) owner: Option<(u32, u32)>,
-    /// Refuses to replace a directory by another file, and the other way round.
+    /// Refuses to replace a directory by a non-directory, or a non-directory by a directory.
     pub(super) keep_kinds: bool,
 }
 
@@ -120,7 +120,8 @@ impl Unpacker<'_> {
         self.settle(&parent, name, entry.header(), &attributes)
     }
 
-    /// Removes what has the name, except a directory that gets more files: then this is true.
+    /// Removes the existing entry `name`. If the old and the new entry are both directories, keeps it
+    /// and returns true.
     fn make_room(&self, parent: &OwnedFd, name: &OsStr, to_directory: bool) -> io::Result<bool> {
         let is_directory = match statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => return Ok(false),
@@ -213,7 +214,7 @@ fn attributes(entry: &mut Entry<'_, impl Read>) -> io::Result<Vec<(String, Vec<u
     for extension in entry.pax_extensions()?.into_iter().flatten() {
         let extension = extension?;
         let key = extension.key().ok().and_then(|key| key.strip_prefix(ATTRIBUTE));
-        // Others belong to the host, such as those of overlayfs.
+        // Skip all other extended attributes: they belong to the host, for example to overlayfs.
         if let Some(key) = key.filter(|key| *key == CAPABILITY || key.starts_with("user.")) {
             attributes.push((key.to_owned(), extension.value_bytes().to_vec()));
         }

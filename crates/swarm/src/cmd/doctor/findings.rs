@@ -29,7 +29,7 @@ pub(super) struct NodeFacts {
     pub(super) name: String,
     /// The managers' view of it; `None` on a worker.
     pub(super) node: Option<Node>,
-    /// What the node found itself, or why it did not answer.
+    /// The result of the node's own checks, or why the node did not answer.
     pub(super) check: Result<NodeCheck, String>,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     found
 }
 
-/// Tells whether a majority of the managers is lost.
+/// Returns a finding if the managers have no leader.
 fn leaderless(facts: &Facts) -> Option<Finding> {
     let Managers { leader, addrs, .. } = &facts.managers;
     let is_manager =
@@ -90,7 +90,7 @@ fn common_clock(facts: &Facts) -> i64 {
     clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
 }
 
-/// Tells a problem that several nodes have once.
+/// Merges equal findings of several nodes into one finding.
 fn merged(all: Vec<Finding>) -> Vec<Finding> {
     let mut merged: Vec<Finding> = Vec::new();
     for mut finding in all {
@@ -107,7 +107,8 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
 
 type Add<'a> = &'a mut dyn FnMut(bool, String, &str);
 
-/// Returns what the node found itself, or adds that it is down or does not answer.
+/// Returns the result of the node's own checks. Adds a fault instead if the node is down or does not
+/// answer.
 fn answer<'f>(facts: &'f NodeFacts, add: Add<'_>) -> Option<&'f NodeCheck> {
     let down = facts.node.as_ref().filter(|node| node.status.state != NodeState::Ready);
     let problem = match (down, &facts.check) {
@@ -132,7 +133,7 @@ fn answer<'f>(facts: &'f NodeFacts, add: Add<'_>) -> Option<&'f NodeCheck> {
     None
 }
 
-/// Adds what the managers know about a node.
+/// Adds findings from the managers' view of a node.
 fn of_managers(facts: &NodeFacts, managers: &Managers, add: Add<'_>) {
     let Some(node) = &facts.node else { return };
     for warning in &node.description.warnings {
@@ -208,7 +209,8 @@ enum Way {
     Narrow,
 }
 
-/// Finds ways between nodes that do not work. Each way is told once, with the node that has most of them.
+/// Finds broken network paths between nodes. Reports each path once, under the node with the most
+/// broken paths.
 fn between(facts: &Facts) -> Vec<Finding> {
     let mut broken: BTreeMap<(Way, u32), BTreeSet<(String, String)>> = BTreeMap::new();
     for from in &facts.nodes {

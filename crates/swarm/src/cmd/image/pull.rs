@@ -42,7 +42,7 @@ pub(in crate::cmd) async fn pull(
     Ok(pulled.name)
 }
 
-/// Shows a step of a pull or push together with the last ones of the other layers.
+/// Shows a step of a pull or push, together with the latest step of every other layer.
 pub(super) fn show(layers: &mut Vec<PullProgress>, step: PullProgress, out: &mut Printer) {
     match layers.iter_mut().find(|layer| layer.digest == step.digest) {
         Some(layer) => *layer = step,

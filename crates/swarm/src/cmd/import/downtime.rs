@@ -1,5 +1,5 @@
-//! Stops services of the other swarm that cannot run in both, and starts them again if that was in
-//! vain.
+//! Stops the Docker services that cannot run in both swarms. Starts them again if the stop or the copy
+//! of a volume fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const SPEED: u64 = 100_000_000;
 /// A constraint that no node satisfies.
 const NOWHERE: &str = "node.id==nowhere";
 
-/// The services that stop, and the volumes that are copied meanwhile.
+/// The services to stop, and the volumes to copy while they are stopped.
 pub(super) struct Downtime {
     copies: Vec<Copy>,
     /// Names of the services by id.
@@ -32,7 +32,8 @@ pub(super) struct Downtime {
 }
 
 impl Downtime {
-    /// Stops the services that use the volumes, and those that publish ports if `frees_ports`.
+    /// Selects the services that use the volumes. With `frees_ports`, also selects services with
+    /// published ports.
     pub(super) fn new(services: &Value, copies: Vec<Copy>, frees_ports: bool) -> Self {
         let users: BTreeSet<&str> =
             copies.iter().flat_map(|copy| &copy.volume.services).map(String::as_str).collect();

@@ -1,7 +1,7 @@
 //! `swarm import --from URL [--secrets] [--volumes] [--apply] [DIR]`
 //!
 //! Reads a Docker swarm through its API. Writes a compose file for each stack, and a script that makes
-//! everything here. Changes the other swarm only after a question.
+//! everything here. Asks before it changes the Docker swarm.
 
 mod docker;
 mod downtime;
@@ -61,7 +61,7 @@ pub(crate) struct Import {
     /// Do not ask for confirmation
     #[arg(long, short)]
     force: bool,
-    /// Directory for the files; those that exist are kept
+    /// Directory for the files; existing files are kept
     #[arg(default_value = "docker-swarm")]
     dir: PathBuf,
 }
@@ -93,7 +93,7 @@ pub(crate) async fn run(
         if args.volumes {
             copies = volumes(&answers, docker, &target, out).await?;
         }
-        // A published port belongs to one of the two swarms.
+        // On a shared host, only one swarm can publish a port.
         let shares = |it: &Node| found.nodes.iter().any(|there| there.address == it.status.addr);
         let frees_ports = args.apply && target.nodes.iter().any(shares);
         let downtime = Downtime::new(&answers.services, copies, frees_ports);
@@ -186,7 +186,7 @@ fn agreed(args: &Import, what: &str, out: &mut Printer) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The volumes to copy. Warns of those that cannot be copied.
+/// The volumes to copy. Prints a warning for each volume that cannot be copied.
 async fn volumes(
     answers: &Answers,
     docker: &mut Docker,

@@ -22,8 +22,8 @@ pub(super) fn environment(global: &Global) -> std::io::Result<Environment> {
     Ok([(PROGRAM, std::env::current_exe()?.into()), ("SWARM_SOCKET", global.socket().into())])
 }
 
-/// The script, which may run again: objects that exist stay, and it ends with the names of those that
-/// failed.
+/// Returns the script. It can run repeatedly, because it keeps existing objects. At its end it lists
+/// the steps that failed.
 pub(super) fn script(import: &Import, files: &[StackFile]) -> String {
     let mut text = format!(
         "#!/bin/sh

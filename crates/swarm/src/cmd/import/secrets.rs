@@ -1,8 +1,8 @@
 //! Hands over secrets, whose data no call of Docker's API shows.
 //!
-//! A service of the other swarm mounts the secrets and prints them, encrypted, so that its log holds
-//! nothing that others could read. The key is a one-time pad: random bytes that are made here, and
-//! that the service gets as a secret too. Its image only needs `sh`, `od` and `awk`.
+//! A service in the Docker swarm mounts the secrets and prints them, encrypted, so that its log does
+//! not reveal them. The key is a one-time pad: random bytes that are made here, and that the service
+//! gets as a secret too. Its image only needs `sh`, `od` and `awk`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,10 +32,10 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Time between two looks at the service.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Prints the files 0, 1, 2... of a directory, each byte combined with the next one of the file `pad`:
+/// Prints the files 0, 1, 2... of a directory, each byte combined with the next byte of the file `pad`:
 /// lines with the name of the file, the offset, and the bytes in hexadecimal. `end` and the size follow
-/// on each file. Ends before a file for which the pad is too short. Busybox's `awk` has a function `xor`, so no
-/// array can have that name.
+/// on each file. Ends before a file for which the pad is too short. Busybox's `awk` has a function
+/// `xor`, so no array can have that name.
 const SCRIPT: &str = r#"
 cd "${1:-/run/secrets}" || exit 1
 n=0 at=0 all=$(($(wc -c <pad)))
@@ -82,7 +82,7 @@ pub(super) struct Place {
     pub(super) node: Option<String>,
 }
 
-/// An image that the manager has. `named` is one that the user chose.
+/// Chooses an image that Docker's manager has. `named` is the value of `--image`.
 pub(super) async fn place(docker: &mut Docker, named: Option<&str>) -> anyhow::Result<Place> {
     if let Some(image) = named {
         return Ok(Place { image: image.to_owned(), node: None });
@@ -113,7 +113,7 @@ fn smallest_with_shell(images: &[Value]) -> Option<String> {
         words.iter().filter_map(Value::as_str).any(|word| word.ends_with("sh"))
     };
     let smallest = images.iter().filter(has_shell).min_by_key(|image| image["Size"].as_u64())?;
-    // A service with an id as its image pulls nothing.
+    // Name the image by its id, so that Docker does not try to pull it.
     smallest["Id"].as_str().map(str::to_owned)
 }
 

@@ -1,4 +1,4 @@
-//! Copies the data of volumes from the nodes of the other swarm to those here.
+//! Copies the data of volumes from the nodes of the Docker swarm to the nodes of this cluster.
 //!
 //! A copy is only consistent while no service writes to the volume: see [`super::downtime`].
 
@@ -34,7 +34,7 @@ pub(super) struct Target {
     pub(super) environment: Environment,
 }
 
-/// A volume, and its way from one host to another one.
+/// A volume to copy, with its source and target hosts.
 pub(super) struct Copy {
     pub(super) volume: ImportedVolume,
     /// Size of the data.
@@ -92,7 +92,8 @@ pub(super) async fn copies(
     Ok(copies)
 }
 
-/// Prints the size of a volume in KiB and its directory; nothing if there is no such volume.
+/// A script that prints a volume's size in KiB and its directory. Its output is empty if the volume
+/// does not exist.
 fn measure(client: &str, volume: &str) -> String {
     let volume = quoted(volume);
     format!(
@@ -164,7 +165,7 @@ fn command(host: &Host, script: &str, environment: &Environment) -> Command {
             command.args(["-c", script]);
             command
         }
-        // The login shell of the user may be another one.
+        // The user's login shell may not be a POSIX shell.
         Host::Ssh(host) => host.command(&format!("sh -c {}", quoted(script))),
     };
     command.envs(environment.clone());

@@ -24,7 +24,7 @@ use crate::terminal;
 
 /// Time between two looks at a task that is not ready yet.
 const LOOK: Duration = Duration::from_millis(100);
-/// After this time, the user is told why the task waits.
+/// Time after which the command prints why the task has not started.
 const SILENCE: Duration = Duration::from_secs(2);
 /// How long the task may wait for a node and its image.
 const PATIENCE: Duration = Duration::from_secs(10 * 60);

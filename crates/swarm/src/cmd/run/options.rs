@@ -1,4 +1,4 @@
-//! The options of `docker run`, and what they are in a request of Docker's API.
+//! The options of `docker run`, and their conversion to a request of Docker's API.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -127,7 +127,7 @@ pub(super) struct ContainerOptions {
     /// Security option, such as no-new-privileges
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Process ids: host for those of this host
+    /// PID namespace: host shares the processes of this host
     #[arg(long, value_name = "MODE")]
     pid: Option<String>,
     /// Shared memory: host for that of this host

@@ -112,7 +112,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             "swarm init --force-new-cluster",
         ),
         (
-            // Nobody reaches the manager of a node that does not answer.
+            // A node that does not answer gets one finding, and no second finding for its manager.
             |it| {
                 let [leader, lost] = [0, 2].map(|index| it.nodes[index].node.as_ref().unwrap().id);
                 it.managers.leader = Some(leader);
@@ -168,7 +168,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             "ufw allow 4789/udp",
         ),
         (
-            // The node that has both is named, not the two others.
+            // The finding names n3, which is part of both broken paths.
             |it| {
                 set_way(it, [1, 3], false, false);
                 set_way(it, [2, 3], false, false);
@@ -184,7 +184,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             "ip link set dev LINK mtu",
         ),
         (
-            // Nodes that are down answer nobody, which is no fault of the way.
+            // Paths to a node that is down are not reported as broken.
             |it| {
                 set_way(it, [1, 2], false, false);
                 set_way(it, [2, 3], false, false);
