@@ -54,14 +54,38 @@ fn a_stack_moves_with_its_data_and_starts_again_there() {
     let inspect = ["volume", "inspect", "--format", "{{.Mountpoint}}", "shop_data"];
     fs::write(directory(&old.swarm(&inspect)).join("word"), "kept").unwrap();
 
-    let import = ["import", "--from", "ssh://old", "--secrets", "--image", "busybox:test"];
-    let import = [&import[..], &["--volumes", "--apply", "--force"]].concat();
-    let mut command = new.command(&import);
-    command.arg(path("files")).env("DOCKER_HOST", there.host());
-    command.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()));
-    let imported = Ran::new("swarm import".to_owned(), &command.output().unwrap());
+    let version = || {
+        let line = ["service", "inspect", "--format", "{{.Version.Index}}", "shop_db"];
+        there.run(&line).ok().to_owned()
+    };
+    let before = version();
+    let import = |flags: &[&str]| {
+        let line = ["import", "--from", "ssh://old", "--volumes", "--apply", "--force"];
+        let mut command = new.command(&[&line[..], flags].concat());
+        command.arg(path("files")).env("DOCKER_HOST", there.host());
+        command.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()));
+        Ran::new("swarm import".to_owned(), &command.output().unwrap())
+    };
 
-    assert!(imported.ok().contains("secret shop_key"), "{imported}");
+    // A missing secret, an invalid file and a volume with data are refused before the service stops.
+    let refused = import(&[]);
+    let hint = "secret shop_key does not exist here: pass --secrets";
+    assert!(refused.refusal().contains(hint), "{refused}");
+    fs::write(path("files/shop.yml"), "services: {db: {image: busybox:test, nope: 1}}").unwrap();
+    let refused = import(&["--secrets", "--image", "busybox:test"]);
+    assert!(refused.refusal().contains("nope"), "{refused}");
+    assert!(refused.stdout.contains("secret shop_key"), "{refused}");
+    fs::remove_file(path("files/shop.yml")).unwrap();
+    let _ = new.swarm(&["volume", "create", "shop_data"]).ok();
+    fs::write(directory(&new.swarm(&inspect)).join("word"), "in the way").unwrap();
+    let refused = import(&[]);
+    assert!(refused.refusal().contains("has data here already"), "{refused}");
+    let _ = new.swarm(&["volume", "rm", "shop_data"]).ok();
+    assert_eq!(version(), before);
+
+    let imported = import(&[]);
+
+    let _ = imported.ok();
     assert!(imported.stderr.contains("stop there until they run here: shop_db."), "{imported}");
     until_running(&here, "shop_db", "1/1");
     let data = directory(&new.swarm(&inspect)).join("word");

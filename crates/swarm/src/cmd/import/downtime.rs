@@ -107,6 +107,10 @@ impl Downtime {
     }
 
     async fn stop_and_copy(&self, docker: &mut Docker, out: &mut Printer) -> anyhow::Result<()> {
+        for copy in &self.copies {
+            let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
+            copy.prepare().await.with_context(|| format!("create volume {volume} on {node}"))?;
+        }
         for id in self.services.keys() {
             let service = docker.get(&format!("/services/{id}")).await?;
             if let Some(spec) = without_tasks(&service["Spec"]) {

@@ -3,6 +3,7 @@
 //! Reads a Docker swarm through its API. Writes a compose file for each stack, and a script that makes
 //! everything here. Asks before it changes the Docker swarm.
 
+mod check;
 mod docker;
 mod downtime;
 mod script;
@@ -89,6 +90,10 @@ pub(crate) async fn run(
             address: client.info().await?.host(),
             environment: script::environment(global)?,
         };
+        if args.apply {
+            check::stacks(&found, &files, &args.dir, client, out).await?;
+            check::labels(&found, &target.nodes, out);
+        }
         let mut copies = Vec::new();
         if args.volumes {
             copies = volumes(&answers, docker, &target, out).await?;

@@ -104,6 +104,11 @@ fn measure(client: &str, volume: &str) -> String {
 }
 
 impl Copy {
+    /// Creates the empty volume. Fails if the target host is unreachable, or its volume has data.
+    pub(super) async fn prepare(&self) -> anyhow::Result<()> {
+        run(&self.to, &self.prepared(), &self.environment).await.map(drop)
+    }
+
     pub(super) async fn carry_out(&self) -> anyhow::Result<()> {
         let (data, prepared) = (quoted(&self.data), self.prepared());
         if self.from == self.to {

@@ -3,6 +3,7 @@
 //! Prints a line for each object that it creates, changes or removes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use swarm_client::{Client, Deployed, Deployment, ResolveImage, StackStep};
 use swarm_compose::{Dialect, Stack};
@@ -142,6 +143,30 @@ pub(crate) async fn deploy(
     let how = completed(&stack, how, images, out).await?;
     let deployed = client.deploy_stack(stack, &how, |step| show(&step, out)).await;
     Ok(deployed?)
+}
+
+/// Reads a stack as `swarm stack deploy -c FILE STACK` does.
+pub(crate) fn load(file: &Path, stack: &str, out: &mut Printer) -> anyhow::Result<Stack> {
+    let (files, stack) = (vec![file.display().to_string()], stack.to_owned());
+    Files { files, prune: false, ignore_unsupported: false, stack }.load(out)
+}
+
+/// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.
+pub(crate) async fn dry_run(
+    stack: Stack,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let images = Images { with_registry_auth: true, resolve_image: ResolveImage::Always };
+    let how = Deployment { dry_run: true, ..Deployment::default() };
+    let how = completed(&stack, how, &images, out).await?;
+    let warn = |step: StackStep| {
+        if let StackStep::Warn(text) = step {
+            out.warn(text);
+        }
+    };
+    client.deploy_stack(stack, &how, warn).await?;
+    Ok(())
 }
 
 /// Adds the options for the lookup of images. Prints the warnings of the files.

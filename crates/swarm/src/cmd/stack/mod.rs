@@ -17,7 +17,7 @@ use swarm_client::Client;
 
 use crate::output::Printer;
 
-pub(super) use deploy::{Images, deploy};
+pub(super) use deploy::{Images, deploy, dry_run, load};
 pub(super) use rm::remove;
 
 #[derive(clap::Subcommand, Debug)]
