@@ -142,7 +142,10 @@ fn of_managers(facts: &NodeFacts, managers: &Managers, add: Add<'_>) {
     }
     if managers.standing(node) == Some(Standing::Unreachable) {
         let problem = "the other managers do not reach its manager";
-        add(true, problem.to_owned(), "open 2377/tcp on it; see `journalctl --unit swarm` on it");
+        let port = managers.addr(node).rsplit_once(':').map(|(_, port)| format!("{port}/tcp"));
+        let port = port.as_deref().unwrap_or("the managers' port");
+        let fix = format!("open {port} on it; see `journalctl --unit swarm` on it");
+        add(true, problem.to_owned(), &fix);
     }
     if managers.behind.contains(&node.id) {
         let problem = "the node has not applied network changes for more than 10 s";

@@ -95,12 +95,14 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
         ),
         (
             |it| {
+                it.managers.leader = Some(it.nodes[0].node.as_ref().unwrap().id);
                 let node = it.nodes[2].node.as_mut().unwrap();
                 node.role = NodeRole::Manager;
+                it.managers.addrs = [(node.id, "192.0.2.3:2378".to_owned())].into();
             },
             "fault n3",
             "do not reach its manager",
-            "2377/tcp",
+            "open 2378/tcp",
         ),
         (
             |it| {
