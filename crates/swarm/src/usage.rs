@@ -264,6 +264,7 @@ mod tests {
             ("swarm stats --all", "not supported yet: swarm stats --all"),
             ("swarm stats -a", "not supported yet: swarm stats -a"),
             ("swarm daemon --check --purge", "conflicting options: --check and --purge"),
+            ("swarm run --like web -p 80:80 true", "conflicting options: --like and --publish"),
         ] {
             let told = told(line);
             assert_eq!(told.lines().next(), Some(sentence), "{line}: {told}");

@@ -19,7 +19,7 @@ use crate::attached::{self, Keys, Output, Process, Sender, Session, Signals, Str
 use crate::cmd::image::pull::pull;
 use crate::output::{Exit, Printer};
 use crate::terminal;
-use options::{Attach, ContainerOptions, OF_CONTAINER, ProcessOptions, body};
+use options::{Attach, ContainerOptions, ProcessOptions, body, of_container};
 
 /// Exit codes of `docker run` when there is no exit code of a process.
 const NOT_MADE: u8 = 125;
@@ -39,7 +39,7 @@ pub(crate) struct Run {
     rm: bool,
     /// Run a command as this service would, on any node: with its image, networks, secrets, configs, mounts and
     /// environment, but without its ports
-    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach_keys", OF_CONTAINER])]
+    #[arg(long, value_name = "SERVICE", conflicts_with = "detach_keys", conflicts_with_all = of_container())]
     like: Option<String>,
     /// Keys that end this program and leave the container running
     #[arg(long, default_value = "ctrl-p,ctrl-q", value_name = "KEYS", value_parser = attached::keys)]

@@ -38,12 +38,15 @@ impl ProcessOptions {
     }
 }
 
-/// Group of the options that `--like` takes from the service.
-pub(super) const OF_CONTAINER: &str = "of_container";
+/// Ids of the options that `--like` takes from the service. With a group of clap instead, the error
+/// would list all these options, not the option that the user gave.
+pub(super) fn of_container() -> Vec<clap::Id> {
+    let options = <ContainerOptions as clap::Args>::augment_args(clap::Command::new("run"));
+    options.get_arguments().map(|option| option.get_id().clone()).collect()
+}
 
 /// Options that describe the container.
 #[derive(clap::Args, Debug, Default)]
-#[group(id = OF_CONTAINER, multiple = true)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 pub(super) struct ContainerOptions {
     /// Name of the container [default: a random one]
