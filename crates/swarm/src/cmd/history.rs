@@ -41,7 +41,8 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
 /// Prints the changes.
 pub(crate) fn show(changes: &[StackChange], out: &mut Printer) -> anyhow::Result<()> {
     let (template, now) = (out.row_template()?, Timestamp::now());
-    for change in changes {
+    // A command that removes the objects it has created, such as `run --like`, leaves no change to show.
+    for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
         match &template {
             Some(template) => out.line(row(change).render(template)?)?,
             None => lines(change, now).iter().try_for_each(|line| out.line(line))?,

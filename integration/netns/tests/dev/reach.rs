@@ -96,6 +96,8 @@ fn run_like_a_service(cluster: &Cluster) {
     assert_eq!(missing.code, Some(127), "{missing}");
     let services = cluster.swarm("m1", &["service", "ls", "--format", "{{.Name}}"]);
     assert!(!services.ok().contains("app-run-"), "{services}");
+    let history = cluster.swarm("m1", &["history"]);
+    assert!(!history.ok().contains(": run by "), "{history}");
     let published = cluster.swarm("m1", &[&like[..], &["-p", "80:80", "true"]].concat());
     assert!(published.refusal().contains("--like and --publish"), "{published}");
 
