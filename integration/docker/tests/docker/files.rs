@@ -1,10 +1,12 @@
 //! Files of containers, and images made of them, by the stock command line.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use docker_test::Docker;
-use node_test::Node;
+use node_test::{Node, Ran};
+use serde_json::{Value, json};
 use testbed::{Format, Front, Registry};
 
 #[test]
@@ -134,4 +136,41 @@ fn a_registry_gets_it(node: &Node, docker: &Docker) {
     assert_eq!(docker.run(&["run", "--rm", &second]).ok(), "hello");
     let missing = docker.run(&["push", "nothing:1"]);
     assert!(missing.refusal().contains("An image does not exist locally"), "{missing}");
+
+    // 0.0.0.0 reaches the same registry, but only loopback names may use plain HTTP by default.
+    let remote = registry.host().replace("127.0.0.1", "0.0.0.0");
+    let plain = node.swarm(&["image", "pull", &format!("{remote}/made:2")]);
+    assert!(plain.refusal().contains("speaks plain HTTP"), "{plain}");
+    assert!(plain.refusal().contains(&format!("registries.d/{remote}/hosts.toml")), "{plain}");
+    a_login_changes_only_its_own_entry(node, &dir);
+}
+
+/// `images` is the directory of a registry that has `made:2`.
+fn a_login_changes_only_its_own_entry(node: &Node, images: &Path) {
+    let front = Front { tls: None, login: Some(("ann".to_owned(), "secret".to_owned())) };
+    let registry = node.netns().run(|| Registry::start(images, &front));
+    let (host, file) = (registry.host(), node.dir().join("docker/config.json"));
+    let before = json!({ "auths": { "r.example": { "auth": "eDp5" } }, "detachKeys": "ctrl-x" });
+    fs::create_dir_all(node.dir().join("docker")).unwrap();
+    fs::write(&file, before.to_string()).unwrap();
+    let stored = || serde_json::from_slice::<Value>(&fs::read(&file).unwrap()).unwrap();
+    let login = |password: &str| {
+        let input = node.dir().join("password");
+        fs::write(&input, password).unwrap();
+        let mut command = node.command(&["login", "-u", "ann", "--password-stdin", &host]);
+        let output = command.stdin(fs::File::open(input).unwrap()).output().unwrap();
+        Ran::new("swarm login".to_owned(), &output)
+    };
+
+    let wrong = login("wrong\n");
+    assert!(wrong.refusal().contains("denies the login"), "{wrong}");
+    assert_eq!(stored(), before);
+    assert_eq!(login("secret\n").ok(), "Login Succeeded");
+    let mut expected = before.clone();
+    expected["auths"][&host] = json!({ "auth": "YW5uOnNlY3JldA==" });
+    assert_eq!(stored(), expected);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let _ = node.swarm(&["image", "pull", &format!("{host}/made:2")]).ok();
+    let _ = node.swarm(&["logout", &host]).ok();
+    assert_eq!(stored(), before);
 }

@@ -66,6 +66,12 @@ impl Container {
         if let Some(result) = result {
             config["prevResult"] = result.clone();
         }
+        if command == "GC" {
+            // The runtime knows only this container.
+            config["cniVersion"] = json!("1.1.0");
+            config["cni.dev/valid-attachments"] =
+                json!([{ "containerID": self.id, "ifname": "eth0" }]);
+        }
         let mut plugin = plugin.spawn().unwrap();
         plugin.stdin.take().unwrap().write_all(config.to_string().as_bytes()).unwrap();
         Ran::new(format!("swarm-cni {command} {}", self.id), &plugin.wait_with_output().unwrap())
@@ -162,6 +168,15 @@ fn an_external_container_is_a_part_of_the_network_until_it_ends() {
     let _ = lost.attach(&cluster);
     drop(lost);
     await_attached(&cluster, &["default-mine"]);
+
+    // GC detaches the containers of its network that the runtime does not list.
+    let forgotten = Container::start("forgotten");
+    let _ = forgotten.attach(&cluster);
+    let _ = mine.call(&cluster, "GC", "closed", None).ok();
+    assert_eq!(forgotten.links(), mine.links());
+    let _ = mine.call(&cluster, "GC", "back", None).ok();
+    await_attached(&cluster, &["default-mine"]);
+    assert_eq!(forgotten.links(), 1);
 
     remove(&cluster, &["web"]);
     let used = cluster.swarm("m1", &["network", "rm", "back"]);

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
-use node_test::{Node, Process, Ran};
+use node_test::{Node, Process, Ran, program};
 
 use crate::managers::signal;
 
@@ -173,6 +173,20 @@ fn local_users_neither_keep_a_daemon_from_starting_nor_find_its_memory_on_disk()
     let started = node.try_start_daemon().map_err(|refused| refused.to_string());
 
     assert_eq!((is_dumped, started), (false, Ok(())));
+    let refused = as_nobody(&node, &["info"]);
+    assert!(refused.refusal().contains("no permission to use"), "{refused}");
+    assert!(refused.refusal().contains("usermod --append --groups swarm"), "{refused}");
+}
+
+/// Runs a command as a user without rights. The program's path is relative, because that user may
+/// have no access to the directories above it.
+fn as_nobody(node: &Node, arguments: &[&str]) -> Ran {
+    let mut command = Command::new("setpriv");
+    command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
+    command.args(["--clear-groups", "./swarm"]).args(arguments);
+    command.current_dir(program().parent().unwrap());
+    command.env("SWARM_SOCKET", node.socket()).env("DOCKER_CONFIG", "/nonexistent");
+    Ran::new(arguments.join(" "), &command.output().unwrap())
 }
 
 #[test]

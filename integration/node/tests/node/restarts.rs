@@ -59,11 +59,14 @@ fn nothing_is_replaced_with_condition_none() {
 #[test]
 fn only_failures_are_replaced_with_condition_on_failure() {
     let node = Node::ready();
-    create(&node, &["--restart-condition", "on-failure", "--restart-max-attempts", "2"], "exit 1");
+    let twice = ["--restart-condition", "on-failure", "--restart-max-attempts", "2"];
+    create(&node, &twice, "echo why; exit 1");
 
     let rows = node.history_when("all attempts have failed", "web", |rows| ended(rows, 3));
 
     assert!(rows.iter().all(|row| row.current == "Failed"), "{rows:?}");
+    // The log of a slot in a crash loop has the output of every attempt.
+    assert_eq!(node.swarm(&["logs", "--raw", "web.1"]).ok(), "why\nwhy\nwhy");
 
     let _ = node.swarm(&["service", "rm", "web"]).ok();
     create(&node, &["--restart-condition", "on-failure"], "exit 0");
