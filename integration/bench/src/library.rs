@@ -17,7 +17,14 @@ pub(crate) fn state(effort: Effort) -> Outcome {
 }
 
 pub(crate) fn planner(effort: Effort) -> Outcome {
-    repeat("planner-bench", &[], if effort == Effort::Full { 5 } else { 1 })
+    let small = ["10k_on_1k", "100k_on_1k", "1k_on_100k"];
+    match effort {
+        Effort::Full => {
+            repeat("planner-bench", &small, 5)?;
+            repeat("planner-bench", &["2m_on_6100"], 1)
+        }
+        Effort::Smoke => repeat("planner-bench", &small, 1),
+    }
 }
 
 pub(crate) fn stacks(effort: Effort) -> Outcome {

@@ -1,4 +1,4 @@
-//! Figures of the planner, one `name value unit` a line: one service on clusters of three shapes.
+//! Figures of the planner, one `name value unit` a line: one service on clusters of four shapes.
 //!
 //! With arguments, only the shapes of those names: `planner-bench 10k_on_1k`. Rates are of the CPU
 //! time of the only thread, from `/proc/self/schedstat`, so that what else runs on the machine
@@ -22,10 +22,12 @@ struct Shape {
     tasks: u32,
 }
 
-const SHAPES: [Shape; 3] = [
+const SHAPES: [Shape; 4] = [
     Shape { name: "10k_on_1k", nodes: 1_000, tasks: 10_000 },
     Shape { name: "100k_on_1k", nodes: 1_000, tasks: 100_000 },
     Shape { name: "1k_on_100k", nodes: 100_000, tasks: 1_000 },
+    // The size of Nomad's record.
+    Shape { name: "2m_on_6100", nodes: 6_100, tasks: 2_000_000 },
 ];
 
 struct Bench {
@@ -47,7 +49,7 @@ struct Spent {
 fn main() {
     let names: Vec<String> = std::env::args().skip(1).collect();
     let is_known = |name: &String| SHAPES.iter().any(|shape| shape.name == name);
-    assert!(names.iter().all(is_known), "the shapes are 10k_on_1k, 100k_on_1k and 1k_on_100k");
+    assert!(names.iter().all(is_known), "the shapes are {:?}", SHAPES.map(|shape| shape.name));
     let wanted = |shape: &&Shape| names.is_empty() || names.iter().any(|name| shape.name == name);
     SHAPES.iter().filter(wanted).for_each(measure);
 }
@@ -68,7 +70,9 @@ fn measure(Shape { name, nodes, tasks }: &Shape) {
     let service = bench.service(u64::from(*tasks));
     let fill = bench.settle();
     rate(&format!("planner_{name}_plan"), *tasks, fill.planning);
-    rate(&format!("planner_{name}_plan_and_apply"), *tasks, fill.planning + fill.applying);
+    let both = fill.planning + fill.applying;
+    rate(&format!("planner_{name}_plan_and_apply"), *tasks, both);
+    println!("planner_{name}_plan_and_apply_time {:.2} s", both.as_secs_f64());
     println!("planner_{name}_rounds {} rounds", fill.rounds);
     println!("planner_{name}_longest_round {} us", fill.longest.as_micros());
     println!("planner_{name}_small_service_p50 {} us", bench.small_services().as_micros());
