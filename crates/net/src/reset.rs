@@ -22,11 +22,15 @@ use crate::sysctl;
 /// The kernel searches the connections of all namespaces for this, which takes milliseconds. Reading
 /// them can take seconds on a busy host.
 pub(crate) fn clear(stale: &mut Stale, named: impl Fn() -> Named) -> io::Result<Vec<Connection>> {
-    if sysctl::read("net/netfilter/nf_conntrack_count").as_deref() == Some("0") {
+    let count = sysctl::read("net/netfilter/nf_conntrack_count").and_then(|it| it.parse().ok());
+    if count == Some(0) {
         return Ok(Vec::new());
     }
     let mut nft = Socket::open()?;
-    let connections = conntrack::connections(&mut nft, stale.filter())?;
+    let mut connections = Vec::new();
+    for filter in stale.filters(count.unwrap_or_default()) {
+        connections.extend(conntrack::connections(&mut nft, filter)?);
+    }
     // A new task may have got a stale address while the connections were read.
     stale.update(&named());
     let mut diag = None;

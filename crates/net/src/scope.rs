@@ -75,9 +75,20 @@ impl Stale {
         }
     }
 
-    /// The connections that may have another fate than [`Fate::Stays`].
-    pub(crate) fn filter(&self) -> Filter {
-        if self.ended.is_empty() && self.unlisted.is_empty() { Filter::Udp } else { Filter::All }
+    /// Filters that find every connection that does not stay, in a table with `count` entries.
+    pub(crate) fn filters(&self, count: usize) -> Vec<Filter> {
+        /// For each filter the kernel walks its whole table. That costs about as much as reading
+        /// this many entries.
+        const WALK: usize = 1000;
+        let ended =
+            self.ended.iter().flat_map(|it| [Filter::CalledBy(*it), Filter::AnsweredBy(*it)]);
+        let filters: Vec<_> =
+            ended.chain((!self.leaving.is_empty()).then_some(Filter::Udp)).collect();
+        if self.unlisted.is_empty() && filters.len() * WALK <= count {
+            filters
+        } else {
+            vec![Filter::All]
+        }
     }
 
     pub(crate) fn fate(&self, connection: &Connection) -> Fate {
@@ -195,7 +206,11 @@ mod tests {
         assert!(!left.stale.is_empty() && !ended.stale.is_empty());
         assert_eq!(fates(&left), [Fate::Stays, Fate::Moves, Fate::Stays, Fate::Stays]);
         assert_eq!(fates(&ended), [Fate::Ends, Fate::Ends, Fate::Ends, Fate::Stays]);
-        assert_eq!([left.stale.filter(), ended.stale.filter()], [Filter::Udp, Filter::All]);
+        let of_b = [Filter::CalledBy(B.into()), Filter::AnsweredBy(B.into())];
+        assert_eq!(left.stale.filters(5000), [Filter::Udp]);
+        assert_eq!(ended.stale.filters(5000), of_b);
+        assert_eq!(ended.stale.filters(50), [Filter::All]);
+        assert_eq!(Scope::first(one.clone()).stale.filters(5000), [Filter::All]);
         let same = Scope::between(&one, one.clone());
         assert!(same.changed.is_empty() && same.stale.is_empty());
     }

@@ -70,6 +70,8 @@ impl Connection {
 pub(crate) enum Filter {
     All,
     Udp,
+    /// Connections that this address has opened.
+    CalledBy(Ipv4Addr),
     /// Connections whose replies come from this address.
     AnsweredBy(Ipv4Addr),
 }
@@ -88,6 +90,7 @@ impl Filter {
         match self {
             Self::All => dump,
             Self::Udp => only(TUPLE_ORIG, PROTOCOL, PROTO, &[UDP]),
+            Self::CalledBy(address) => only(TUPLE_ORIG, SOURCE, IP, &address.octets()),
             Self::AnsweredBy(address) => only(TUPLE_REPLY, SOURCE, IP, &address.octets()),
         }
     }
@@ -96,6 +99,7 @@ impl Filter {
         match self {
             Self::All => true,
             Self::Udp => connection.protocol == UDP,
+            Self::CalledBy(address) => connection.call.from.0 == address,
             Self::AnsweredBy(address) => connection.reply.from.0 == address,
         }
     }
@@ -189,6 +193,7 @@ mod tests {
 
     const SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
     const OTHER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
+    const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 4);
 
     /// Runs a test in a new namespace in which all packets go to `SERVER`.
     fn in_namespace(test: fn()) {
@@ -218,7 +223,7 @@ mod tests {
             let _listener = TcpListener::bind((SERVER, 80)).unwrap();
             let _stream = TcpStream::connect("127.0.0.9:80").unwrap();
             lead_to(OTHER);
-            UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"x", "127.0.0.9:53").unwrap();
+            UdpSocket::bind((CLIENT, 0)).unwrap().send_to(b"x", "127.0.0.9:53").unwrap();
             let sent = |filter: Filter| -> Vec<u8> {
                 let answers = Socket::open().unwrap().ask(filter.request()).unwrap();
                 answers.iter().map(|answer| parse(&answer.body[4..]).unwrap().protocol).collect()
@@ -226,6 +231,7 @@ mod tests {
 
             assert_eq!(sent(Filter::All).len(), 2);
             assert_eq!(sent(Filter::Udp), [UDP]);
+            assert_eq!(sent(Filter::CalledBy(CLIENT)), [UDP]);
             assert_eq!(sent(Filter::AnsweredBy(SERVER)), [TCP]);
         });
     }
