@@ -37,10 +37,11 @@ pub(crate) fn clear(stale: &mut Stale, named: impl Fn() -> Named) -> io::Result<
     let mut ended = Vec::new();
     for connection in connections {
         let fate = stale.fate(&connection);
-        if fate == Fate::Stays {
+        // If the entry is gone, its ports may belong to a new connection by now.
+        if fate == Fate::Stays || !conntrack::delete(&mut nft, &connection)? {
             continue;
         }
-        if fate == Fate::Ends && connection.protocol == TCP {
+        if fate == Fate::Ends && connection.protocol == TCP && !connection.closed {
             let diag = match &mut diag {
                 Some(diag) => diag,
                 None => diag.insert(Socket::open_diag()?),
@@ -49,7 +50,6 @@ pub(crate) fn clear(stale: &mut Stale, named: impl Fn() -> Named) -> io::Result<
             sockets::destroy(diag, connection.call)?;
             sockets::destroy(diag, connection.reply)?;
         }
-        conntrack::delete(&mut nft, &connection)?;
         ended.extend((fate == Fate::Ends).then_some(connection));
     }
     Ok(ended)
