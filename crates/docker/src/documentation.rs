@@ -34,8 +34,10 @@ says how to run these.
 - A client in a container of this node that mounts the socket has no power over the host: it can use neither
   `--privileged` nor devices, namespaces or paths of the host. See [security](security.md#clients-in-containers).
 - Containers of services are tasks.
-  `docker stop`, `restart` and `rm --force` end a container. Its service starts another one if its restart policy
-  allows that. `docker kill` sends the signal.
+  `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is
+  `none`. On a manager this counts as no attempt; on a worker the restart policy decides.
+  `docker kill` sends the signal. On a manager, `docker restart` replaces the container under every policy, except in
+  jobs. On a worker, it needs the restart condition `any` without a limit of attempts.
 - A field of a service that Swarm does not support is refused with status 501 and its name.
 - If several nodes have the same host name, constraints on `node.hostname` select only the first one.
 
