@@ -110,13 +110,13 @@ impl Client {
         self.roll_out(config, spec).await
     }
 
-    /// Removes the older versions of secrets that no service uses or can be rolled back to.
+    /// Removes the older versions of the secret `name` that no service uses or can be rolled back to.
     ///
     /// # Errors
     ///
     /// The first call that failed.
-    pub async fn remove_old_secrets(&self) -> Result<(), ClientError> {
-        self.remove_old_versions::<Secret>().await
+    pub async fn remove_old_secrets(&self, name: &str) -> Result<(), ClientError> {
+        self.remove_old_versions::<Secret>(|it| it.version_of() == Some(name)).await
     }
 
     /// As [`Self::remove_old_secrets`], for configs.
@@ -124,8 +124,8 @@ impl Client {
     /// # Errors
     ///
     /// As there.
-    pub async fn remove_old_configs(&self) -> Result<(), ClientError> {
-        self.remove_old_versions::<Config>().await
+    pub async fn remove_old_configs(&self, name: &str) -> Result<(), ClientError> {
+        self.remove_old_versions::<Config>(|it| it.version_of() == Some(name)).await
     }
 
     async fn roll_out<T: Payload>(
@@ -145,15 +145,20 @@ impl Client {
                 updated.push(self.update_service(&row.service, &spec).await?.service);
             }
         }
-        self.remove_old_versions::<T>().await?;
+        self.remove_old_versions::<T>(|it| it.version_of() == Some(name)).await?;
         Ok(updated)
     }
 
     /// Removes the older versions that no service has in its spec, or in the spec that it can be rolled back
     /// to. Those that a task still uses stay until the next call.
-    pub(crate) async fn remove_old_versions<T: Payload>(&self) -> Result<(), ClientError> {
+    ///
+    /// `is_meant` limits this to the caller's own objects: the rollback of another stack may need the others.
+    pub(crate) async fn remove_old_versions<T: Payload>(
+        &self,
+        is_meant: impl Fn(&Annotations) -> bool + Send,
+    ) -> Result<(), ClientError> {
         let mut old = T::all(self).await?;
-        old.retain(|it| it.annotations().version_of().is_some());
+        old.retain(|it| it.annotations().version_of().is_some() && is_meant(it.annotations()));
         if old.is_empty() {
             return Ok(());
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use swarm_compose::{IMAGE_LABEL, Ids, MissingObject, Object, ServiceChange, Stack, change};
+use swarm_types::spec::Annotations;
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -126,9 +127,10 @@ impl Client {
             (deployed.service, deployed.is_changed) = (service, deployed.is_changed || is_changed);
         }
         if !how.dry_run {
-            let removed = self.remove_old_versions::<Secret>().await;
+            let is_own = |it: &Annotations| it.stack() == stack.name;
+            let removed = self.remove_old_versions::<Secret>(is_own).await;
             removed.map_err(StackError::at("remove old versions of secrets"))?;
-            let removed = self.remove_old_versions::<Config>().await;
+            let removed = self.remove_old_versions::<Config>(is_own).await;
             removed.map_err(StackError::at("remove old versions of configs"))?;
         }
         Ok(deployed)

@@ -193,10 +193,10 @@ pub(crate) async fn run_config(
         ConfigCommand::Rm(args) => {
             let remove = async |name: &str| {
                 let config = client.config(name, Consistency::Linearizable).await?.value;
-                client.remove_config(config.id).await
+                let warnings = client.remove_config(config.id).await?;
+                client.remove_old_configs(&config.spec.annotations.name).await.map(|()| warnings)
             };
-            remove_each(&args.names, out, remove).await?;
-            Ok(client.remove_old_configs().await?)
+            remove_each(&args.names, out, remove).await
         }
     }
 }
@@ -249,10 +249,10 @@ pub(crate) async fn run_secret(
         SecretCommand::Rm(args) => {
             let remove = async |name: &str| {
                 let secret = client.secret(name, Consistency::Linearizable).await?.value;
-                client.remove_secret(secret.id).await
+                let warnings = client.remove_secret(secret.id).await?;
+                client.remove_old_secrets(&secret.spec.annotations.name).await.map(|()| warnings)
             };
-            remove_each(&args.names, out, remove).await?;
-            Ok(client.remove_old_secrets().await?)
+            remove_each(&args.names, out, remove).await
         }
     }
 }

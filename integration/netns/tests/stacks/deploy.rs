@@ -188,6 +188,8 @@ fn old_versions_go(folder: &Folder) {
     let _ = folder.swarm(&[&create[..], &["--secret", "key", "busybox:test"]].concat()).ok();
     let _ = folder.swarm(&["secret", "rotate", "--detach", "key", "a.yaml"]).ok();
     let _ = folder.swarm(&["service", "rm", "idle"]).ok();
+    // The deploy of a stack leaves the versions of other objects alone.
+    let _ = folder.swarm(&["stack", "deploy", "--detach", "-c", "a.yaml", "s"]).ok();
     assert_eq!(names("secret"), "key\nkey.v1");
     let _ = folder.swarm(&["secret", "rm", "key"]).ok();
     assert_eq!(names("secret"), "");
