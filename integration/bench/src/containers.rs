@@ -12,7 +12,7 @@ use crate::figure::{note, spread};
 use crate::{Effort, Outcome};
 
 const IMAGE: &str = "docker.io/library/busybox:test";
-const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/tests/docker/shop.yml");
+const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/shop.yml");
 
 pub(crate) fn run(effort: Effort) -> Outcome {
     let (rounds, many): (usize, usize) = match effort {
