@@ -99,9 +99,8 @@ fn request(call: &str, message: Message) -> Request<tonic::body::Body> {
         .unwrap()
 }
 
-/// Joins as a worker, and sends what it can until it is dropped: task reports and descriptions of
-/// the node that decode to a hundred times their size.
-async fn hostile_worker(stranger: &Credentials, token: &JoinToken) {
+/// Gets the certificate of a worker.
+async fn join_as_worker(stranger: &Credentials, token: &JoinToken) -> Credentials {
     let key = NodeKey::generate().unwrap();
     let join = v1::IssueNodeCertificateRequest {
         token: Some((&token.text()).into()),
@@ -111,7 +110,12 @@ async fn hostile_worker(stranger: &Credentials, token: &JoinToken) {
     let mut ca = CaClient::new(channel("127.0.0.1:2377", stranger).unwrap());
     let joined = ca.issue_node_certificate(join).await.unwrap().into_inner();
     let certificate = NodeCertificate::new(joined.chain, key).unwrap();
-    let credentials = Credentials::node(&certificate, &joined.root).unwrap();
+    Credentials::node(&certificate, &joined.root).unwrap()
+}
+
+/// Sends what it can until it is dropped: task reports and descriptions of the node that decode to a
+/// hundred times their size.
+async fn hostile_worker(credentials: Credentials) {
     let [_, connections, calls] = WORKERS;
     let connection = async || -> () {
         loop {
@@ -157,8 +161,10 @@ fn strangers_and_workers_exhaust_neither_a_managers_memory_nor_its_time() {
             node.netns().run(|| {
                 let runtime = tokio::runtime::Runtime::new().unwrap();
                 let strangers = join_all((0..STRANGERS).map(|_| flood(credentials.clone())));
-                let workers = (0..WORKERS[0]).map(|_| hostile_worker(credentials, token));
-                let workers = join_all(workers);
+                // Workers join first: among the strangers' handshakes, theirs can time out.
+                let joins = (0..WORKERS[0]).map(|_| join_as_worker(credentials, token));
+                let joined = runtime.block_on(join_all(joins));
+                let workers = join_all(joined.into_iter().map(hostile_worker));
                 runtime.block_on(async {
                     tokio::select! { _ = workers => {}, _ = strangers => {}, _ = ended => {} }
                 });
