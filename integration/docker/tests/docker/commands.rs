@@ -221,7 +221,7 @@ fn a_failing_check(docker: &Docker) {
     assert_eq!(docker.run(&["service", "rm", "sick"]).ok(), "sick");
 }
 
-/// Its service starts another one. Only `docker kill` uses up the one attempt.
+/// The service replaces a container that a user ends. Only `docker kill` counts as a restart attempt.
 fn a_stuck_replica(docker: &Docker) {
     let create = ["service", "create", "--detach", "--name", "stuck", "--stop-signal", "KILL"];
     let policy = ["--restart-max-attempts", "1", "--restart-delay", "1ms"];

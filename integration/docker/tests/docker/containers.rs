@@ -85,7 +85,7 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 }
 
-/// Leaves what a containerd leaves that is killed while it creates a snapshot: a directory without a record.
+/// Creates a snapshot directory without a record, as containerd does when it is killed during Prepare.
 fn leave_half_a_snapshot(node: &Node) {
     let snapshots = node.dir().join("c/root/io.containerd.snapshotter.v1.overlayfs/snapshots");
     let names = fs::read_dir(&snapshots).unwrap().map(|entry| entry.unwrap().file_name());

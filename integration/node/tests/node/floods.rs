@@ -113,8 +113,8 @@ async fn join_as_worker(stranger: &Credentials, token: &JoinToken) -> Credential
     Credentials::node(&certificate, &joined.root).unwrap()
 }
 
-/// Sends what it can until it is dropped: task reports and descriptions of the node that decode to a
-/// hundred times their size.
+/// Floods the manager with task reports and node descriptions until it is dropped. Each decodes to a
+/// hundred times its size.
 async fn hostile_worker(credentials: Credentials) {
     let [_, connections, calls] = WORKERS;
     let connection = async || -> () {
