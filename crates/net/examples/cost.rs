@@ -93,6 +93,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
         internal: false,
         encrypted: false,
         ingress: false,
+        ipv6: false,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: (0..count).map(|number| (address(number), endpoint(number))).collect(),

@@ -152,7 +152,7 @@ fn index(route: &mut RouteSocket, name: &str) -> io::Result<u32> {
     Ok(route::link(route, name)?.ok_or(io::ErrorKind::NotFound)?.index)
 }
 
-fn message(change: &Change) -> Message {
+pub(crate) fn message(change: &Change) -> Message {
     match change {
         Change::AddTable => nft::add_table(TABLE),
         Change::DeleteTable => nft::delete_table(TABLE),
@@ -165,11 +165,11 @@ fn message(change: &Change) -> Message {
             nft::add_elements(TABLE, map, elements)
         }
         Change::DeleteElement(key) => nft::delete_element(TABLE, ruleset::map_of(key), key),
-        Change::Admit(rule, before) => {
-            nft::insert_rule(Family::Ip, "filter", "FORWARD", rule, *before)
+        Change::Admit(family, rule, before) => {
+            nft::insert_rule(*family, "filter", "FORWARD", rule, *before)
         }
-        Change::Withdraw(handle) => {
-            nft::delete_rules(Family::Ip, "filter", "FORWARD", Some(*handle))
+        Change::Withdraw(family, handle) => {
+            nft::delete_rules(*family, "filter", "FORWARD", Some(*handle))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Distributes connections to several tasks in turn.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::netlink::nft::Rule;
 use crate::netlink::nft::expr::Expr;
@@ -11,7 +11,7 @@ use crate::netlink::nft::expr::Expr;
 const RULES: u32 = 8;
 
 /// The rules of a chain that distributes connections to these tasks, starting with the first one.
-pub(crate) fn rules(tasks: &[Ipv4Addr]) -> Vec<Rule> {
+pub(crate) fn rules(tasks: &[IpAddr]) -> Vec<Rule> {
     let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     if count > RULES {
         return vec![Rule(vec![Expr::Balance(tasks.to_vec())])];
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn tasks_take_turns_by_rules_of_their_own_or_by_a_map() {
-        let tasks: Vec<Ipv4Addr> = (1..=9).map(|last| Ipv4Addr::new(10, 0, 1, last)).collect();
+        let tasks: Vec<IpAddr> = (1..=9).map(|last| [10, 0, 1, last].into()).collect();
         let to = |place: usize| Expr::TranslateTo(tasks[place]);
 
         let three = [vec![Expr::EveryNth(3), to(0)], vec![Expr::EveryNth(2), to(1)], vec![to(2)]];

@@ -39,6 +39,9 @@ pub struct ClusterNetwork {
     pub encrypted: bool,
     /// Whether it is the network of the routing mesh. A cluster has at most one.
     pub ingress: bool,
+    /// Whether published ports take clients with IPv6. Only the ingress network can have this.
+    #[serde(default)]
+    pub ipv6: bool,
     /// Address and port of this node for packets to other nodes.
     #[serde(default)]
     pub data_path: DataPath,
@@ -203,6 +206,7 @@ mod tests {
             internal: false,
             encrypted: true,
             ingress: false,
+            ipv6: false,
             data_path: DataPath { addr: Ipv4Addr::new(198, 51, 100, 1), port: 7789 },
             own_address: None,
             endpoints: BTreeMap::from([(Ipv4Addr::new(10, 0, 1, 3), endpoint)]),

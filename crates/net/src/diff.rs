@@ -15,7 +15,7 @@ use crate::lease::Lease;
 use crate::links::LINK_DEFAULTS;
 use crate::names::{self, link as link_of};
 use crate::netlink::neighbour::{Forwarding, Neighbour};
-use crate::netlink::nft::{Chain, Element, FoundChain, FoundRule, Rule, Type};
+use crate::netlink::nft::{Chain, Element, Family, FoundChain, FoundRule, Rule, Type};
 use crate::netlink::route::{Link, Mac};
 use crate::observe::{Host, Task};
 use crate::ruleset;
@@ -66,11 +66,11 @@ pub(crate) enum Change {
     /// Elements of one map.
     AddElements(Vec<Element>),
     DeleteElement(Vec<u8>),
-    /// Adds a rule of Swarm to the chain `FORWARD` of `iptables`: before the rule with that handle,
-    /// or at the end.
-    Admit(Rule, Option<u64>),
+    /// Adds a rule of Swarm to the chain `FORWARD` of `iptables` or `ip6tables`: before the rule
+    /// with that handle, or at the end.
+    Admit(Family, Rule, Option<u64>),
     /// Removes a rule from that chain.
-    Withdraw(u64),
+    Withdraw(Family, u64),
 }
 
 /// Wanted state of the objects that all tasks share.
@@ -126,7 +126,8 @@ pub(crate) fn host(desired: &DesiredHost<'_>, seen: &Host) -> Vec<Op> {
         ops.extend(mended);
     }
     let mut changes = tables(desired, seen);
-    changes.extend(guests(desired.bridge, seen.iptables.as_ref()));
+    let rules = ruleset::guest_rules(&[desired.bridge, names::INGRESS_LINK]);
+    changes.extend(guests(Family::Ip, rules, seen.iptables.as_ref()));
     if !changes.is_empty() {
         ops.push(Op::Tables(changes));
     }
@@ -233,16 +234,16 @@ fn added(missing: &[Element]) -> Vec<Change> {
     parts.map(|part| Change::AddElements(part.to_vec())).collect()
 }
 
-/// Adds rules to the chain `FORWARD` of `iptables` if its policy is DROP. They accept packets of
-/// tasks. They come last, so that the operator's rules and the chain `DOCKER-USER` decide first.
-fn guests(bridge: &str, iptables: Option<&(FoundChain, Vec<FoundRule>)>) -> Vec<Change> {
+/// Adds `rules` to the chain `FORWARD` of `iptables` or `ip6tables` if its policy is DROP. They come
+/// last, so that the operator's rules and the chain `DOCKER-USER` decide first.
+pub(crate) fn guests(
+    family: Family,
+    rules: Vec<Rule>,
+    iptables: Option<&(FoundChain, Vec<FoundRule>)>,
+) -> Vec<Change> {
     let Some((chain, found)) = iptables else { return Vec::new() };
     let last = found.iter().position(|rule| rule.drops_all);
-    let wanted = if chain.drops || last.is_some() {
-        ruleset::guest_rules(bridge).to_vec()
-    } else {
-        Vec::new()
-    };
+    let wanted = if chain.drops || last.is_some() { rules } else { Vec::new() };
     let ours = found.iter().filter(|rule| Rule::is_ours(&rule.comment));
     // Rules after a rule that drops all packets have no effect.
     let reached = &found[..last.unwrap_or(found.len())];
@@ -252,8 +253,8 @@ fn guests(bridge: &str, iptables: Option<&(FoundChain, Vec<FoundRule>)>) -> Vec<
         return Vec::new();
     }
     let before = last.map(|last| found[last].handle);
-    let withdrawn = ours.map(|rule| Change::Withdraw(rule.handle));
-    withdrawn.chain(wanted.into_iter().map(|rule| Change::Admit(rule, before))).collect()
+    let withdrawn = ours.map(|rule| Change::Withdraw(family, rule.handle));
+    withdrawn.chain(wanted.into_iter().map(|rule| Change::Admit(family, rule, before))).collect()
 }
 
 /// Wanted state of one task's network.
@@ -378,7 +379,7 @@ pub(crate) fn purge(bridge: &str, seen: &Host) -> Vec<Op> {
     }
     let guests = seen.iptables.iter().flat_map(|(_, rules)| rules);
     let ours = guests.filter(|rule| Rule::is_ours(&rule.comment));
-    changes.extend(ours.map(|rule| Change::Withdraw(rule.handle)));
+    changes.extend(ours.map(|rule| Change::Withdraw(Family::Ip, rule.handle)));
     let mut ops = Vec::new();
     if !changes.is_empty() {
         ops.push(Op::Tables(changes));

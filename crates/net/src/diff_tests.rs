@@ -152,7 +152,8 @@ fn the_rules_among_those_of_iptables_are_written_once_and_stay_last() {
         kind: "filter".to_owned(),
         drops: true,
     };
-    let own = ruleset::guest_rules("swarm0").map(|rule| rule.comment()).to_vec();
+    let own = ruleset::guest_rules(&["swarm0", "sw-ing"]);
+    let own: Vec<String> = own.iter().map(Rule::comment).collect();
     let operator = || vec!["operator".to_owned()];
     let with = |comments: Vec<String>| {
         let rule = |(handle, comment)| FoundRule { handle, comment, drops_all: false };

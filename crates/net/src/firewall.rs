@@ -14,9 +14,9 @@ use crate::netlink::nft::{self, Family, FoundChain, Hook};
 /// The chain of firewalld. It only keeps rules that were added with firewalld's own commands.
 const FIREWALLD: &str = "inet firewalld filter_FORWARD";
 
-/// Whether this is the chain whose policy `iptables -P FORWARD` sets.
+/// Whether this is the chain whose policy `iptables -P FORWARD` or `ip6tables -P FORWARD` sets.
 pub(crate) fn is_iptables(family: Family, chain: &FoundChain) -> bool {
-    family == Family::Ip && chain.table == "filter" && chain.name == "FORWARD"
+    matches!(family, Family::Ip | Family::Ip6) && chain.table == "filter" && chain.name == "FORWARD"
 }
 
 /// Chains that drop forwarded packets and have no rule for the bridge, with the commands that open

@@ -33,6 +33,9 @@ use crate::{
 const CHANGED: [&str; 5] =
     [diff::FORWARD, diff::BRIDGE_RULES, NEIGHBOURS[0].0, NEIGHBOURS[1].0, NEIGHBOURS[2].0];
 
+/// The file with the values that settings had before Swarm changed them.
+const SETTINGS: &str = "settings";
+
 /// Sizes of the neighbour table, which all namespaces of a host share. Each task stores the
 /// hardware address of every task that it talks to. When the table is full, new connections fail.
 /// Larger values on the host stay.
@@ -45,6 +48,8 @@ const NEIGHBOURS: [(&str, u32); 3] = [
 #[derive(Debug)]
 pub(crate) struct Host {
     bridge: String,
+    /// Directory of the files that outlive the daemon.
+    state: PathBuf,
     /// Where namespace files are.
     pub(crate) namespaces: PathBuf,
     pub(crate) gateway: Ipv4Network,
@@ -96,6 +101,7 @@ impl Host {
         let balancer = Balancer::choose(options.mesh, &namespaces.join(names::ingress()))?;
         let host = Self {
             bridge,
+            state,
             namespaces,
             gateway,
             manager_port,
@@ -159,6 +165,19 @@ impl Host {
             info!(bridge = self.bridge, steps = ops.len(), "repair the gateway network");
         }
         apply(kernel, self.scope("", Path::new(""), ""), &ops)
+    }
+
+    /// Makes this host forward IPv6 packets, until `purge`.
+    pub(crate) fn forward_ipv6(&self) -> Result<(), NetError> {
+        if sysctl::read(mesh::ipv6::FORWARD).as_deref() != Some("0") {
+            return Ok(());
+        }
+        let (path, line) = (self.state.join(SETTINGS), format!("{} 0\n", mesh::ipv6::FORWARD));
+        let saved = file::read(&path)?.unwrap_or_default();
+        if !saved.contains(&line) {
+            private::write(&path, (saved + &line).as_bytes())?;
+        }
+        mesh::ipv6::forward().map_err(|source| NetError::kernel("forward IPv6", source))
     }
 
     /// A new route of this host that overlaps the bridge's subnet.
@@ -360,7 +379,7 @@ fn remove_networks(
 
 /// Saves the host's settings before they are changed for the first time.
 fn remember(state: &Path) -> Result<(), NetError> {
-    let path = state.join("settings");
+    let path = state.join(SETTINGS);
     // The file can be empty after a power failure. The next boot has then reset all settings.
     if file::read(&path)?.is_some_and(|text| !text.is_empty()) {
         return Ok(());
@@ -383,13 +402,14 @@ fn make_room_for_neighbours() -> Result<(), NetError> {
 }
 
 fn put_back(state: &Path, seen: &observe::Host) -> Result<(), NetError> {
-    let text = file::read(&state.join("settings"))?.unwrap_or_default();
+    let text = file::read(&state.join(SETTINGS))?.unwrap_or_default();
     for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
-        if name == diff::FORWARD && seen.other_bridges {
+        if [diff::FORWARD, mesh::ipv6::FORWARD].contains(&name) && seen.other_bridges {
             // Another bridge, such as Docker's, may need this setting now.
             continue;
         }
-        if CHANGED.contains(&name) && sysctl::read(name).as_deref() != Some(value) {
+        let is_changed = CHANGED.contains(&name) || name == mesh::ipv6::FORWARD;
+        if is_changed && sysctl::read(name).as_deref() != Some(value) {
             sysctl::write(name, value).map_err(|source| NetError::kernel(name, source))?;
         }
     }

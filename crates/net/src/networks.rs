@@ -154,7 +154,8 @@ impl Host {
         let isolated = sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1");
         let leases = self.leases();
         let manager_port = self.manager_port.load(Ordering::Relaxed);
-        let mesh = Mesh::of(&network, manager_port, leases.all(), self.balancer, isolated)?;
+        let mut mesh = Mesh::of(&network, manager_port, leases.all(), self.balancer, isolated)?;
+        mesh.ipv6 = mesh::ipv6::is_on(&network);
         Some((network, mesh))
     }
 
@@ -244,7 +245,9 @@ impl Host {
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };
         let named = || self.networks.named().clone().unwrap_or_default();
-        let ended = netns::visit(&netns, || reset::clear(stale, named)).map_err(failed)?;
+        let with_ipv6 = file == names::ingress() && self.networks.all().iter().any(|it| it.ipv6);
+        let ended =
+            netns::visit(&netns, || reset::clear(stale, with_ipv6, named)).map_err(failed)?;
         if !ended.is_empty() {
             let count = ended.len();
             info!(namespace = file, count, "ended connections with tasks that are gone");
@@ -266,6 +269,9 @@ impl Host {
             };
         };
         let bridge = (self.bridge(), self.subnet());
+        if mesh.ipv6 {
+            self.forward_ipv6()?;
+        }
         self.with(|kernel| {
             let mut overlay = self.sync_overlay(kernel, &network)?;
             let synced = mesh::sync(kernel, &file, &mut overlay, (&mesh, network.mtu), bridge)?;
@@ -297,6 +303,7 @@ impl Host {
                 address,
                 router: self.gateway.ip(),
             }),
+            ipv6: mesh::ipv6::is_on(&networks[place]),
             neighbours: users(&networks, lease),
         });
         let known = self.networks.right().remove(id);

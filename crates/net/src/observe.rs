@@ -97,7 +97,8 @@ pub(crate) fn host(
         settings: settings.map(|name| (name.clone(), sysctl::read(&name))).collect(),
         chains: own_chains(&mut kernel.nft).map_err(failed("list nft chains"))?,
         elements: elements(&mut kernel.nft).map_err(failed("list nft elements"))?,
-        iptables: iptables(&mut kernel.nft).map_err(failed("list the rules of iptables"))?,
+        iptables: iptables(&mut kernel.nft, Family::Ip)
+            .map_err(failed("list the rules of iptables"))?,
     })
 }
 
@@ -121,12 +122,15 @@ fn own_chains(socket: &mut Socket) -> io::Result<Vec<(FoundChain, Vec<String>)>>
     Ok(own)
 }
 
-fn iptables(socket: &mut Socket) -> io::Result<Option<(FoundChain, Vec<FoundRule>)>> {
-    let mut chains = nft::chains(socket, Family::Ip)?.into_iter();
-    let Some(chain) = chains.find(|chain| firewall::is_iptables(Family::Ip, chain)) else {
+pub(crate) fn iptables(
+    socket: &mut Socket,
+    family: Family,
+) -> io::Result<Option<(FoundChain, Vec<FoundRule>)>> {
+    let mut chains = nft::chains(socket, family)?.into_iter();
+    let Some(chain) = chains.find(|chain| firewall::is_iptables(family, chain)) else {
         return Ok(None);
     };
-    let rules = nft::rules(socket, Family::Ip, &chain.table, &chain.name)?;
+    let rules = nft::rules(socket, family, &chain.table, &chain.name)?;
     Ok(Some((chain, rules)))
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -17,18 +17,24 @@ use crate::scope::{Fate, Named, Stale};
 use crate::sysctl;
 
 /// Ends or redirects connections in the calling thread's namespace that use a stale address.
-/// Returns the ended ones. `named` returns the present networks.
+/// Returns the ended ones. `named` returns the present networks. Connections over IPv6 are only
+/// read `with_ipv6`.
 ///
 /// The kernel searches the connections of all namespaces for this, which takes milliseconds. Reading
 /// them can take seconds on a busy host.
-pub(crate) fn clear(stale: &mut Stale, named: impl Fn() -> Named) -> io::Result<Vec<Connection>> {
+pub(crate) fn clear(
+    stale: &mut Stale,
+    with_ipv6: bool,
+    named: impl Fn() -> Named,
+) -> io::Result<Vec<Connection>> {
     let count = sysctl::read("net/netfilter/nf_conntrack_count").and_then(|it| it.parse().ok());
     if count == Some(0) {
         return Ok(Vec::new());
     }
     let mut nft = Socket::open()?;
     let mut connections = Vec::new();
-    for filter in stale.filters(count.unwrap_or_default()) {
+    let filters = stale.filters(count.unwrap_or_default());
+    for filter in filters.into_iter().chain(with_ipv6.then_some(Filter::AllIpv6)) {
         connections.extend(conntrack::connections(&mut nft, filter)?);
     }
     // A new task may have got a stale address while the connections were read.
@@ -69,7 +75,10 @@ pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Resul
     if ended.is_empty() {
         return Ok(());
     }
-    let all = conntrack::connections(nft, Filter::All)?;
+    let mut all = conntrack::connections(nft, Filter::All)?;
+    if ended.iter().any(|flow| flow.to.0.is_ipv6()) {
+        all.extend(conntrack::connections(nft, Filter::AllIpv6)?);
+    }
     for client in all.iter().filter(is_open).filter(|it| ended.contains(&it.reply)) {
         // If the entry is gone, the client has opened a new connection from the same port.
         if !conntrack::delete(nft, client)? {
@@ -87,13 +96,13 @@ pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Resul
 /// Sends the first packet of a connection, then drops the connection. If the client was still
 /// connecting and has answered in the meantime, it gets a reset.
 fn begin(flow: Flow) -> rustix::io::Result<()> {
-    let address = |(ip, port)| SocketAddrV4::new(ip, port);
+    let family = if flow.from.0.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    let socket = socket_with(family, SocketType::STREAM, flags, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
-    bind(&socket, &address(flow.from))?;
-    match connect(&socket, &address(flow.to)) {
+    bind(&socket, &SocketAddr::from(flow.from))?;
+    match connect(&socket, &SocketAddr::from(flow.to)) {
         Err(Errno::INPROGRESS) => Ok(()),
         other => other,
     }

@@ -12,7 +12,6 @@ use swarm_types::spec::service::Protocol;
 
 use crate::attach::HostPort;
 use crate::lease::Lease;
-use crate::names::INGRESS_LINK;
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Chain, Element, Hook, Rule, Type};
 
@@ -87,12 +86,11 @@ pub(crate) fn rules(chain: &str, bridge: &str, subnet: Ipv4Network) -> Vec<Rule>
     }
 }
 
-/// Accepts packets of tasks in the chain `FORWARD` of `iptables`. The expressions have the form
+/// Accepts packets of these links in the chain `FORWARD` of `iptables`. The expressions have the form
 /// that `iptables -i` and `-o` write, so that `iptables` can still read its table.
-pub(crate) fn guest_rules(bridge: &str) -> [Rule; 4] {
-    let both = |link: &str| [Expr::From(link.to_owned()), Expr::To(link.to_owned())];
-    let ([a, b], [c, d]) = (both(bridge), both(INGRESS_LINK));
-    [a, b, c, d].map(|link| Rule(vec![link, Expr::Count, Expr::Accept]))
+pub(crate) fn guest_rules(links: &[&str]) -> Vec<Rule> {
+    let both = |link: &&str| [Expr::From((*link).to_owned()), Expr::To((*link).to_owned())];
+    links.iter().flat_map(both).map(|link| Rule(vec![link, Expr::Count, Expr::Accept])).collect()
 }
 
 /// Map elements for the published ports of one lease.

@@ -2,13 +2,14 @@
 //! connections end. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use swarm_types::spec::service::Protocol;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
 use crate::netlink::conntrack::{Connection, Filter, UDP};
+use crate::netlink::ipv6;
 
 /// Every network by its id.
 pub(crate) type Named = BTreeMap<String, Arc<ClusterNetwork>>;
@@ -75,7 +76,7 @@ impl Stale {
         }
     }
 
-    /// Filters that find every connection that does not stay, in a table with `count` entries.
+    /// Filters that find every IPv4 connection that does not stay, in a table with `count` entries.
     pub(crate) fn filters(&self, count: usize) -> Vec<Filter> {
         /// For each filter the kernel walks its whole table. That costs about as much as reading
         /// this many entries.
@@ -93,7 +94,7 @@ impl Stale {
 
     pub(crate) fn fate(&self, connection: &Connection) -> Fate {
         let translated = connection.reply.from != connection.call.to;
-        let leaves = self.leaving.contains(&connection.reply.from.0);
+        let leaves = is_in(&self.leaving, connection.reply.from.0);
         match self.ends(connection) {
             true => Fate::Ends,
             false if connection.protocol == UDP && translated && leaves => Fate::Moves,
@@ -104,8 +105,8 @@ impl Stale {
     /// Whether the remote end of a connection is gone.
     fn ends(&self, connection: &Connection) -> bool {
         let (caller, callee) = (connection.call.from.0, connection.reply.from.0);
-        self.ended.contains(&caller)
-            || self.ended.contains(&callee)
+        is_in(&self.ended, caller)
+            || is_in(&self.ended, callee)
             // A caller outside the cluster may have an address from the same subnet, so check only
             // the callee.
             || self.unlisted.values().any(|network| lacks(network, callee))
@@ -154,7 +155,12 @@ fn gets_datagrams(endpoint: &Endpoint) -> bool {
     endpoint.ports.iter().any(|port| port.protocol == Protocol::Udp)
 }
 
-fn lacks(network: &ClusterNetwork, address: Ipv4Addr) -> bool {
+fn is_in(tasks: &BTreeSet<Ipv4Addr>, address: IpAddr) -> bool {
+    ipv6::original(address).is_some_and(|address| tasks.contains(&address))
+}
+
+fn lacks(network: &ClusterNetwork, address: IpAddr) -> bool {
+    let Some(address) = ipv6::original(address) else { return false };
     let is_virtual = || network.services.values().any(|one| one.virtual_ip == Some(address));
     network.subnet.contains(address)
         && address != network.gateway

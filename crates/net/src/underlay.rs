@@ -71,7 +71,9 @@ impl Host {
     pub(crate) fn segment_size(&self, network: &ClusterNetwork) -> Option<u16> {
         let underlay = self.underlay_mtu.load(Ordering::Relaxed);
         let fits = largest_mtu(underlay, network.encrypted);
-        let segment = u16::try_from(fits.checked_sub(TCP_HEADERS)?).ok()?;
+        // The header of IPv6 is 20 bytes longer.
+        let headers = if network.ipv6 { TCP_HEADERS + 20 } else { TCP_HEADERS };
+        let segment = u16::try_from(fits.checked_sub(headers)?).ok()?;
         (fits < network.mtu && segment > 0).then_some(segment)
     }
 }

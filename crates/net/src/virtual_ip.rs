@@ -59,7 +59,7 @@ pub(crate) fn none() -> Table {
 /// A table with every kind of rule that [`table`] makes.
 pub(crate) fn sample() -> Table {
     let address = Ipv4Addr::new(10, 0, 0, 1);
-    let balance = vec![Rule(vec![Expr::Balance(vec![address])])];
+    let balance = vec![Rule(vec![Expr::Balance(vec![address.into()])])];
     let refuse = vec![Rule(vec![Expr::New, Expr::ToOneOf(vec![address]), Expr::Reject])];
     let chains = vec![
         RuleChain::base("output", "nat", Hook::Output, -100, balance),
@@ -85,7 +85,7 @@ fn round(task: &str, address: Ipv4Addr, mut backends: Vec<Ipv4Addr>) -> Vec<Rule
     let seed = digest([task.as_bytes(), &address.octets()].concat().as_slice());
     let first = seed % u64::try_from(backends.len()).unwrap_or(1);
     backends.rotate_left(usize::try_from(first).unwrap_or_default());
-    balance::rules(&backends)
+    balance::rules(&backends.into_iter().map(Into::into).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -121,6 +121,7 @@ mod tests {
             internal: false,
             encrypted: false,
             ingress: false,
+            ipv6: false,
             data_path: DataPath::default(),
             own_address: None,
             endpoints: BTreeMap::from([
@@ -140,7 +141,7 @@ mod tests {
     fn only_serving_tasks_are_in_the_round() {
         let table = table("a", &[network([true, false])]);
 
-        assert_eq!(*rule(&table), Rule(vec![Expr::TranslateTo(Ipv4Addr::new(10, 0, 1, 3))]));
+        assert_eq!(*rule(&table), Rule(vec![Expr::TranslateTo([10, 0, 1, 3].into())]));
     }
 
     #[test]

@@ -271,6 +271,7 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
         internal: network.spec.internal,
         encrypted: false,
         ingress: false,
+        ipv6: false,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: local.endpoints.clone(),

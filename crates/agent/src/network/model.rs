@@ -79,6 +79,7 @@ fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
         internal: network.spec.internal,
         encrypted,
         ingress: network.spec.ingress,
+        ipv6: network.spec.ipv6,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),

@@ -139,8 +139,9 @@ fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
 /// The first unsupported field of the spec, by its name in Docker's API.
 fn unsupported(spec: &NetworkSpec) -> Option<String> {
     let ipam = spec.ipam.as_ref();
+    let smallest_mtu = if spec.ipv6 { 1280 } else { 576 };
     let is_served = |key: &str, value: &str| match key {
-        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
+        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= smallest_mtu),
         _ => key == ENCRYPTED,
     };
     let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));
@@ -150,8 +151,11 @@ fn unsupported(spec: &NetworkSpec) -> Option<String> {
     if let Some((key, value)) = option {
         return Some(format!("Options {key}={value}"));
     }
-    if spec.ipv6 {
-        return Some("EnableIPv6".to_owned());
+    if spec.ipv6 && !spec.ingress {
+        return Some("EnableIPv6, except on the ingress network".to_owned());
+    }
+    if ipam.is_some_and(|ipam| ipam.configs.iter().any(|config| config.subnet.is_ipv6())) {
+        return Some("an IPv6 subnet (leave it out)".to_owned());
     }
     if spec.config_from.is_some() {
         return Some("ConfigFrom".to_owned());

@@ -117,7 +117,7 @@ pub(super) fn redirect(port: u16) -> io::Result<()> {
         // Conntrack applies NAT rules only to the first packet of a flow. Without this, later queries from
         // the client port of a query that came before the rule would be refused, too.
         let is_refused = |flow: &Connection| {
-            flow.call.to == (ADDRESS, PORT) && flow.reply.from == (ADDRESS, PORT)
+            flow.call.to == (ADDRESS.into(), PORT) && flow.reply.from == flow.call.to
         };
         conntrack::forget(&mut socket, Filter::AnsweredBy(ADDRESS), is_refused)?;
     }

@@ -27,6 +27,7 @@ pub(crate) fn network(name: &str, number: u8) -> ClusterNetwork {
         internal: false,
         encrypted: false,
         ingress: false,
+        ipv6: false,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),

@@ -4,17 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::path::Path;
 
 use ipnetwork::Ipv4Network;
 
-use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipvs, rules};
+use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipv6, ipvs, rules};
 use crate::error::NetError;
 use crate::links::{self, LINK_DEFAULTS, TaskLink};
 use crate::names::{self, INGRESS, INGRESS_LINK};
 use crate::netlink::conntrack::{Connection, Filter, UDP};
+use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::Port;
 use crate::netlink::policy::{self, Policy};
 use crate::netlink::route::{self, Address, Link, Pair, RouteSocket};
@@ -55,20 +56,57 @@ pub(crate) fn sync(
     };
     let mut inside = netns::visit(&netns, || kernel.route.again()).map_err(failed)?;
     host_link(&mut kernel.route, &mut inside, &netns).map_err(failed)?;
+    if route::link(&mut overlay.route, &names::link(INGRESS)).map_err(failed)?.is_none() {
+        // The link may lead to an earlier ingress network with the same subnet.
+        apply::absent(inside.send([route::delete_link(TO_TASKS)])).map_err(failed)?;
+    }
     let link = TaskLink { id: INGRESS, name: TO_TASKS.to_owned(), address: mesh.own, mtu };
     let is_linked_anew = netns::visit(&netns, || {
         Ok(links::sync(&mut inside, netns.as_fd(), &mut overlay.route, &link))
     })
     .map_err(failed)??;
     way_back(&mut inside).map_err(failed)?;
-    let table = rules::ingress(mesh, TO_HOST, TO_TASKS);
+    ipv6_end(&mut kernel.route, INGRESS_LINK, link_end(OUTER), mesh.ipv6).map_err(failed)?;
     let balance = || {
-        table.sync(&mut Socket::open()?)?;
+        let mut nft = Socket::open()?;
+        rules::ingress(mesh, TO_HOST, TO_TASKS).sync(&mut nft)?;
+        rules::ingress_ipv6(mesh, TO_HOST, TO_TASKS).sync(&mut nft)?;
+        sync_ipv6(&mut inside, mesh)?;
         if mesh.balancer == Balancer::Ipvs { ipvs::sync(mesh) } else { Ok(Vec::new()) }
     };
     let ended = netns::visit(&netns, balance).map_err(failed)?;
     sync_host(kernel, mesh, bridge)?;
     Ok(Synced { is_linked_anew, ended })
+}
+
+/// Gives the ingress namespace, which is the calling thread's, the same addresses and routes for
+/// IPv6, or removes them.
+fn sync_ipv6(inside: &mut RouteSocket, mesh: &Mesh) -> io::Result<()> {
+    ipv6_end(inside, TO_HOST, link_end(INNER), mesh.ipv6)?;
+    let Some(link) = ipv6_end(inside, TO_TASKS, mesh.own, mesh.ipv6)? else { return Ok(()) };
+    let inside = &mut inside.for_ipv6()?;
+    let tasks = mesh.ports.values().flatten().map(|task| task.address);
+    ipv6::sync_neighbours(inside, link.index, tasks)?;
+    way_back(inside)?;
+    ipv6::forward()
+}
+
+/// Gives a link in the calling thread's namespace the counterpart of its address, or takes IPv6 from
+/// it. Returns the link if it has IPv6.
+fn ipv6_end(
+    socket: &mut RouteSocket,
+    name: &str,
+    address: Ipv4Network,
+    on: bool,
+) -> io::Result<Option<Link>> {
+    if !ipv6::switch(name, on)? {
+        return Ok(None);
+    }
+    let link = route::link(socket, name)?.ok_or(io::ErrorKind::NotFound)?;
+    let socket = &mut socket.for_ipv6()?;
+    let addresses = route::addresses(socket)?;
+    end(socket, &link, &addresses, address)?;
+    Ok(Some(link))
 }
 
 /// Updates the host's rules for published ports. The ingress namespace must exist.
@@ -78,8 +116,12 @@ pub(crate) fn sync_host(
     bridge: (&str, Ipv4Network),
 ) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("publish the ports of services", source);
+    ipv6::sync_firewall(&mut kernel.nft, mesh.ipv6).map_err(failed)?;
     if rules::host(mesh, bridge).sync(&mut kernel.nft).map_err(failed)? {
         forget_outdated(kernel, &mesh.ports, &mesh.host_ports, bridge.1).map_err(failed)?;
+        if mesh.ipv6 {
+            forget_outdated_ipv6(kernel, &mesh.ports).map_err(failed)?;
+        }
     }
     Ok(())
 }
@@ -107,14 +149,28 @@ fn forget_outdated(
     subnet: Ipv4Network,
 ) -> io::Result<()> {
     let addresses = route::addresses(&mut kernel.route)?;
-    let is_own = |ip| addresses.iter().any(|address| address.network.ip() == ip);
+    let is_own = |ip: IpAddr| addresses.iter().any(|address| address.network.ip() == ip);
     let is_led = |port: Port, to: Ipv4Addr| match ports.get(&port) {
         Some(tasks) => tasks.iter().any(|task| task.local.map_or(INNER, |(ip, _)| ip) == to),
         None => to != INNER && (!subnet.contains(to) || host_ports.contains(&port)),
     };
     conntrack::forget(&mut kernel.nft, Filter::Udp, |flow| {
         let (ip, port) = flow.call.to;
-        is_own(ip) && !is_led((UDP, port), flow.reply.from.0)
+        let IpAddr::V4(to) = flow.reply.from.0 else { return false };
+        is_own(ip) && !is_led((UDP, port), to)
+    })
+}
+
+/// The same for IPv6, where all flows to published ports go to the ingress namespace.
+fn forget_outdated_ipv6(
+    kernel: &mut Kernel,
+    ports: &BTreeMap<Port, Vec<Backend>>,
+) -> io::Result<()> {
+    let own = route::ipv6_addresses(&mut kernel.route)?;
+    conntrack::forget(&mut kernel.nft, Filter::UdpIpv6, |flow| {
+        let (ip, port) = flow.call.to;
+        let is_led = flow.reply.from.0 == counterpart(INNER);
+        own.contains(&ip) && is_led != ports.contains_key(&(UDP, port))
     })
 }
 
@@ -161,11 +217,15 @@ fn host_link(host: &mut RouteSocket, inside: &mut RouteSocket, netns: &File) -> 
         sysctl::write(&format!("net/ipv6/conf/{INGRESS_LINK}/disable_ipv6"), "1")?;
     }
     let found = |link: Option<Link>| link.ok_or(io::ErrorKind::NotFound);
-    let network = |ip| Ipv4Network::new(ip, PREFIX).map_err(|_| io::ErrorKind::InvalidInput);
     let (link, addresses) = (found(route::link(host, INGRESS_LINK)?)?, route::addresses(host)?);
-    end(host, &link, &addresses, network(OUTER)?)?;
+    end(host, &link, &addresses, link_end(OUTER))?;
     let (link, addresses) = (found(route::link(inside, TO_HOST)?)?, route::addresses(inside)?);
-    end(inside, &link, &addresses, network(INNER)?)
+    end(inside, &link, &addresses, link_end(INNER))
+}
+
+/// An address of the link between the host and the namespace, with its subnet.
+fn link_end(address: Ipv4Addr) -> Ipv4Network {
+    Ipv4Network::new(address, PREFIX).unwrap_or_else(|_| address.into())
 }
 
 /// Sends replies to the host, even if the client's address is in the subnet of the ingress network.
@@ -191,6 +251,7 @@ fn way_back(inside: &mut RouteSocket) -> io::Result<()> {
 pub(crate) fn remove(kernel: &mut Kernel, file: &Path) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("remove the routing mesh", source);
     rules::none().sync(&mut kernel.nft).map_err(failed)?;
+    ipv6::sync_firewall(&mut kernel.nft, false).map_err(failed)?;
     apply::absent(kernel.route.send([route::delete_link(INGRESS_LINK)])).map_err(failed)?;
     if let Some(mut place) = Place::find(&kernel.route, file)? {
         apply::absent(place.route.send([route::delete_link(TO_TASKS)])).map_err(failed)?;

@@ -10,9 +10,13 @@
 //! `rules` has the tables for the host, the ingress namespace and the tasks. `ipvs` has the virtual
 //! services that can replace the rules of the ingress namespace, and `balancer` chooses between the
 //! two. `ingress` creates the namespace, and `task` the routes for replies.
+//!
+//! Clients with IPv6 always take the way through the ingress namespace, where nftables chooses the
+//! task. `ipv6` has the settings that they need.
 
 mod balancer;
 mod ingress;
+pub(crate) mod ipv6;
 mod ipvs;
 mod rules;
 mod task;
@@ -56,6 +60,8 @@ pub(crate) struct Mesh {
     /// Ports that tasks of this node publish in host mode.
     host_ports: BTreeSet<Port>,
     balancer: Balancer,
+    /// Whether clients with IPv6 are served, see [`ipv6::is_on`].
+    pub(crate) ipv6: bool,
 }
 
 /// A task behind a published port.
@@ -106,7 +112,7 @@ impl Mesh {
         let own = Ipv4Network::new(own, network.subnet.prefix()).ok()?;
         let host_ports = leases.values().flat_map(|lease| &lease.ports);
         let host_ports = host_ports.map(|port| (number(port.protocol), port.published)).collect();
-        Some(Self { own, node, ports, host_ports, balancer })
+        Some(Self { own, node, ports, host_ports, balancer, ipv6: false })
     }
 
     /// The tasks that get new connections, by published port. Ports without such a task are
@@ -172,6 +178,7 @@ mod tests {
                 ports: [((6, 8080), tasks.to_vec())].into(),
                 host_ports: BTreeSet::new(),
                 balancer: Balancer::Nftables,
+                ipv6: false,
             };
             mesh.behind_ingress()[&(6, 8080)].clone()
         };

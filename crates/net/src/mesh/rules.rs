@@ -1,8 +1,9 @@
 //! nftables rules (DNAT) of the routing mesh: the tables `swarm-mesh` on the host, in the ingress
 //! namespace, and in tasks. Pure.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::Ipv4Network;
 
@@ -11,6 +12,7 @@ use super::{Backend, Balancer, INNER, MARK, Mesh, nodes};
 use crate::balance;
 use crate::names::{self, INGRESS_LINK};
 use crate::netlink::Socket;
+use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
 use crate::ruleset::LOOPBACK;
@@ -56,8 +58,15 @@ pub(super) fn host(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Table 
     }
     if !far.is_empty() {
         let ports = Expr::AtPort(far.iter().map(|(port, _)| *port).collect());
-        let lead = Expr::TranslateTo(INNER);
+        let lead = Expr::TranslateTo(INNER.into());
         publish.push(Rule(vec![Expr::Ipv4, Expr::ToThisHost, ports, lead]));
+    }
+    if mesh.ipv6 && !(near.is_empty() && far.is_empty()) {
+        let ports = Expr::AtPort(near.iter().chain(&far).map(|(port, _)| *port).collect());
+        let lead = Expr::TranslateTo(counterpart(INNER).into());
+        // The kernel cannot forward packets from `::1`. They are refused, and clients use 127.0.0.1.
+        let to_host = [Expr::Ipv6, Expr::NotToIpv6Loopback, Expr::ToThisHost];
+        publish.push(Rule(to_host.into_iter().chain([ports, lead]).collect()));
     }
     // At the task, these source addresses would mean another machine or none, so they are
     // translated.
@@ -121,7 +130,7 @@ fn chain_of((protocol, port): &Port) -> String {
 fn choose(tasks: &[Backend]) -> Vec<Rule> {
     let local = tasks.iter().filter_map(|task| task.local);
     let local: Vec<Expr> = local.map(|(ip, port)| Expr::TranslateToPort(ip, port)).collect();
-    let others = (local.len() < tasks.len()).then(|| Rule(vec![Expr::TranslateTo(INNER)]));
+    let others = (local.len() < tasks.len()).then(|| Rule(vec![Expr::TranslateTo(INNER.into())]));
     balance::in_turn(tasks.len(), local).into_iter().chain(others).collect()
 }
 
@@ -131,16 +140,35 @@ pub(super) fn ingress(mesh: &Mesh, outer: &str, inner: &str) -> Table {
     if mesh.balancer == Balancer::Ipvs {
         return beside_ipvs(outer, inner);
     }
-    let serving = |tasks: Vec<Backend>| -> Vec<Ipv4Addr> {
-        tasks.iter().filter(|task| task.serving).map(|task| task.address).collect()
+    let chains = distribute(mesh.behind_ingress(), (Expr::Ipv4, IpAddr::V4), outer, inner);
+    Table { family: Family::Inet, name: TABLE, chains }
+}
+
+/// The same for clients with IPv6. As a table of its own, it starts no conntrack for IPv4 beside
+/// IPVS.
+pub(super) fn ingress_ipv6(mesh: &Mesh, outer: &str, inner: &str) -> Table {
+    let address = |task| counterpart(task).into();
+    let chains = mesh.ipv6.then(|| distribute(mesh.serving(), (Expr::Ipv6, address), outer, inner));
+    Table { family: Family::Ip6, name: TABLE, chains: chains.unwrap_or_default() }
+}
+
+/// Chains for the packets that match `version`. `address` returns a task's address of that version.
+fn distribute(
+    ports: BTreeMap<Port, Vec<Backend>>,
+    (version, address): (Expr, fn(Ipv4Addr) -> IpAddr),
+    outer: &str,
+    inner: &str,
+) -> Vec<RuleChain> {
+    let serving = |tasks: Vec<Backend>| -> Vec<IpAddr> {
+        tasks.iter().filter(|task| task.serving).map(|task| address(task.address)).collect()
     };
-    let ports = mesh.behind_ingress().into_iter();
+    let ports = ports.into_iter();
     let mut ports: Vec<_> = ports.map(|(port, tasks)| (port, serving(tasks))).collect();
     ports.retain(|(_, tasks)| !tasks.is_empty());
     let leads: Vec<_> = ports.iter().map(|(port, _)| (*port, chain_of(port))).collect();
     let lead = match leads.is_empty() {
         true => Vec::new(),
-        false => vec![Rule(vec![Expr::From(outer.to_owned()), Expr::Ipv4, Expr::ByPort(leads)])],
+        false => vec![Rule(vec![Expr::From(outer.to_owned()), version, Expr::ByPort(leads)])],
     };
     // Tasks must not reach each other or the host through this namespace.
     let forward = vec![
@@ -156,7 +184,7 @@ pub(super) fn ingress(mesh: &Mesh, outer: &str, inner: &str) -> Table {
         hook: None,
         rules: balance::rules(tasks),
     }));
-    Table { family: Family::Inet, name: TABLE, chains }
+    chains
 }
 
 /// In the ingress namespace with IPVS. No rule may need conntrack, which would double the work for
@@ -165,7 +193,7 @@ fn beside_ipvs(outer: &str, inner: &str) -> Table {
     let from = |link: &str| Expr::From(link.to_owned());
     // IPVS has translated the source of replies before this chain.
     let reply = vec![from(inner), Expr::Ipv4, Expr::NotSource(INNER.into()), Expr::Drop];
-    let forward = vec![Rule(reply), Rule(vec![from(outer), Expr::Drop])];
+    let forward = vec![Rule(reply), Rule(vec![from(outer), Expr::Ipv4, Expr::Drop])];
     let chains = vec![
         RuleChain::base(
             "input",
@@ -209,6 +237,12 @@ pub(super) fn task(side: &TaskSide<'_>, ports: &[(Port, u16)]) -> Table {
         let leave = vec![Rule(vec![Expr::To(side.link.clone()), Expr::Unmarked, Expr::Drop])];
         chains.push(RuleChain::base("leave", "filter", Hook::Postrouting, 0, leave));
     }
+    if side.ipv6 {
+        // Only replies may use IPv6. A program that tries it should go on with IPv4 at once.
+        let refuse =
+            Rule(vec![Expr::Ipv6, Expr::To(side.link.clone()), Expr::Unmarked, Expr::Reset]);
+        chains.push(RuleChain::base("refuse-ipv6", "filter", Hook::Output, 0, vec![refuse]));
+    }
     Table { family: Family::Inet, name: TABLE, chains }
 }
 
@@ -229,6 +263,10 @@ fn translate(side: &TaskSide<'_>, ports: &[(Port, u16)]) -> Vec<Rule> {
     if !ports.is_empty() {
         rules.extend(side.neighbours.iter().map(|(subnet, address)| lead(Some(*subnet), *address)));
         rules.push(lead(None, own));
+        if side.ipv6 {
+            let to = Expr::TranslateIpv6Ports(ports.to_vec());
+            rules.push(Rule(vec![Expr::From(side.link.clone()), Expr::Ipv6, Expr::Marked, to]));
+        }
     }
     // Tasks must not reach each other over the ingress network.
     rules.push(Rule(vec![Expr::From(side.link.clone()), Expr::Drop]));
@@ -239,7 +277,7 @@ fn translate(side: &TaskSide<'_>, ports: &[(Port, u16)]) -> Vec<Rule> {
             Expr::Ipv4,
             Expr::Source(*subnet),
             Expr::MarkBySender(vec![(names::mac(gateway.router), MARK)]),
-            Expr::TranslateTo(*address),
+            Expr::TranslateTo((*address).into()),
         ]));
     }
     rules

@@ -6,11 +6,11 @@ use std::net::Ipv4Addr;
 
 use ipnetwork::Ipv4Network;
 
-use super::{MARK, nodes, published, rules};
+use super::{MARK, ipv6, nodes, published, rules};
 use crate::cluster::ClusterNetwork;
 use crate::netlink::nft::Table;
 use crate::netlink::policy::{self, Policy};
-use crate::netlink::route::{self, Route, RouteSocket};
+use crate::netlink::route::{self, Address, Route, RouteSocket};
 use crate::{apply, sysctl};
 
 /// The part of a mark that all of ours have in common.
@@ -26,6 +26,8 @@ pub(crate) struct TaskSide<'a> {
     /// The task's link to it.
     pub(crate) link: String,
     pub(crate) gateway: Option<GatewayLink>,
+    /// Whether it gets clients with IPv6, see [`ipv6::is_on`].
+    pub(crate) ipv6: bool,
     /// Subnets of the task's other networks, each with the task's address there.
     pub(crate) neighbours: Vec<(Ipv4Network, Ipv4Addr)>,
 }
@@ -81,8 +83,23 @@ pub(crate) fn sync_routes(route: &mut RouteSocket, side: &TaskSide<'_>) -> io::R
         Some(gateway) => Some((index(&gateway.link)?, gateway.router)),
         None => None,
     };
-    let wanted = routes(side, ingress, gateway);
-    let ops = diff(&wanted, &route::routes(route)?, &policy::policies(route)?);
+    sync_tables(route, &routes(side, ingress, gateway))?;
+    if side.ipv6 && !ipv6::is_refused_by_task() && ipv6::switch(&side.link, true)? {
+        let route = &mut route.for_ipv6()?;
+        let own = Address { link: ingress, network: side.address.into() };
+        if !route::addresses(route)?.contains(&own) {
+            route.send([route::add_address(own.link, own.network)])?;
+        }
+        let nodes = nodes(side.network).into_iter().map(|(_, _, address)| address);
+        ipv6::sync_neighbours(route, ingress, nodes)?;
+        sync_tables(route, &routes(side, ingress, None))?;
+    }
+    Ok(())
+}
+
+/// Corrects the routing tables and routing rules.
+fn sync_tables(route: &mut RouteSocket, wanted: &BTreeSet<DefaultRoute>) -> io::Result<()> {
+    let ops = diff(wanted, &route::routes(route)?, &policy::policies(route)?);
     for op in ops {
         let message = match &op {
             Op::AddRoute(to) => route::default_route_of(to.table, to.link, to.router),

@@ -20,9 +20,9 @@ use rtnetlink::sys::{AsyncSocket, SocketAddr};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use super::DEADLINE;
 use super::heard::Heard;
 use super::route::Message;
+use super::{DEADLINE, ipv6};
 
 /// Number of attempts to read a table that changes during the read.
 const TRIES: usize = 10;
@@ -36,6 +36,7 @@ pub(crate) struct RouteSocket {
     reactor: Arc<Reactor>,
     connection: Connection<Heard>,
     handle: ConnectionHandle<Heard>,
+    is_for_ipv6: bool,
 }
 
 impl RouteSocket {
@@ -50,6 +51,12 @@ impl RouteSocket {
         Self::on(Arc::clone(&self.reactor))
     }
 
+    /// Like [`Self::again`], but all IPv4 addresses in its requests and answers stand for their
+    /// [`ipv6::counterpart`].
+    pub(crate) fn for_ipv6(&self) -> io::Result<Self> {
+        Ok(Self { is_for_ipv6: true, ..self.again()? })
+    }
+
     fn on(reactor: Arc<Reactor>) -> io::Result<Self> {
         let (mut connection, handle, _news) = {
             let _entered = reactor.0.as_ref().map(Runtime::enter);
@@ -57,7 +64,7 @@ impl RouteSocket {
         };
         // The last message of a dump tells whether the dump is complete.
         connection.set_forward_done(true);
-        Ok(Self { reactor, connection, handle })
+        Ok(Self { reactor, connection, handle, is_for_ipv6: false })
     }
 
     /// Sends `messages` one after the other. Stops at the first error.
@@ -76,8 +83,18 @@ impl RouteSocket {
         self.ask_once(question.clone())
     }
 
-    fn ask_once(&mut self, question: Message) -> io::Result<Vec<RouteNetlinkMessage>> {
-        let Self { reactor, connection, handle } = self;
+    fn ask_once(&mut self, mut question: Message) -> io::Result<Vec<RouteNetlinkMessage>> {
+        if !self.is_for_ipv6 {
+            return self.exchange(question);
+        }
+        if let NetlinkPayload::InnerMessage(Heard(request)) = &mut question.payload {
+            ipv6::request(request);
+        }
+        Ok(self.exchange(question)?.into_iter().filter_map(ipv6::answer).collect())
+    }
+
+    fn exchange(&mut self, question: Message) -> io::Result<Vec<RouteNetlinkMessage>> {
+        let Self { reactor, connection, handle, .. } = self;
         let closed = || io::Error::from(io::ErrorKind::BrokenPipe);
         let runtime = reactor.0.as_ref().ok_or_else(closed)?;
         let kernel = SocketAddr::new(0, 0);

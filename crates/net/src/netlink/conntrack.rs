@@ -1,7 +1,7 @@
 //! The kernel's table of connections (conntrack).
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
@@ -23,7 +23,9 @@ const FILTER: u16 = 25;
 const IP: u16 = 1;
 const PROTO: u16 = 2;
 
-const GENERIC: [u8; 4] = [2, 0, 0, 0];
+/// The header of a message about connections of one family.
+const IPV4: [u8; 4] = [2, 0, 0, 0];
+const IPV6: [u8; 4] = [10, 0, 0, 0];
 
 /// Numbers of protocols.
 pub(crate) const TCP: u8 = 6;
@@ -32,8 +34,8 @@ pub(crate) const UDP: u8 = 17;
 /// One direction of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Flow {
-    pub(crate) from: (Ipv4Addr, u16),
-    pub(crate) to: (Ipv4Addr, u16),
+    pub(crate) from: (IpAddr, u16),
+    pub(crate) to: (IpAddr, u16),
 }
 
 impl Flow {
@@ -66,10 +68,16 @@ impl Connection {
 }
 
 /// The connections to read. The kernel selects them, because a busy host has hundreds of thousands.
+///
+/// IPv6 has no filters by address, because Linux 6.1 inverts their result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filter {
+    /// All connections over IPv4.
     All,
+    /// Datagram flows over IPv4.
     Udp,
+    AllIpv6,
+    UdpIpv6,
     /// Connections that this address has opened.
     CalledBy(Ipv4Addr),
     /// Connections whose replies come from this address.
@@ -81,15 +89,16 @@ impl Filter {
     fn request(self) -> Message {
         const SOURCE: u32 = 1 << 0;
         const PROTOCOL: u32 = 1 << 3;
-        let dump = Message::new(GET, NLM_F_DUMP, &GENERIC);
+        let family = if matches!(self, Self::AllIpv6 | Self::UdpIpv6) { IPV6 } else { IPV4 };
+        let dump = Message::new(GET, NLM_F_DUMP, &family);
         let only = |tuple, flag: u32, part, value: &[u8]| {
             // The flags for a direction have the same number as its tuple.
             let dump = dump.clone().nest(FILTER, |flags| flags.attr(tuple, &flag.to_ne_bytes()));
             dump.nest(tuple, |tuple| tuple.nest(part, |part| part.attr(1, value)))
         };
         match self {
-            Self::All => dump,
-            Self::Udp => only(TUPLE_ORIG, PROTOCOL, PROTO, &[UDP]),
+            Self::All | Self::AllIpv6 => dump,
+            Self::Udp | Self::UdpIpv6 => only(TUPLE_ORIG, PROTOCOL, PROTO, &[UDP]),
             Self::CalledBy(address) => only(TUPLE_ORIG, SOURCE, IP, &address.octets()),
             Self::AnsweredBy(address) => only(TUPLE_REPLY, SOURCE, IP, &address.octets()),
         }
@@ -97,15 +106,15 @@ impl Filter {
 
     fn matches(self, connection: &Connection) -> bool {
         match self {
-            Self::All => true,
-            Self::Udp => connection.protocol == UDP,
+            Self::All | Self::AllIpv6 => true,
+            Self::Udp | Self::UdpIpv6 => connection.protocol == UDP,
             Self::CalledBy(address) => connection.call.from.0 == address,
             Self::AnsweredBy(address) => connection.reply.from.0 == address,
         }
     }
 }
 
-/// IPv4 connections in the socket's namespace. Empty if the table changes too fast to be read.
+/// Connections in the socket's namespace. Empty if the table changes too fast to be read.
 ///
 /// Entries in TIME_WAIT are left out. They are most of a busy table, and the kernel replaces one as
 /// soon as a client uses its port again.
@@ -141,9 +150,10 @@ fn parse(attributes: &[u8]) -> Option<Connection> {
 /// Ports are 0 for a protocol without them.
 fn flow(tuple: &[u8]) -> Option<(u8, Flow)> {
     let (ip, proto) = (find(tuple, IP), find(tuple, PROTO));
-    let address = |kind| -> Option<Ipv4Addr> {
-        let four: [u8; 4] = find(ip, kind).try_into().ok()?;
-        Some(four.into())
+    // The attributes of IPv6 follow the two of IPv4.
+    let address = |kind| {
+        let ipv4 = <[u8; 4]>::try_from(find(ip, kind)).map(IpAddr::from);
+        ipv4.or_else(|_| <[u8; 16]>::try_from(find(ip, kind + 2)).map(IpAddr::from)).ok()
     };
     let port = |kind| find(proto, kind).try_into().map_or(0, u16::from_be_bytes);
     let protocol = *find(proto, 1).first()?;
@@ -153,7 +163,8 @@ fn flow(tuple: &[u8]) -> Option<(u8, Flow)> {
 /// Removes an entry. Later packets of the connection count as new. Returns false if the entry was
 /// gone.
 pub(crate) fn delete(socket: &mut Socket, connection: &Connection) -> io::Result<bool> {
-    let message = Message::new(DELETE, NLM_F_ACK, &GENERIC);
+    let family = if connection.call.to.0.is_ipv6() { IPV6 } else { IPV4 };
+    let message = Message::new(DELETE, NLM_F_ACK, &family);
     let message = connection.key.iter().fold(message, |message, (kind, value)| {
         let nested = if *kind == TUPLE_REPLY { 0x8000 } else { 0 };
         message.attr(kind | nested, value)
@@ -207,7 +218,7 @@ mod tests {
     }
 
     fn lead_to(address: Ipv4Addr) {
-        let rules = vec![Rule(vec![Expr::Ipv4, Expr::TranslateTo(address)])];
+        let rules = vec![Rule(vec![Expr::Ipv4, Expr::TranslateTo(address.into())])];
         let chains = vec![RuleChain::base("output", "nat", Hook::Output, -100, rules)];
         let table = Table { family: Family::Inet, name: "test", chains };
         table.sync(&mut Socket::open().unwrap()).unwrap();

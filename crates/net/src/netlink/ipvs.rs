@@ -60,7 +60,7 @@ fn parse(line: &str) -> Option<Connection> {
     words.next().filter(|protocol| *protocol == "TCP")?;
     let mut socket = || {
         let address = u32::from_str_radix(words.next()?, 16).ok()?;
-        Some((Ipv4Addr::from(address), u16::from_str_radix(words.next()?, 16).ok()?))
+        Some((Ipv4Addr::from(address).into(), u16::from_str_radix(words.next()?, 16).ok()?))
     };
     let (client, service, destination) = (socket()?, socket()?, socket()?);
     let call = Flow { from: client, to: service };
@@ -215,9 +215,9 @@ mod tests {
 
         let found = [header, open, closed, datagrams].map(parse);
 
-        let client = Ipv4Addr::new(192, 0, 2, 9);
-        let call = |port| Flow { from: (client, port), to: (Ipv4Addr::new(169, 254, 7, 2), 8080) };
-        let reply = |port| Flow { from: (Ipv4Addr::new(10, 255, 0, 12), 8080), to: (client, port) };
+        let client = [192, 0, 2, 9].into();
+        let call = |port| Flow { from: (client, port), to: ([169, 254, 7, 2].into(), 8080) };
+        let reply = |port| Flow { from: ([10, 255, 0, 12].into(), 8080), to: (client, port) };
         let connection = |port| Connection::new(TCP, call(port), reply(port));
         let mut closed = connection(54_322);
         closed.closed = true;

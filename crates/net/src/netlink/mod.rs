@@ -1,7 +1,7 @@
 //! Messages to the kernel over netlink.
 //!
 //! - `route`, `neighbour`: links, addresses, routes and forwarding entries. They use `connection`,
-//!   which is based on `rtnetlink`, and `heard` decodes its messages.
+//!   which is based on `rtnetlink`, and `heard` decodes its messages. `ipv6` translates them.
 //! - `nft`, `conntrack`, `ipsec`, `ipvs`: these protocols are encoded here. They use `message`, and
 //!   `socket`, a blocking socket with a deadline.
 //!
@@ -12,6 +12,7 @@ mod connection;
 pub(crate) mod conntrack;
 mod heard;
 pub(crate) mod ipsec;
+pub(crate) mod ipv6;
 pub(crate) mod ipvs;
 pub(crate) mod message;
 pub(crate) mod neighbour;

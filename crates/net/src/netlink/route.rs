@@ -362,6 +362,18 @@ pub(crate) fn addresses(route: &mut RouteSocket) -> io::Result<Vec<Address>> {
     Ok(all.into_iter().filter_map(parse).collect())
 }
 
+/// All IPv6 addresses in the socket's namespace.
+pub(crate) fn ipv6_addresses(route: &mut RouteSocket) -> io::Result<Vec<IpAddr>> {
+    let mut wanted = AddressMessage::default();
+    wanted.header.family = AddressFamily::Inet6;
+    let all = route.ask(&question(RouteNetlinkMessage::GetAddress(wanted), NLM_F_DUMP))?;
+    let parse = |answer| match answer {
+        RouteNetlinkMessage::NewAddress(address) => super::ipv6::address_in(&address),
+        _ => None,
+    };
+    Ok(all.into_iter().filter_map(parse).collect())
+}
+
 /// All IPv4 routes, except the kernel's own routes to local and broadcast addresses.
 pub(crate) fn routes(route: &mut RouteSocket) -> io::Result<Vec<Route>> {
     let mut wanted = RouteMessage::default();

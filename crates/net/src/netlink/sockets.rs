@@ -20,8 +20,10 @@ const NAME: usize = 48;
 /// no such socket in the namespace.
 pub(crate) fn destroy(socket: &mut Socket, flow: Flow) -> io::Result<()> {
     let (from, to) = (flow.from, flow.to);
+    // Over IPv6, tasks only have clients outside of the cluster.
+    let (IpAddr::V4(source), IpAddr::V4(destination)) = (from.0, to.0) else { return Ok(()) };
     let mut name = [from.1.to_be_bytes(), to.1.to_be_bytes()].concat();
-    for address in [from.0, to.0] {
+    for address in [source, destination] {
         name.extend(address.octets());
         name.extend([0; 12]);
     }

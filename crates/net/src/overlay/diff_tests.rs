@@ -30,6 +30,7 @@ fn network() -> ClusterNetwork {
         internal: false,
         encrypted: false,
         ingress: false,
+        ipv6: false,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::from([(HERE, endpoint(1)), (AWAY, endpoint(2))]),

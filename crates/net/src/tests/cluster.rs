@@ -111,6 +111,7 @@ fn make(path: &Path) {
         let made = scope.spawn(|| {
             netns::make(path).unwrap();
             sysctl::write("net/ipv4/ip_forward", "0").unwrap();
+            sysctl::write("net/ipv6/conf/default/accept_dad", "0").unwrap();
             // Use strict filtering of source addresses, which is the default of server
             // distributions.
             for links in ["all", "default"] {
@@ -220,6 +221,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
         internal: false,
         encrypted: false,
         ingress: false,
+        ipv6: false,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),

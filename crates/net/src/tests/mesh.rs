@@ -15,17 +15,17 @@ use super::world::{
 };
 use crate::{ClusterNetwork, Endpoint, MeshPort};
 
-const ONE: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 11);
-const TWO: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 12);
+pub(super) const ONE: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 11);
+pub(super) const TWO: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 12);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
 
 /// Two nodes and a client on one network, and the ingress network.
-struct Site {
-    a: Node,
-    b: Node,
-    client: PathBuf,
-    mesh: ClusterNetwork,
-    lan: Lan,
+pub(super) struct Site {
+    pub(super) a: Node,
+    pub(super) b: Node,
+    pub(super) client: PathBuf,
+    pub(super) mesh: ClusterNetwork,
+    pub(super) lan: Lan,
 }
 
 /// Ports 80 and 53 of a task, published as `number` and `number + 1`.
@@ -36,7 +36,7 @@ fn published(numbers: &[u16]) -> Vec<MeshPort> {
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let lan = Lan::new();
         let (a, b, client) = (lan.node(1), lan.node(2), lan.machine(9));
         let mesh = ingress(&[&a, &b]);
@@ -44,7 +44,7 @@ impl Site {
     }
 
     /// Adds a task behind these ports, on the node with that address. It does not serve yet.
-    fn add(&mut self, ip: Ipv4Addr, task: &str, numbers: &[u16]) {
+    pub(super) fn add(&mut self, ip: Ipv4Addr, task: &str, numbers: &[u16]) {
         let node = if ip == ONE { &self.a } else { &self.b };
         let ports = published(numbers);
         let endpoint = Endpoint { ports, serving: false, ..endpoint(node, task, "web") };
@@ -52,14 +52,14 @@ impl Site {
     }
 
     /// Marks all tasks as serving on both nodes, as managers do once the tasks run.
-    fn start_serving(&mut self, others: &[&ClusterNetwork]) {
+    pub(super) fn start_serving(&mut self, others: &[&ClusterNetwork]) {
         let tasks = self.mesh.endpoints.values_mut().filter(|it| it.task.is_some());
         tasks.for_each(|endpoint| endpoint.serving = true);
         self.apply(others);
     }
 
     /// Applies the mesh and other networks on both nodes.
-    fn apply(&self, others: &[&ClusterNetwork]) {
+    pub(super) fn apply(&self, others: &[&ClusterNetwork]) {
         for node in [&self.a, &self.b] {
             let mesh = seen_from(&self.mesh, node);
             node.apply(&[&[&mesh], others].concat()).unwrap();

@@ -10,6 +10,7 @@ mod external;
 mod healing;
 mod host_facts;
 mod mesh;
+mod mesh_ipv6;
 mod overlay;
 mod publish;
 mod repair;

@@ -89,7 +89,8 @@ fn iptables_that_drop_let_ours_through_after_their_own_rules() {
             let rules = nft::rules(&mut socket, Family::Ip, "filter", "FORWARD").unwrap();
             rules.into_iter().map(|rule| rule.comment).collect()
         };
-        let ours = ruleset::guest_rules("swarm0").map(|rule| rule.comment());
+        let ours = ruleset::guest_rules(&["swarm0", "sw-ing"]);
+        let ours: Vec<String> = ours.iter().map(nft::Rule::comment).collect();
         let theirs = [String::new()];
 
         forward_drop();

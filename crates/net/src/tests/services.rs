@@ -82,20 +82,20 @@ fn a_virtual_address_leads_to_all_that_serve() {
     for stream in &mut open {
         assert_eq!(question(stream).unwrap(), CALLER.to_string());
     }
-    let backends = || -> BTreeSet<Ipv4Addr> {
+    let backends = || -> BTreeSet<std::net::IpAddr> {
         within(Some(&caller.netns), || {
             let mut nft = crate::netlink::Socket::open().unwrap();
             let all = conntrack::connections(&mut nft, conntrack::Filter::All).unwrap();
             all.iter().map(|one| one.reply.from.0).collect()
         })
     };
-    assert_eq!(backends(), BTreeSet::from([B, C]));
+    assert_eq!(backends(), BTreeSet::from([B.into(), C.into()]));
 
     // When the end of a task is confirmed, none of its clients keeps waiting.
     two.stop();
     back.endpoints.remove(&C);
     one.apply(&[&back]).unwrap();
-    wait_until(|| backends() == BTreeSet::from([B]));
+    wait_until(|| backends() == BTreeSet::from([B.into()]));
     let mut ended = 0;
     for stream in &mut open {
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();

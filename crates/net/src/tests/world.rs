@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockProtocol, SockType, SockaddrIn, bind, connect, listen,
-    setsockopt, socket, sockopt,
+    AddressFamily, Backlog, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrStorage, bind,
+    connect, listen, setsockopt, socket, sockopt,
 };
 use nix::sys::time::TimeVal;
 use rtnetlink::packet_core::NLM_F_ACK;
@@ -160,23 +160,23 @@ pub(super) fn links(path: Option<&Path>) -> Vec<Link> {
 /// Runs a server on all addresses of a namespace. It answers each request with the address of the
 /// client.
 pub(super) fn serve(path: Option<&Path>, protocol: Protocol, port: u16) {
-    answer_with(path, protocol, port, |peer| peer.ip().to_string());
+    answer_at(path, protocol, ([0; 4], port).into(), |peer| peer.ip().to_string());
 }
 
 /// Runs a server on all addresses of a namespace. It answers each request with `name`.
 pub(super) fn serve_as(name: &'static str, path: &Path, protocol: Protocol, port: u16) {
-    answer_with(Some(path), protocol, port, |_| name.to_owned());
+    answer_at(Some(path), protocol, ([0; 4], port).into(), |_| name.to_owned());
 }
 
-fn answer_with(
+/// Runs a server at an address of a namespace. `answer` gets the address of the client.
+pub(super) fn answer_at(
     path: Option<&Path>,
     protocol: Protocol,
-    port: u16,
+    at: SocketAddr,
     answer: impl Fn(SocketAddr) -> String + Send + Copy + 'static,
 ) {
-    let any = SocketAddr::from(([0, 0, 0, 0], port));
     if protocol == Protocol::Udp {
-        let socket = within(path, || UdpSocket::bind(any).unwrap());
+        let socket = within(path, || UdpSocket::bind(at).unwrap());
         std::thread::spawn(move || {
             let mut question = [0; 16];
             while let Ok((_, peer)) = socket.recv_from(&mut question) {
@@ -185,8 +185,8 @@ fn answer_with(
         });
     } else {
         let listener = within(path, || match protocol {
-            Protocol::Sctp => listen_sctp(port),
-            _ => TcpListener::bind(any).unwrap(),
+            Protocol::Sctp => listen_sctp(at),
+            _ => TcpListener::bind(at).unwrap(),
         });
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -197,24 +197,24 @@ fn answer_with(
 }
 
 /// For SCTP, the standard library's TCP types work with this socket.
-fn sctp() -> OwnedFd {
+fn sctp(at: SocketAddr) -> OwnedFd {
+    let family = if at.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
     let protocol = Some(SockProtocol::Sctp);
-    socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, protocol).unwrap()
+    socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, protocol).unwrap()
 }
 
-fn listen_sctp(port: u16) -> TcpListener {
-    let socket = sctp();
-    bind(socket.as_raw_fd(), &SockaddrIn::new(0, 0, 0, 0, port)).unwrap();
+fn listen_sctp(at: SocketAddr) -> TcpListener {
+    let socket = sctp(at);
+    bind(socket.as_raw_fd(), &SockaddrStorage::from(at)).unwrap();
     listen(&socket, Backlog::new(8).unwrap()).unwrap();
     socket.into()
 }
 
 fn connect_sctp(to: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
-    let SocketAddr::V4(to) = to else { return Err(io::ErrorKind::InvalidInput.into()) };
-    let socket = sctp();
+    let socket = sctp(to);
     let patience = TimeVal::new(patience.as_secs().cast_signed(), 0);
     setsockopt(&socket, sockopt::SendTimeout, &patience)?;
-    connect(socket.as_raw_fd(), &SockaddrIn::from(to))?;
+    connect(socket.as_raw_fd(), &SockaddrStorage::from(to))?;
     Ok(socket.into())
 }
 
@@ -246,7 +246,7 @@ fn ask_for(
 ) -> io::Result<String> {
     within(path, || {
         if protocol == Protocol::Udp {
-            let socket = UdpSocket::bind("0.0.0.0:0")?;
+            let socket = UdpSocket::bind(if to.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" })?;
             socket.set_read_timeout(Some(patience))?;
             socket.connect(to)?;
             socket.send(b"who")?;

@@ -83,7 +83,7 @@ pub(crate) struct Create {
     /// Driver option, such as com.docker.network.driver.mtu=1400
     #[arg(long, short, value_name = "KEY[=VALUE]", value_parser = grammar::label)]
     opt: Vec<(String, String)>,
-    /// Give containers IPv6 addresses as well (not supported yet)
+    /// With --ingress: published ports also take clients with IPv6
     #[arg(long)]
     ipv6: bool,
     name: String,

@@ -6,7 +6,7 @@
 //! before.
 
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -38,7 +38,8 @@ fn run() -> Result<(), Box<dyn std::error::Error>> {
     // Blocked in all threads, so that it arrives at the one that waits.
     let signals = SigSet::from(Signal::SIGTERM);
     signals.thread_block()?;
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    // This takes clients with IPv4 too.
+    let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?;
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname")?.trim_end().to_owned();
     let fd = listener.as_raw_fd();
     let acceptor = thread::spawn(move || accept(&listener, &name));
@@ -55,7 +56,7 @@ fn run() -> Result<(), Box<dyn std::error::Error>> {
 fn accept(listener: &TcpListener, name: &str) {
     while let Ok((stream, caller)) = listener.accept() {
         OPEN.fetch_add(1, Ordering::SeqCst);
-        let page = format!("{name} {}\n", caller.ip());
+        let page = format!("{name} {}\n", caller.ip().to_canonical());
         thread::spawn(move || {
             // A client that went away is no failure of the server.
             let _ = serve(&stream, &page);

@@ -10,6 +10,10 @@ fn a_published_port_answers_on_every_node_and_shows_the_caller() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();
     let _ = cluster.swarm("m1", &["network", "create", "-d", "overlay", "back"]).ok();
+    let refused = cluster.swarm("m1", &["network", "create", "--ipv6", "six"]);
+    assert!(refused.refusal().contains("EnableIPv6"), "{refused}");
+    let _ = cluster.swarm("m1", &["network", "rm", "ingress"]).ok();
+    let _ = cluster.swarm("m1", &["network", "create", "--ingress", "--ipv6", "ingress"]).ok();
     create(&cluster, "web", &["--network", "back", "--publish", "8080:8080", "--replicas", "2"]);
     create(&cluster, "solo", &["--publish", "8080", "--constraint", "node.hostname==w1"]);
     create(&cluster, "asker", &["--network", "back", "--constraint", "node.hostname==w2"]);
@@ -31,6 +35,11 @@ fn a_published_port_answers_on_every_node_and_shows_the_caller() {
             }
         }
     }
+    // Over IPv6, from a node without the task to its own address.
+    let added = on(&cluster, "m1", "busybox ip address add 2001:db8::1/128 dev lo");
+    assert_eq!(added, "");
+    let ask = format!("timeout 5 busybox wget -qO- http://[2001:db8::1]:{solo}/");
+    assert_eq!(on(&cluster, "m1", &ask), "solo-1 2001:db8::1");
     // By the service's name, the task sees its neighbour's address.
     let answer = inside(&cluster, "asker.1", "wget -qO- http://web:8080/");
     assert!(answer.contains(" 10.0."), "{answer}");

@@ -1,6 +1,6 @@
 //! Encodes the tests and actions of rules for the kernel.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::Ipv4Network;
 
@@ -18,6 +18,7 @@ pub(super) const ARP: [u8; 2] = [8, 6];
 pub(super) const SOURCE_NAT: u32 = 0;
 pub(super) const DESTINATION_NAT: u32 = 1;
 const IPV4: u32 = 2;
+const IPV6: u32 = 10;
 pub(super) const ESTABLISHED: u32 = 1 << 1;
 pub(super) const RELATED: u32 = 1 << 2;
 pub(super) const NEW: u32 = 1 << 3;
@@ -144,12 +145,20 @@ pub(super) fn limit_segments(list: Message, size: u16) -> Message {
     })
 }
 
-pub(super) fn address_in_register(list: Message, address: Ipv4Addr) -> Message {
-    immediate(list, 0, &address.octets())
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// Translates the source or the destination to this address.
+pub(super) fn nat_to(list: Message, kind: u32, address: IpAddr) -> Message {
+    nat(immediate(list, 0, &octets(address)), kind, address.is_ipv6())
 }
 
 pub(super) fn socket_in_registers(list: Message, address: Ipv4Addr, port: u16) -> Message {
-    immediate(address_in_register(list, address), 1, &port.to_be_bytes())
+    immediate(immediate(list, 0, &address.octets()), 1, &port.to_be_bytes())
 }
 
 /// Loads a constant. `register` counts from [`REGISTER`] in steps of 4 bytes.
@@ -159,8 +168,15 @@ fn immediate(list: Message, register: u32, value: &[u8]) -> Message {
     })
 }
 
-pub(super) fn nat(list: Message, kind: u32) -> Message {
-    one(list, "nat", |data| data.be32(1, kind).be32(2, IPV4).be32(3, REGISTER))
+/// Translates the source or the destination to the address in the register.
+pub(super) fn nat(list: Message, kind: u32, is_ipv6: bool) -> Message {
+    let family = if is_ipv6 { IPV6 } else { IPV4 };
+    one(list, "nat", |data| data.be32(1, kind).be32(2, family).be32(3, REGISTER))
+}
+
+/// Translates the destination port of an IPv6 packet to the port in the register.
+pub(super) fn nat_ipv6_port(list: Message) -> Message {
+    one(list, "nat", |data| data.be32(1, DESTINATION_NAT).be32(2, IPV6).be32(5, REGISTER))
 }
 
 pub(super) fn nat_with_port(list: Message) -> Message {

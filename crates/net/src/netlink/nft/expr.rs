@@ -1,6 +1,6 @@
 //! The expressions of Swarm's firewall rules.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::Ipv4Network;
 
@@ -8,10 +8,10 @@ use super::super::message::Message;
 use super::super::route::Mac;
 use super::encode::{
     ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, NEW, REGISTER, RELATED,
-    SOURCE_NAT, VERDICT, address_in_register, bits, compare, ct, equal, host_order, limit_segments,
-    lookup, meta, nat, nat_with_port, not_in, one, padded, payload, port_in_register, port_key,
-    socket, socket_in_registers, source_of_sender, to_this_host, translate, turn, verdict,
-    will_be_encrypted, within,
+    SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, limit_segments, lookup, meta, nat,
+    nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload, port_in_register,
+    port_key, socket, socket_in_registers, source_of_sender, to_this_host, translate, turn,
+    verdict, will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
@@ -26,6 +26,10 @@ pub(crate) type Port = (u8, u16);
 pub(crate) enum Expr {
     /// Matches IPv4 packets. Must come before any test of an address.
     Ipv4,
+    /// Matches IPv6 packets.
+    Ipv6,
+    /// Matches IPv6 packets to any address but `::1`.
+    NotToIpv6Loopback,
     /// Matches packets that came in through this link.
     From(String),
     /// Matches packets that came in through any other link.
@@ -60,14 +64,16 @@ pub(crate) enum Expr {
     TranslateAt(&'static str),
     /// Translates the destination by protocol and port, with these entries.
     TranslatePorts(Vec<(Port, (Ipv4Addr, u16))>),
+    /// Translates the destination port of IPv6 packets, with these entries. The address stays.
+    TranslateIpv6Ports(Vec<(Port, u16)>),
     /// Translates the destination to this address. The port stays.
-    TranslateTo(Ipv4Addr),
+    TranslateTo(IpAddr),
     /// Translates the destination to this address and port.
     TranslateToPort(Ipv4Addr, u16),
     /// Matches every n-th packet that reaches the rule.
     EveryNth(u32),
-    /// Translates the destination to each of these addresses in turn.
-    Balance(Vec<Ipv4Addr>),
+    /// Translates the destination to each of these addresses in turn. They are all IPv4, or all IPv6.
+    Balance(Vec<IpAddr>),
     /// Translates the source to this address.
     TranslateFrom(Ipv4Addr),
     /// Translates the source to the address that the sender's hardware address contains, see
@@ -100,6 +106,8 @@ pub(crate) enum Expr {
     NotEncrypted,
     /// Rejects the packet with the error that the port is closed. Has no effect in `nat` chains.
     Reject,
+    /// Drops the packet, and resets its connection if it is TCP.
+    Reset,
     /// Limits the segment size of the TCP connection that the packet opens.
     LimitSegments(u16),
     Count,
@@ -166,10 +174,17 @@ impl Expr {
                 let ports = ports.iter().map(lead).collect();
                 Inline { key: Type::PORT, elements: Elements::Values(Type::SOCKET, ports) }
             }
+            Self::TranslateIpv6Ports(ports) => {
+                let lead = |(port, to): &(Port, u16)| (port_key(*port), to.to_be_bytes().to_vec());
+                let ports = ports.iter().map(lead).collect();
+                Inline { key: Type::PORT, elements: Elements::Values(Type::PORT_NUMBER, ports) }
+            }
             Self::Balance(addresses) => {
+                let is_ipv6 = addresses.iter().any(IpAddr::is_ipv6);
+                let kind = if is_ipv6 { Type::IPV6_ADDRESS } else { Type::ADDRESS };
                 let turns = (0_u32..).zip(addresses);
-                let turns = turns.map(|(turn, ip)| (host_order(turn), ip.octets().to_vec()));
-                let elements = Elements::Values(Type::ADDRESS, turns.collect());
+                let turns = turns.map(|(turn, ip)| (host_order(turn), octets(*ip)));
+                let elements = Elements::Values(kind, turns.collect());
                 Inline { key: Type::INTEGER, elements }
             }
             Self::ZoneBySender(senders) | Self::MarkBySender(senders) => marks(senders),
@@ -187,6 +202,10 @@ impl Expr {
         const DNATED: u32 = 1 << 5;
         match self {
             Self::Ipv4 => equal(meta(list, NFPROTO, 0), &[2]),
+            Self::Ipv6 => equal(meta(list, NFPROTO, 0), &[10]),
+            Self::NotToIpv6Loopback => {
+                compare(payload(list, 1, 24, 16, 0), 1, &Ipv6Addr::LOCALHOST.octets())
+            }
             Self::From(name) => equal(meta(list, 6, 0), &padded(name)),
             Self::NotFrom(name) => compare(meta(list, 6, 0), 1, &padded(name)),
             Self::To(name) => equal(meta(list, 7, 0), &padded(name)),
@@ -217,12 +236,13 @@ impl Expr {
                 one(ct(list, CT_MARK), "meta", |data| data.be32(2, MARK).be32(3, REGISTER))
             }
             Self::Reject => one(list, "reject", |data| data.be32(1, 2).attr(2, &[1])),
+            Self::Reset => one(list, "reject", |data| data.be32(1, 1)),
             Self::EveryNth(count) => equal(turn(list, *count), &[0; 4]),
-            Self::TranslateTo(address) => nat(address_in_register(list, *address), DESTINATION_NAT),
+            Self::TranslateTo(address) => nat_to(list, DESTINATION_NAT, *address),
             Self::TranslateToPort(address, port) => {
                 nat_with_port(socket_in_registers(list, *address, *port))
             }
-            Self::TranslateFrom(address) => nat(address_in_register(list, *address), SOURCE_NAT),
+            Self::TranslateFrom(address) => nat_to(list, SOURCE_NAT, (*address).into()),
             _ => self.write_lookup(list, id),
         }
     }
@@ -240,9 +260,13 @@ impl Expr {
             Self::ByPort(_) => find(port_in_register(list), Some(VERDICT)),
             Self::ByDestination(_) => find(payload(list, 1, 16, 4, 0), Some(VERDICT)),
             Self::TranslatePorts(_) => nat_with_port(find(port_in_register(list), Some(REGISTER))),
+            Self::TranslateIpv6Ports(_) => {
+                nat_ipv6_port(find(port_in_register(list), Some(REGISTER)))
+            }
             Self::Balance(addresses) => {
                 let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-                nat(find(turn(list, count), Some(REGISTER)), DESTINATION_NAT)
+                let is_ipv6 = addresses.iter().any(IpAddr::is_ipv6);
+                nat(find(turn(list, count), Some(REGISTER)), DESTINATION_NAT, is_ipv6)
             }
             Self::ZoneBySender(_) => {
                 let zone = find(payload(list, 0, 6, 6, 0), Some(REGISTER));

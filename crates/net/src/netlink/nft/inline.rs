@@ -20,6 +20,9 @@ impl Type {
     /// A number in this host's byte order.
     pub(super) const INTEGER: Self = Self { number: 4, length: 4 };
     pub(super) const ADDRESS: Self = Self { number: 7, length: 4 };
+    pub(super) const IPV6_ADDRESS: Self = Self { number: 8, length: 16 };
+    /// A port without protocol.
+    pub(super) const PORT_NUMBER: Self = Self { number: 13, length: 2 };
     pub(super) const MAC: Self = Self { number: 9, length: 6 };
     pub(super) const MARK: Self = Self { number: 19, length: 4 };
     /// Protocol and port, each padded to 4 bytes.

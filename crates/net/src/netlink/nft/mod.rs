@@ -51,6 +51,7 @@ const DATA_VALUE: u16 = 1;
 pub(crate) enum Family {
     Inet,
     Ip,
+    Ip6,
     Bridge,
 }
 
@@ -59,6 +60,7 @@ impl Family {
         match self {
             Self::Inet => [1, 0, 0, 0],
             Self::Ip => [2, 0, 0, 0],
+            Self::Ip6 => [10, 0, 0, 0],
             Self::Bridge => [7, 0, 0, 0],
         }
     }

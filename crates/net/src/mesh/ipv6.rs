@@ -1,0 +1,100 @@
+//! Settings of links, neighbours and firewall rules that clients with IPv6 need.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::{fs, io};
+
+use crate::cluster::ClusterNetwork;
+use crate::names::{self, INGRESS_LINK};
+use crate::netlink::Socket;
+use crate::netlink::neighbour::{self, Neighbour};
+use crate::netlink::nft::{self, Family};
+use crate::netlink::route::RouteSocket;
+use crate::{apply, diff, observe, ruleset, sysctl};
+
+/// Whether the kernel forwards IPv6 packets.
+pub(crate) const FORWARD: &str = "net/ipv6/conf/all/forwarding";
+/// Links with a smaller MTU have no IPv6.
+const SMALLEST_MTU: u32 = 1280;
+
+fn setting(link: &str, name: &str) -> String {
+    format!("net/ipv6/conf/{link}/{name}")
+}
+
+fn has(link: &str, name: &str, value: &str) -> bool {
+    sysctl::read(&setting(link, name)).as_deref() == Some(value)
+}
+
+/// Whether this node takes clients with IPv6 over this ingress network.
+pub(crate) fn is_on(network: &ClusterNetwork) -> bool {
+    network.ipv6 && network.mtu >= SMALLEST_MTU && sysctl::read(FORWARD).is_some()
+}
+
+/// Switches IPv6 of a link in the calling thread's namespace on or off. Returns whether it is on.
+pub(super) fn switch(link: &str, on: bool) -> io::Result<bool> {
+    let disabled = if on { "0" } else { "1" };
+    if !has(link, "disable_ipv6", disabled) {
+        // Addresses are unique, and no other end may change the routes.
+        for name in ["accept_dad", "accept_ra", "accept_redirects"] {
+            sysctl::write(&setting(link, name), "0")?;
+        }
+        sysctl::write(&setting(link, "disable_ipv6"), disabled)?;
+    }
+    Ok(on && has(link, "disable_ipv6", "0"))
+}
+
+/// Whether a task has switched IPv6 off, by `--sysctl`.
+pub(super) fn is_refused_by_task() -> bool {
+    has("all", "disable_ipv6", "1")
+}
+
+/// Makes the calling thread's namespace forward IPv6 packets.
+///
+/// That setting also makes each link act as a router. A router ignores the advertisements of other
+/// routers, so a host would lose its default route. Therefore the links get their old role back.
+pub(crate) fn forward() -> io::Result<()> {
+    if sysctl::read(FORWARD).as_deref() != Some("0") {
+        return Ok(());
+    }
+    let mut links = Vec::new();
+    for entry in fs::read_dir("/proc/sys/net/ipv6/conf")? {
+        links.extend(entry?.file_name().into_string());
+    }
+    links.retain(|link| link != "all" && has(link, "forwarding", "0"));
+    let listening: Vec<_> = links.iter().filter(|link| has(link, "accept_ra", "1")).collect();
+    let accept_advertisements = |value| {
+        listening.iter().try_for_each(|link| sysctl::write(&setting(link, "accept_ra"), value))
+    };
+    // With 2, a link keeps its advertised routes while it is a router.
+    accept_advertisements("2")?;
+    sysctl::write(FORWARD, "1")?;
+    links.iter().try_for_each(|link| sysctl::write(&setting(link, "forwarding"), "0"))?;
+    accept_advertisements("1")
+}
+
+/// Gives a link to the ingress network a permanent neighbour for each address. Overlays answer only
+/// ARP, and do not forward the multicast packets with which IPv6 finds neighbours.
+pub(super) fn sync_neighbours(
+    route: &mut RouteSocket,
+    link: u32,
+    addresses: impl Iterator<Item = Ipv4Addr>,
+) -> io::Result<()> {
+    let entry = |address| Neighbour { address, link, mac: names::mac(address) };
+    let wanted: BTreeSet<_> = addresses.map(entry).collect();
+    let found: BTreeSet<_> = neighbour::neighbours(route)?.into_iter().collect();
+    for surplus in found.difference(&wanted) {
+        apply::absent(route.send([neighbour::delete_neighbour(surplus)]))?;
+    }
+    wanted.difference(&found).try_for_each(|entry| route.send([neighbour::add_neighbour(entry)]))
+}
+
+/// Opens or closes the chain `FORWARD` of `ip6tables` for the link to the ingress namespace.
+pub(super) fn sync_firewall(nft: &mut Socket, open: bool) -> io::Result<()> {
+    let rules = if open { ruleset::guest_rules(&[INGRESS_LINK]) } else { Vec::new() };
+    let chain = observe::iptables(nft, Family::Ip6)?;
+    let changes = diff::guests(Family::Ip6, rules, chain.as_ref());
+    if changes.is_empty() {
+        return Ok(());
+    }
+    nft::batch(nft, changes.iter().map(apply::message).collect())
+}
