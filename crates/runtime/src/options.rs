@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, broadcast};
 
 use crate::Error;
 use crate::archive::Limits;
@@ -15,6 +15,9 @@ use crate::image::Shared;
 use crate::locks::Locks;
 use crate::registry::Settings;
 use crate::rpc::{Link, QUICK, rpc};
+
+/// Number of starts that a receiver of [`Runtime::started`] may fall behind.
+const STARTS_KEPT: usize = 256;
 
 /// Where containerd is and what of it is ours.
 #[derive(Clone, Debug)]
@@ -99,6 +102,8 @@ pub struct Runtime {
     pub(crate) options: Arc<Options>,
     /// A permit per container that is being started.
     pub(crate) starts: Arc<Semaphore>,
+    /// Receives the id of each container whose process has started.
+    pub(crate) started: broadcast::Sender<String>,
     /// Containers that are started or removed, by id.
     pub(crate) lives: Arc<Locks<()>>,
     pub(crate) images: Shared,
@@ -139,6 +144,7 @@ impl Runtime {
             link,
             options: Arc::new(options),
             starts,
+            started: broadcast::Sender::new(STARTS_KEPT),
             lives: Arc::default(),
             images,
             clients: Clients::default(),

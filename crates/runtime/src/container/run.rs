@@ -72,7 +72,11 @@ impl Runtime {
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
         let started = rpc("start task", PROCESS, self.link.tasks().start(request)).await;
         match started.map_err(|refused| not_started(id, refused)) {
-            Ok(started) => Ok(started.pid),
+            Ok(started) => {
+                // Fails only if no reader waits for a start.
+                let _ = self.started.send(id.to_owned());
+                Ok(started.pid)
+            }
             Err(refused) => {
                 match refused {
                     Error::NotStarted { .. } => self.delete_task(id).await?,

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::segment_reader::{Progress, SegmentReader};
 use super::{Follow, LogLine, LogPosition, LogQuery, dir, flush, is_kept};
@@ -21,7 +21,7 @@ use crate::{Error, Runtime, Status};
 const PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(200)];
 /// Interval at which the follower of a silent log asks the writer for an incomplete line.
 const ASK_WRITER: Duration = Duration::from_secs(1);
-/// Time until containerd is asked again when it did not answer.
+/// Time until containerd is asked again when it did not answer, or the container has not started.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 type Step = (SegmentReader, io::Result<(Vec<LogLine>, Progress)>);
@@ -162,11 +162,16 @@ impl LogReader {
 /// Resolves when the container has ended or is gone.
 pub(crate) async fn ended(runtime: Runtime, id: String) {
     loop {
+        // Containerd cannot wait for a process that does not exist yet. Subscribe first, so that
+        // a start during the call is not missed.
+        let mut starts = runtime.started.subscribe();
         match runtime.wait(&id).await {
             Ok(_) | Err(Error::NotFound { .. }) => return,
             Err(Error::NoProcess { .. }) if is_lost(&runtime, &id).await => return,
-            Err(_) => tokio::time::sleep(ASK_AGAIN).await,
+            Err(_) => {}
         }
+        let started = async { while starts.recv().await.is_ok_and(|started| started != id) {} };
+        let _ = timeout(ASK_AGAIN, started).await;
     }
 }
 
