@@ -11,7 +11,7 @@ use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Config, IdSource, Network, NetworkId, Secret, Sensitive, Service, ServiceId};
 
 use super::order::{completions, in_order, postpone_ports};
-use super::{StackError, StackStep, ended, is_of};
+use super::{StackError, StackStep, conflicts, ended, is_of};
 use crate::payload::Payload;
 use crate::{Client, Consistency, ResolveImage, TaskFilter};
 
@@ -87,6 +87,13 @@ impl Client {
             let missing = |it: MissingObject| StackError::Missing { kind: it.kind, name: it.name };
             let present = present.get(&service.spec.annotations.name).map(|it| &it.spec);
             specs.push(service.bind(&ids, present).map_err(missing)?);
+        }
+        if how.dry_run {
+            let all = self.services(Consistency::Linearizable).await;
+            let all = all.map_err(StackError::at("list services"))?.value;
+            let all: Vec<Service> = all.into_iter().map(|row| row.service).collect();
+            let is_pruned = |name: &str| how.prune && !stack.defines(name);
+            conflicts::check_services(&stack.name, &specs, &all, is_pruned)?;
         }
         if how.prune {
             for (name, service) in present.iter().filter(|(name, _)| !stack.defines(name)) {
@@ -196,6 +203,7 @@ impl Client {
                             (name, found.id)
                         }
                         None if dry_run => {
+                            conflicts::check_network(name, &all)?;
                             told(StackStep::Create("network", name.clone()));
                             (name, IdSource::system().draw())
                         }

@@ -5,6 +5,7 @@
 //! restores the previous state. All use one request for each object, in the order of their dependencies.
 //! There is no transaction. After an interruption, the same command continues.
 
+mod conflicts;
 mod deploy;
 mod ended;
 mod history;
@@ -79,6 +80,28 @@ pub enum StackError {
         kind: &'static str,
         /// Its name.
         name: String,
+    },
+    /// A network or service of the files has the name of one that is not part of the stack.
+    #[error(
+        "{kind} {name} exists and is not part of this stack: remove it, or choose another name"
+    )]
+    NameTaken {
+        /// Kind of the object.
+        kind: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// A service of the files publishes a port of another service.
+    #[error(
+        "port {port} of service {service} is already in use by service {owner}: publish another port"
+    )]
+    PortTaken {
+        /// The service of the files.
+        service: String,
+        /// Number and protocol, such as `80/tcp`.
+        port: String,
+        /// The service that has the port.
+        owner: String,
     },
     /// There is no earlier state to return to.
     #[error("stack {name} cannot be rolled back: {why}")]

@@ -67,13 +67,13 @@ fn held_ports(
 }
 
 /// Published ports with a fixed number.
-fn published(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
+pub(super) fn published(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     spec.endpoint.ports.iter().filter(|port| port.published != 0)
 }
 
 /// True if two services cannot both publish these ports. The routing mesh uses a port on every
 /// node.
-fn excludes(one: &PortConfig, other: &PortConfig) -> bool {
+pub(super) fn excludes(one: &PortConfig, other: &PortConfig) -> bool {
     let uses_mesh = [one.mode, other.mode].contains(&PublishMode::Ingress);
     uses_mesh && (one.protocol, one.published) == (other.protocol, other.published)
 }

@@ -67,7 +67,8 @@ fn a_stack_moves_with_its_data_and_starts_again_there() {
         Ran::new("swarm import".to_owned(), &command.output().unwrap())
     };
 
-    // A missing secret, an invalid file and a volume with data are refused before the service stops.
+    // A missing secret, an invalid file, a taken port or name and a volume with data are refused
+    // before the service stops.
     let refused = import(&[]);
     let hint = "secret shop_key does not exist here: pass --secrets";
     assert!(refused.refusal().contains(hint), "{refused}");
@@ -75,6 +76,23 @@ fn a_stack_moves_with_its_data_and_starts_again_there() {
     let refused = import(&["--secrets", "--image", "busybox:test"]);
     assert!(refused.refusal().contains("nope"), "{refused}");
     assert!(refused.stdout.contains("secret shop_key"), "{refused}");
+    let published = "services: {db: {image: 'busybox:test', ports: ['8080:80']}}";
+    fs::write(path("files/shop.yml"), published).unwrap();
+    let service = ["-d", "--name", "web", "--replicas", "0", "-p", "8080:80", "busybox:test"];
+    for (kind, name, flags, why) in [
+        ("service", "web", &service[..], "port 8080/tcp of service shop_db is already in use by"),
+        (
+            "network",
+            "shop_default",
+            &["shop_default"],
+            "network shop_default exists and is not part of this",
+        ),
+    ] {
+        let _ = new.swarm(&[&[kind, "create"], flags].concat()).ok();
+        let refused = import(&[]);
+        assert!(refused.refusal().contains(why), "{refused}");
+        let _ = new.swarm(&[kind, "rm", name]).ok();
+    }
     fs::remove_file(path("files/shop.yml")).unwrap();
     let _ = new.swarm(&["volume", "create", "shop_data"]).ok();
     fs::write(directory(&new.swarm(&inspect)).join("word"), "in the way").unwrap();
