@@ -129,8 +129,11 @@ impl Printer {
 
     /// Prints a warning, also with `--quiet`.
     pub(crate) fn warn(&mut self, line: impl Display) {
+        // Stderr has no buffer. Between two writes, a reader of both streams, such as `ssh`,
+        // could put a result inside the line.
+        let line = format!("{line}\n");
         // A closed stderr must not fail a command that succeeded.
-        let _ = writeln!(self.err(), "{line}");
+        let _ = self.err().write_all(line.as_bytes());
     }
 
     /// Prints a question without a line break, so that the answer follows on the same line.
@@ -142,7 +145,7 @@ impl Printer {
     /// Prints progress or a hint.
     pub(crate) fn note(&mut self, line: impl Display) {
         if !self.quiet {
-            let _ = writeln!(self.err(), "{line}");
+            self.warn(line);
         }
     }
 
@@ -153,7 +156,7 @@ impl Printer {
         }
         let text = format!("{error:#}");
         if !text.is_empty() {
-            let _ = writeln!(self.err(), "{text}");
+            self.warn(text);
         }
         error.downcast_ref::<Exit>().map_or(1, |exit| exit.code)
     }
