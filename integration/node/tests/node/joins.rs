@@ -1,5 +1,6 @@
 //! Refused joins and leaves, and their messages.
 
+use std::fs::{self, File};
 use std::net::TcpListener;
 
 use node_test::{Node, Stream, until};
@@ -80,8 +81,15 @@ fn a_join_whose_caller_hangs_up_is_told_in_the_log_all_the_same() {
     let silent = node.netns().run(|| TcpListener::bind("127.0.0.1:9301")).unwrap();
     silent.set_nonblocking(true).unwrap();
     let token = format!("SWMTKN-1-{}-{}", "0".repeat(50), "0".repeat(25));
-    let join = Stream::start(node.command(&["join", "--token", &token, "127.0.0.1:9301"]));
+    let (mut join, notes) =
+        (node.command(&["join", "--token", &token, "127.0.0.1:9301"]), node.dir().join("notes"));
+    join.stderr(File::create(&notes).unwrap());
+    let join = Stream::start(join);
     let asked = until("it is asked", || silent.accept().map_err(|why| why.to_string()));
+    until("the command says that it waits", || {
+        let said = fs::read_to_string(&notes).unwrap();
+        if said == "Waiting for the manager at 127.0.0.1:9301...\n" { Ok(()) } else { Err(said) }
+    });
 
     drop(join);
     drop((silent, asked));
