@@ -1,7 +1,8 @@
-//! `swarm stats [--no-stream] [--no-trunc] [TASK...]`
+//! `swarm stats [--no-stream] [--no-trunc] [SERVICE|TASK...]`
 //!
-//! Shows the usage of the named tasks, or of all tasks of the cluster. A terminal is redrawn every
-//! second. A worker shows only its own tasks, and without names: only managers know them.
+//! Shows the usage of the named services and tasks, or of all tasks of the cluster. A terminal is
+//! redrawn every second. A worker shows only its own tasks, and without names: only managers
+//! know them.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -40,16 +41,23 @@ pub(crate) struct Stats {
     /// Do not truncate ids
     #[arg(long)]
     no_trunc: bool,
-    /// Tasks by id, start of an id, SERVICE.SLOT or SERVICE.NODE [default: all]
-    #[arg(value_name = "TASK")]
+    /// Services, or tasks by id, start of an id, SERVICE.SLOT or SERVICE.NODE [default: all]
+    #[arg(value_name = "SERVICE|TASK")]
     tasks: Vec<String>,
 }
 
 pub(crate) async fn run(args: Stats, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let mut wanted = Vec::new();
     for name in &args.tasks {
-        wanted.push(task::find(name, "swarm service ps", client).await?.id);
+        let mut tasks = task::find_all(name, client).await?;
+        // The daemon refuses a task without a node. That must not hide the others of its service.
+        if tasks.iter().any(|task| task.node.is_some()) {
+            tasks.retain(|task| task.node.is_some());
+        }
+        wanted.extend(tasks.iter().map(|task| task.id));
     }
+    wanted.sort_unstable();
+    wanted.dedup();
     let mut stream = client.stats(&wanted, Often::EachSecond).await?;
     let mut names = Names::default();
     let mut before = None;

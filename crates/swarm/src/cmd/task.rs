@@ -32,16 +32,36 @@ pub(super) async fn find(wanted: &str, instead: &str, client: &Client) -> anyhow
     or_service(found, instead, client).await
 }
 
+/// Finds a task by name or id, or all tasks of a service that have not ended. The list is not empty.
+pub(super) async fn find_all(wanted: &str, client: &Client) -> anyhow::Result<Vec<Task>> {
+    match client.task(wanted, Consistency::Linearizable).await {
+        Ok(task) => Ok(vec![task]),
+        Err(error) => Ok(of_service(error, client).await?.1),
+    }
+}
+
 /// Looks for a service if no task has the name, as [`find`] does.
 pub(super) async fn or_service(
     found: Result<Task, ClientError>,
     instead: &str,
     client: &Client,
 ) -> anyhow::Result<Task> {
-    let error = match found {
+    let (name, mut tasks) = match found {
         Ok(task) => return Ok(task),
-        Err(error) => error,
+        Err(error) => of_service(error, client).await?,
     };
+    anyhow::ensure!(
+        tasks.len() == 1,
+        "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
+        tasks.len(),
+        task_table::name(&tasks[0])
+    );
+    Ok(tasks.remove(0))
+}
+
+/// Returns the name that `error` did not find as a task, and the tasks of the service with that
+/// name. Fails if the service has no task that has not ended.
+async fn of_service(error: ClientError, client: &Client) -> anyhow::Result<(String, Vec<Task>)> {
     let ClientError::NotFound { name, .. } = &error else { return Err(error.into()) };
     let Ok(service) = client.service(name, Consistency::Stale).await else {
         return Err(error.into());
@@ -49,15 +69,11 @@ pub(super) async fn or_service(
     let filter = TaskFilter { services: vec![service.value.id], ..TaskFilter::default() };
     let mut tasks = client.tasks(&filter, Consistency::Linearizable).await?.value;
     tasks.retain(|task| task.wanted() && !task.status.state.is_terminal());
-    match tasks.as_slice() {
-        [only] => Ok(only.clone()),
-        [] => anyhow::bail!("the service {name} has no task now: see `swarm service ps {name}`"),
-        [first, ..] => anyhow::bail!(
-            "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
-            tasks.len(),
-            task_table::name(first)
-        ),
-    }
+    anyhow::ensure!(
+        !tasks.is_empty(),
+        "the service {name} has no task now: see `swarm service ps {name}`"
+    );
+    Ok((name.clone(), tasks))
 }
 
 /// Returns name and short id: `web.1 (3kq9x8d5mzb1)`.

@@ -95,6 +95,10 @@ fn what_happened_is_known(folder: &Folder) {
     let _ = folder.swarm(&["exec", "s_web.1", "sh", "-c", "echo four >/proc/1/fd/1"]).ok();
     let _ = followed.until(&["s_web.1.", "| four"]);
 
+    let used = folder.swarm(&["stats", "--no-stream", "--format", "{{.Name}}", "s_api"]);
+    let tasks: Vec<&str> = used.ok().lines().map(|name| &name[.."s_api.1".len()]).collect();
+    assert_eq!(tasks, ["s_api.1", "s_api.2"], "{used}");
+
     let history = folder.swarm(&["history", "--since", "1d", "s_api"]);
     let lines: Vec<&str> = history.ok().lines().collect();
     assert!(lines[0].ends_with(" by root on m1"), "{history}");
