@@ -33,7 +33,12 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
     let changes = client.changes(args.name.as_deref(), since, args.read.consistency()).await?;
     let changes = args.read.unwrap(changes, out);
     if let Some(name) = args.name.filter(|_| changes.is_empty()) {
-        out.warn(format_args!("No change of {name} is in the history"));
+        let of_stack = client.history(&name, args.read.consistency()).await?;
+        if of_stack.value.is_empty() {
+            out.warn(format_args!("No change of {name} is in the history"));
+        } else {
+            out.warn(format_args!("{name} is a stack: use `swarm stack history {name}`"));
+        }
     }
     show(&changes, out)
 }

@@ -104,6 +104,8 @@ fn what_happened_is_known(folder: &Folder) {
     assert!(lines[0].ends_with(" by root on m1"), "{history}");
     assert_eq!(lines[1..3], ["  service s_api: updated", "    Mode.Replicated.Replicas: 1 -> 2"]);
     assert!(lines.contains(&"  service s_api: created"), "{history}");
+    let of_stack = folder.swarm(&["history", "s"]);
+    assert!(of_stack.stderr.contains("use `swarm stack history s`"), "{of_stack}");
     let filter = ["--filter", "service=s_api", "--filter", "type=service"];
     let past = [&["events", "--since", "1d", "--until", "0s"], &filter[..]].concat();
     let events = folder.swarm(&past);
