@@ -178,6 +178,17 @@ impl Error {
     }
 }
 
+/// Shortens the OCI runtime's message about a command that it cannot execute to the command and the
+/// cause. The cause keeps its words, because Docker's clients choose exit code 126 or 127 by them.
+pub(crate) fn plain_cause(message: &str) -> String {
+    match message.split_once("exec: \"") {
+        Some((_, cause)) => {
+            format!("cannot execute \"{}", cause.trim_end_matches(": unknown").trim_end())
+        }
+        None => message.to_owned(),
+    }
+}
+
 /// Reads the two refusals that mean "it is so already".
 pub(crate) trait Tolerate<T>: Sized {
     /// `None` when the object is not there.

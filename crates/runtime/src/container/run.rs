@@ -9,7 +9,7 @@ use containerd_client::services::v1::{
 use containerd_client::types::v1::Status as TaskStatus;
 
 use super::{ENDED, Exit, Kept, STARTED, Status, list};
-use crate::error::Tolerate;
+use crate::error::{Tolerate, plain_cause};
 use crate::rpc::{PROCESS, QUICK, rpc};
 use crate::{Error, Runtime, Signal};
 
@@ -296,7 +296,7 @@ fn not_started(id: &str, refused: Error) -> Error {
         Error::Containerd { status, .. }
             if matches!(status.code(), tonic::Code::Unknown | tonic::Code::InvalidArgument) =>
         {
-            Error::NotStarted { id: id.into(), why: status.message().into() }
+            Error::NotStarted { id: id.into(), why: plain_cause(status.message()) }
         }
         other => other,
     }

@@ -22,6 +22,7 @@ pub use probe::{Probe, ProbeEnd};
 pub use stream::{Exec, ExecControl, ExecEvent, ExecInput};
 
 use crate::container::check_id;
+use crate::error::plain_cause;
 use crate::rpc::{PROCESS, QUICK, rpc};
 use crate::{Error, Runtime, Status};
 use end::{Name, Running};
@@ -133,5 +134,5 @@ fn not_executed(id: &str, refused: Error) -> Error {
     let why = status.message();
     let missing = ["executable file not found", "no such file or directory"];
     let code = if missing.iter().any(|text| why.contains(text)) { 127 } else { 126 };
-    Error::NotExecuted { id: id.into(), code, why: why.into() }
+    Error::NotExecuted { id: id.into(), code, why: plain_cause(why) }
 }

@@ -11,6 +11,7 @@ use testbed::Format;
 
 /// Input of a container, more than pipes hold.
 const BYTES: usize = 3 << 20;
+const NO_COMMAND: &str = "cannot execute \"nothing\": executable file not found in $PATH";
 
 #[test]
 fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
@@ -29,7 +30,12 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let failed = node.swarm(&[&shell[..], &["echo out; echo err >&2; exit 7"]].concat());
     let said = (failed.code, failed.stdout.as_str(), failed.stderr.as_str());
     assert_eq!(said, (Some(7), "out\n", "err\n"), "{failed}");
-    assert_eq!(node.swarm(&["run", "--rm", "busybox:test", "nothing"]).code, Some(127));
+    let nothing = ["run", "--rm", "busybox:test", "nothing"];
+    for missing in [node.swarm(&nothing), docker.run(&nothing)] {
+        assert_eq!(missing.code, Some(127), "{missing}");
+        let plain = missing.stderr.contains(NO_COMMAND) && !missing.stderr.contains("OCI runtime");
+        assert!(plain, "{missing}");
+    }
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 
     let mut count = docker.command(&["run", "-i", "--rm", "busybox:test", "wc", "-c"]);
@@ -44,6 +50,8 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let command = ["run", "-d", "--name", "db"];
     let run = docker.run(&[&command, &flags[..], &["busybox:test", "sh", "-c", script]].concat());
     assert_eq!(docker.run(&["ps", "-q", "--no-trunc"]).ok(), run.ok());
+    let missing = docker.run(&["exec", "db", "nothing"]);
+    assert_eq!(format!("{}{}", missing.stdout, missing.stderr).trim(), NO_COMMAND, "{missing}");
     let taken = docker.run(&["create", "--name", "db", "busybox:test", "true"]);
     assert!(taken.refusal().contains("is already in use by container"), "{taken}");
     // The port is another one after each start, as in Docker.
