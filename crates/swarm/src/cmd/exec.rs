@@ -64,7 +64,8 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
         !(args.tty && args.interactive) || has_terminal,
         "the input device is not a TTY: leave --tty out"
     );
-    let task = task::find(&args.task, "swarm service ps", client).await?;
+    let found = task::find(&args.task, "swarm service ps", client).await;
+    let task = task::or_container_hint(found, &args.task, "exec", client).await?;
     can_take(&task)?;
     let command = ExecCommand {
         task: task.id,

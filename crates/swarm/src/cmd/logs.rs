@@ -81,7 +81,8 @@ fn tail(text: &str) -> Result<Tail, String> {
 }
 
 pub(crate) async fn run(args: Logs, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let source = Source::find(&args.name, client).await?;
+    let found = Source::find(&args.name, client).await;
+    let source = task::or_container_hint(found, &args.name, "logs", client).await?;
     show(&args.options, source, client, out).await
 }
 

@@ -49,7 +49,8 @@ pub(crate) struct Stats {
 pub(crate) async fn run(args: Stats, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let mut wanted = Vec::new();
     for name in &args.tasks {
-        let mut tasks = task::find_all(name, client).await?;
+        let found = task::find_all(name, client).await;
+        let mut tasks = task::or_container_hint(found, name, "stats", client).await?;
         // The daemon refuses a task without a node. That must not hide the others of its service.
         if tasks.iter().any(|task| task.node.is_some()) {
             tasks.retain(|task| task.node.is_some());

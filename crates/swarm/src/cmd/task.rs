@@ -9,6 +9,9 @@ use swarm_types::{Task, Timestamp};
 use crate::output::Printer;
 use crate::view::{ago, task_table};
 
+/// Length of a container's id in the output of `docker ps`.
+const SHORT_ID: usize = 12;
+
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Stop tasks; their services then start new ones
@@ -74,6 +77,28 @@ async fn of_service(error: ClientError, client: &Client) -> anyhow::Result<(Stri
         "the service {name} has no task now: see `swarm service ps {name}`"
     );
     Ok((name.clone(), tasks))
+}
+
+/// Replaces the error of a lookup if `wanted` is a container of this node that belongs to no
+/// service. `command` is the command of `docker` to suggest.
+pub(super) async fn or_container_hint<T>(
+    found: anyhow::Result<T>,
+    wanted: &str,
+    command: &str,
+    client: &Client,
+) -> anyhow::Result<T> {
+    let error = found.as_ref().err().and_then(anyhow::Error::downcast_ref::<ClientError>);
+    // A node that is no manager refuses the lookup, and may still have the container.
+    if !error.is_some_and(|it| it.is_missing() || it.is_in_the_way()) {
+        return found;
+    }
+    let has_id = |task: &Task| wanted.len() >= SHORT_ID && task.id.to_hex().starts_with(wanted);
+    let containers = client.containers().await.unwrap_or_default();
+    anyhow::ensure!(
+        !containers.iter().any(|it| it.task.name() == wanted || has_id(&it.task)),
+        "{wanted} is a container without a service: use `docker {command} {wanted}` on this node"
+    );
+    found
 }
 
 /// Returns name and short id: `web.1 (3kq9x8d5mzb1)`.

@@ -52,6 +52,10 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!(docker.run(&["ps", "-q", "--no-trunc"]).ok(), run.ok());
     let missing = docker.run(&["exec", "db", "nothing"]);
     assert_eq!(format!("{}{}", missing.stdout, missing.stderr).trim(), NO_COMMAND, "{missing}");
+    for line in [&["logs", "db"][..], &["exec", run.ok(), "true"], &["stats", "db"]] {
+        let (refused, hint) = (node.swarm(line), format!("use `docker {} {}`", line[0], line[1]));
+        assert!(refused.refusal().contains(&hint), "{refused}");
+    }
     let taken = docker.run(&["create", "--name", "db", "busybox:test", "true"]);
     assert!(taken.refusal().contains("is already in use by container"), "{taken}");
     // The port is another one after each start, as in Docker.
