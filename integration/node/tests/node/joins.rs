@@ -71,7 +71,8 @@ fn who_is_in_no_cluster_or_manages_one_does_not_just_leave() {
     let _ = manager.stop_daemon();
     manager.start_daemon();
     assert!(manager.swarm(&["info"]).ok().contains("Swarm: inactive"));
-    assert!(manager.swarm(&["init"]).ok().contains("is now a manager"));
+    // As users of `docker swarm init` type it.
+    assert!(manager.swarm(&["swarm", "init"]).ok().contains("is now a manager"));
 }
 
 #[test]
