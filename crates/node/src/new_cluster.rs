@@ -14,6 +14,7 @@ use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::spec::{Annotations, Driver};
+use swarm_types::defaults::INGRESS_SIZE;
 use swarm_types::{
     Change, ClusterId, Group, IdSource, Meta, Network, NodeId, Sensitive, Timestamp, defaults,
     known_level,
@@ -24,9 +25,6 @@ use crate::NodeError;
 /// VXLAN identifiers start at a random multiple of this number, so that clusters on the same
 /// network rarely use the same ones. Docker's are below it.
 const VNI_STEP: u32 = 1 << 16;
-
-/// Prefix length of the ingress network: room for 4,094 nodes and tasks with published ports.
-const INGRESS_SIZE: u8 = 20;
 
 /// Ports that VXLAN can have, as in Docker.
 const DATA_PATH_PORTS: std::ops::RangeInclusive<u16> = 1024..=49_151;

@@ -55,6 +55,11 @@ pub const ENCRYPTED_DATA_PATH_PORT: u16 = 4790;
 pub const NETWORK_DRIVER: &str = "overlay";
 /// Prefix length of a subnet cut from a pool.
 pub const SUBNET_SIZE: u8 = 24;
+/// Prefix length of the ingress network, in a pool that is larger: room for 4,094 nodes and tasks with
+/// published ports.
+pub const INGRESS_SIZE: u8 = 20;
+/// Smallest MTU of a link with IPv6 (RFC 8200).
+pub const IPV6_MTU: u32 = 1280;
 
 impl Default for UpdateConfig {
     fn default() -> Self {

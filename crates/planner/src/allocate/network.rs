@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnetwork::{IpNetwork, Ipv4Network};
+use swarm_types::defaults::INGRESS_SIZE;
 use swarm_types::object::host_facts::MIN_UNDERLAY_MTU;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::network::{IpamConfig, MTU, largest_mtu};
@@ -59,7 +60,11 @@ fn subnets(
     let is_clear = |subnet: &Ipv4Network, used: &BTreeSet<Ipv4Network>| {
         !used.iter().any(|other| subnet.overlaps(*other))
     };
-    let free = || pools.iter().flat_map(|pool| cut(*pool, size)).filter(|it| is_clear(it, &taken));
+    // It also needs an address for each node, so it first tries the size that it has after `init`.
+    let is_roomy = |pool: &&Ipv4Network| network.spec.ingress && pool.prefix() < INGRESS_SIZE;
+    let large = || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
+    let usual = || pools.iter().flat_map(|pool| cut(*pool, size));
+    let free = || large().chain(usual()).filter(|it| is_clear(it, &taken));
     // If every subnet overlaps one that some host uses, take an overlapping one. Otherwise a few
     // nodes could prevent all new networks.
     let subnet = free().find(|it| is_clear(it, &hosts)).or_else(|| free().next())?;

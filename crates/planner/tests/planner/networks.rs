@@ -210,6 +210,7 @@ fn published_ports_give_a_service_an_address_on_the_ingress_network() {
     let addresses = &view.service(&web).expect("one").endpoint.virtual_ips;
     let networks: Vec<_> = addresses.iter().map(|it| it.network).collect();
     assert_eq!(networks, [ingress]);
+    assert_eq!(view.network(&ingress).expect("one").ipam[0].subnet.prefix(), 20);
 }
 
 #[test]
