@@ -32,11 +32,13 @@ pub(crate) struct ListeningPorts {
 }
 
 impl ListeningPorts {
-    /// Reads the listening sockets of the calling thread's namespace.
-    fn look(&mut self) -> io::Result<()> {
+    /// Reads the listening sockets of the calling thread's namespace. Those that take only IPv6
+    /// count only `with_ipv6`.
+    fn look(&mut self, with_ipv6: bool) -> io::Result<()> {
         let mut found = sockets::listeners(&mut Socket::open_diag()?)?;
         let chosen = ports::chosen_by_kernel();
         found.retain(|listener| !listener.is_loopback && !chosen.contains(&listener.port));
+        found.retain(|listener| with_ipv6 || !listener.is_only_ipv6);
         self.find_owners(&found);
         let is_container = |it: &Listener| self.owners.get(&it.inode) == Some(&true);
         let ports = found.iter().filter(|it| !is_container(it)).map(|it| (it.protocol, it.port));
@@ -89,7 +91,7 @@ impl Host {
         })?;
         let mut listening = self.listening.lock().unwrap_or_else(PoisonError::into_inner);
         let failed = |source| NetError::kernel("list the sockets that listen", source);
-        listening.look().map_err(failed)?;
+        listening.look(self.networks.serve_ipv6()).map_err(failed)?;
         let mut facts = listening.facts(subnets);
         // Leave out the ports of VXLAN. Managers know them, and they open with the first network.
         let networks = self.networks.of_cluster();

@@ -89,6 +89,11 @@ impl Networks {
         *self.stale() = Stale::default();
     }
 
+    /// Whether published ports take clients with IPv6 on this host.
+    pub(crate) fn serve_ipv6(&self) -> bool {
+        self.all().iter().any(|network| mesh::ipv6::is_on(network))
+    }
+
     /// The ports that are published on every node.
     pub(crate) fn published(&self) -> BTreeSet<MeshPort> {
         let networks = self.all();
@@ -154,8 +159,8 @@ impl Host {
         let isolated = sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1");
         let leases = self.leases();
         let manager_port = self.manager_port.load(Ordering::Relaxed);
-        let mut mesh = Mesh::of(&network, manager_port, leases.all(), self.balancer, isolated)?;
-        mesh.ipv6 = mesh::ipv6::is_on(&network);
+        let ipv6 = mesh::ipv6::is_on(&network);
+        let mesh = Mesh::of(&network, manager_port, leases.all(), self.balancer, isolated, ipv6)?;
         Some((network, mesh))
     }
 
@@ -245,7 +250,7 @@ impl Host {
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };
         let named = || self.networks.named().clone().unwrap_or_default();
-        let with_ipv6 = file == names::ingress() && self.networks.all().iter().any(|it| it.ipv6);
+        let with_ipv6 = file == names::ingress() && self.networks.serve_ipv6();
         let ended =
             netns::visit(&netns, || reset::clear(stale, with_ipv6, named)).map_err(failed)?;
         if !ended.is_empty() {
@@ -269,9 +274,6 @@ impl Host {
             };
         };
         let bridge = (self.bridge(), self.subnet());
-        if mesh.ipv6 {
-            self.forward_ipv6()?;
-        }
         self.with(|kernel| {
             let mut overlay = self.sync_overlay(kernel, &network)?;
             let synced = mesh::sync(kernel, &file, &mut overlay, (&mesh, network.mtu), bridge)?;
@@ -279,8 +281,9 @@ impl Host {
             if synced.is_linked_anew {
                 self.sync_overlay(kernel, &network)?;
             }
-            Ok(())
-        })
+            synced.ipv6
+        })?;
+        if mesh.ipv6 { self.forward_ipv6() } else { Ok(()) }
     }
 
     /// Corrects the rules for services in a task's namespace. If the tables were correct and did

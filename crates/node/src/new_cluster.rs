@@ -7,6 +7,7 @@ use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_crypto::ca::{Fingerprint, JoinToken, NodeCertificate, NodeKey, RootCa};
 use swarm_crypto::{Identity, UnlockKey};
 use swarm_state::Snapshot;
+use swarm_types::defaults::INGRESS_SIZE;
 use swarm_types::object::cluster::{Cluster, RootCa as StoredRoot};
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::node::{Node, NodeDescription, NodeStatus};
@@ -14,7 +15,6 @@ use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::spec::{Annotations, Driver};
-use swarm_types::defaults::INGRESS_SIZE;
 use swarm_types::{
     Change, ClusterId, Group, IdSource, Meta, Network, NodeId, Sensitive, Timestamp, defaults,
     known_level,

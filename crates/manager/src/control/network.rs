@@ -139,9 +139,9 @@ fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
 /// The first unsupported field of the spec, by its name in Docker's API.
 fn unsupported(spec: &NetworkSpec) -> Option<String> {
     let ipam = spec.ipam.as_ref();
-    let smallest_mtu = if spec.ipv6 { 1280 } else { 576 };
+    let smallest_mtu = if spec.ipv6 { defaults::IPV6_MTU } else { 576 };
     let is_served = |key: &str, value: &str| match key {
-        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= smallest_mtu),
+        MTU => value.parse::<u16>().is_ok_and(|mtu| u32::from(mtu) >= smallest_mtu),
         _ => key == ENCRYPTED,
     };
     let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));

@@ -1,7 +1,7 @@
 //! The ingress namespace, with a link to the host, a link to the ingress network, and rules on both
 //! sides.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -38,6 +38,8 @@ pub(crate) struct Synced {
     pub(crate) is_linked_anew: bool,
     /// Connections through IPVS to tasks that are gone.
     pub(crate) ended: Vec<Connection>,
+    /// An error that concerns only clients with IPv6. It does not keep IPv4 from being updated.
+    pub(crate) ipv6: Result<(), NetError>,
 }
 
 /// Applies the desired state of this node's part of the routing mesh. The thread is in the host's
@@ -66,22 +68,23 @@ pub(crate) fn sync(
     })
     .map_err(failed)??;
     way_back(&mut inside).map_err(failed)?;
-    ipv6_end(&mut kernel.route, INGRESS_LINK, link_end(OUTER), mesh.ipv6).map_err(failed)?;
     let balance = || {
-        let mut nft = Socket::open()?;
-        rules::ingress(mesh, TO_HOST, TO_TASKS).sync(&mut nft)?;
-        rules::ingress_ipv6(mesh, TO_HOST, TO_TASKS).sync(&mut nft)?;
-        sync_ipv6(&mut inside, mesh)?;
+        rules::ingress(mesh, TO_HOST, TO_TASKS).sync(&mut Socket::open()?)?;
         if mesh.balancer == Balancer::Ipvs { ipvs::sync(mesh) } else { Ok(Vec::new()) }
     };
     let ended = netns::visit(&netns, balance).map_err(failed)?;
+    let ipv6 = netns::visit(&netns, || sync_ipv6(&mut inside, mesh))
+        .and_then(|()| ipv6_end(&mut kernel.route, INGRESS_LINK, link_end(OUTER), mesh.ipv6))
+        .and_then(|_| ipv6::sync_firewall(&mut kernel.nft, mesh.ipv6))
+        .map_err(|source| NetError::kernel("publish ports for clients with IPv6", source));
     sync_host(kernel, mesh, bridge)?;
-    Ok(Synced { is_linked_anew, ended })
+    Ok(Synced { is_linked_anew, ended, ipv6 })
 }
 
-/// Gives the ingress namespace, which is the calling thread's, the same addresses and routes for
-/// IPv6, or removes them.
+/// Gives the ingress namespace, which is the calling thread's, the same rules, addresses and routes
+/// for IPv6, or removes them.
 fn sync_ipv6(inside: &mut RouteSocket, mesh: &Mesh) -> io::Result<()> {
+    rules::ingress_ipv6(mesh, TO_HOST, TO_TASKS).sync(&mut Socket::open()?)?;
     ipv6_end(inside, TO_HOST, link_end(INNER), mesh.ipv6)?;
     let Some(link) = ipv6_end(inside, TO_TASKS, mesh.own, mesh.ipv6)? else { return Ok(()) };
     let inside = &mut inside.for_ipv6()?;
@@ -91,8 +94,8 @@ fn sync_ipv6(inside: &mut RouteSocket, mesh: &Mesh) -> io::Result<()> {
     ipv6::forward()
 }
 
-/// Gives a link in the calling thread's namespace the counterpart of its address, or takes IPv6 from
-/// it. Returns the link if it has IPv6.
+/// Gives a link in the calling thread's namespace the counterpart of its address, or switches its
+/// IPv6 off. Returns the link if it has IPv6.
 fn ipv6_end(
     socket: &mut RouteSocket,
     name: &str,
@@ -116,12 +119,8 @@ pub(crate) fn sync_host(
     bridge: (&str, Ipv4Network),
 ) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("publish the ports of services", source);
-    ipv6::sync_firewall(&mut kernel.nft, mesh.ipv6).map_err(failed)?;
     if rules::host(mesh, bridge).sync(&mut kernel.nft).map_err(failed)? {
-        forget_outdated(kernel, &mesh.ports, &mesh.host_ports, bridge.1).map_err(failed)?;
-        if mesh.ipv6 {
-            forget_outdated_ipv6(kernel, &mesh.ports).map_err(failed)?;
-        }
+        forget_outdated(kernel, &mesh.ports, mesh, bridge.1).map_err(failed)?;
     }
     Ok(())
 }
@@ -137,7 +136,7 @@ pub(crate) fn move_datagrams(
     if let (Balancer::Ipvs, Some(netns)) = (mesh.balancer, netns::find(file).map_err(failed)?) {
         netns::visit(&netns, ipvs::move_datagrams).map_err(failed)?;
     }
-    forget_outdated(kernel, &mesh.serving(), &mesh.host_ports, subnet).map_err(failed)
+    forget_outdated(kernel, &mesh.serving(), mesh, subnet).map_err(failed)
 }
 
 /// Removes the kernel's entries for datagram flows that `ports` would now send elsewhere. NAT rules
@@ -145,20 +144,21 @@ pub(crate) fn move_datagrams(
 fn forget_outdated(
     kernel: &mut Kernel,
     ports: &BTreeMap<Port, Vec<Backend>>,
-    host_ports: &BTreeSet<Port>,
+    mesh: &Mesh,
     subnet: Ipv4Network,
 ) -> io::Result<()> {
     let addresses = route::addresses(&mut kernel.route)?;
     let is_own = |ip: IpAddr| addresses.iter().any(|address| address.network.ip() == ip);
     let is_led = |port: Port, to: Ipv4Addr| match ports.get(&port) {
         Some(tasks) => tasks.iter().any(|task| task.local.map_or(INNER, |(ip, _)| ip) == to),
-        None => to != INNER && (!subnet.contains(to) || host_ports.contains(&port)),
+        None => to != INNER && (!subnet.contains(to) || mesh.host_ports.contains(&port)),
     };
     conntrack::forget(&mut kernel.nft, Filter::Udp, |flow| {
         let (ip, port) = flow.call.to;
         let IpAddr::V4(to) = flow.reply.from.0 else { return false };
         is_own(ip) && !is_led((UDP, port), to)
-    })
+    })?;
+    if mesh.ipv6 { forget_outdated_ipv6(kernel, ports) } else { Ok(()) }
 }
 
 /// The same for IPv6, where all flows to published ports go to the ingress namespace.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::{fs, io};
 
+use swarm_types::defaults::IPV6_MTU;
+
 use crate::cluster::ClusterNetwork;
 use crate::names::{self, INGRESS_LINK};
 use crate::netlink::Socket;
@@ -14,8 +16,6 @@ use crate::{apply, diff, observe, ruleset, sysctl};
 
 /// Whether the kernel forwards IPv6 packets.
 pub(crate) const FORWARD: &str = "net/ipv6/conf/all/forwarding";
-/// Links with a smaller MTU have no IPv6.
-const SMALLEST_MTU: u32 = 1280;
 
 fn setting(link: &str, name: &str) -> String {
     format!("net/ipv6/conf/{link}/{name}")
@@ -27,14 +27,14 @@ fn has(link: &str, name: &str, value: &str) -> bool {
 
 /// Whether this node takes clients with IPv6 over this ingress network.
 pub(crate) fn is_on(network: &ClusterNetwork) -> bool {
-    network.ipv6 && network.mtu >= SMALLEST_MTU && sysctl::read(FORWARD).is_some()
+    network.ipv6 && network.mtu >= IPV6_MTU && sysctl::read(FORWARD).is_some()
 }
 
 /// Switches IPv6 of a link in the calling thread's namespace on or off. Returns whether it is on.
 pub(super) fn switch(link: &str, on: bool) -> io::Result<bool> {
     let disabled = if on { "0" } else { "1" };
     if !has(link, "disable_ipv6", disabled) {
-        // Addresses are unique, and no other end may change the routes.
+        // Skip the search for duplicate addresses, and let no task change routes by ICMPv6.
         for name in ["accept_dad", "accept_ra", "accept_redirects"] {
             sysctl::write(&setting(link, name), "0")?;
         }
@@ -51,7 +51,8 @@ pub(super) fn is_refused_by_task() -> bool {
 /// Makes the calling thread's namespace forward IPv6 packets.
 ///
 /// That setting also makes each link act as a router. A router ignores the advertisements of other
-/// routers, so a host would lose its default route. Therefore the links get their old role back.
+/// routers, so a host would lose its default route. Therefore each link's own `forwarding` is set
+/// back to 0, which does not stop forwarding.
 pub(crate) fn forward() -> io::Result<()> {
     if sysctl::read(FORWARD).as_deref() != Some("0") {
         return Ok(());

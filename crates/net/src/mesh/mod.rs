@@ -92,6 +92,7 @@ impl Mesh {
         leases: &BTreeMap<String, Lease>,
         balancer: Balancer,
         isolated: bool,
+        ipv6: bool,
     ) -> Option<Self> {
         let reserved = [
             (number(Protocol::Tcp), manager_port),
@@ -112,7 +113,7 @@ impl Mesh {
         let own = Ipv4Network::new(own, network.subnet.prefix()).ok()?;
         let host_ports = leases.values().flat_map(|lease| &lease.ports);
         let host_ports = host_ports.map(|port| (number(port.protocol), port.published)).collect();
-        Some(Self { own, node, ports, host_ports, balancer, ipv6: false })
+        Some(Self { own, node, ports, host_ports, balancer, ipv6 })
     }
 
     /// The tasks that get new connections, by published port. Ports without such a task are

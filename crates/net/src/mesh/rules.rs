@@ -175,7 +175,11 @@ fn distribute(
         Rule(vec![Expr::From(inner.to_owned()), Expr::Unknown, Expr::Drop]),
         Rule(vec![Expr::From(outer.to_owned()), Expr::Unknown, Expr::NotTranslated, Expr::Drop]),
     ];
+    // Datagrams for a port without a task. If they were accepted, conntrack would record their flow
+    // without a task, and a client that keeps sending would never get one.
+    let input = vec![Rule(vec![Expr::Udp, Expr::Reject])];
     let mut chains = vec![
+        RuleChain::base("input", "filter", Hook::Input, 0, input),
         RuleChain::base("forward", "filter", Hook::Forward, 0, forward),
         RuleChain::base(BALANCE, "nat", Hook::Prerouting, -100, lead),
     ];

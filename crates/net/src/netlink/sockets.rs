@@ -51,13 +51,15 @@ fn request(kind: u16, flags: u16, name: &[u8]) -> Message {
     Message::new(kind, flags, &[&[2, 6, 0, 0, 0xff, 0xff, 0xff, 0xff], name].concat())
 }
 
-/// A listening IPv4 socket.
+/// A listening socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
     /// Whether it only listens on loopback addresses.
     pub(crate) is_loopback: bool,
+    /// Whether it takes no clients with IPv4.
+    pub(crate) is_only_ipv6: bool,
     /// Its inode, as shown by `/proc/PID/fd`; 0 for a socket of the kernel.
     pub(crate) inode: u32,
 }
@@ -96,10 +98,14 @@ fn listener(protocol: Protocol, body: &[u8]) -> Option<Listener> {
         _ => Ipv6Addr::from(address).to_canonical(),
     };
     let only_ipv6 = message::find(body.get(ATTRIBUTES..)?, ONLY_IPV6) == [1];
-    if address.is_ipv6() && (only_ipv6 || !address.is_unspecified()) {
-        return None;
-    }
+    let is_only_ipv6 = address.is_ipv6() && (only_ipv6 || !address.is_unspecified());
     let port = u16::from_be_bytes([body[PORT], body[PORT + 1]]);
     let inode = message::number(body, INODE);
-    (port > 0).then_some(Listener { protocol, port, is_loopback: address.is_loopback(), inode })
+    (port > 0).then_some(Listener {
+        protocol,
+        port,
+        is_loopback: address.is_loopback(),
+        is_only_ipv6,
+        inode,
+    })
 }

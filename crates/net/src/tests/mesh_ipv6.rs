@@ -180,6 +180,16 @@ fn clients_with_ipv6_follow_tasks_that_leave_and_end() {
         assert_eq!(who(), left);
     }
 
+    // An update of the only replica: for a while no task serves, and the client goes on sending.
+    let set_serving = |site: &mut Site, serving| {
+        site.mesh.endpoints.get_mut(&TWO).unwrap().serving = serving;
+        site.apply(&[]);
+    };
+    set_serving(&mut site, false);
+    assert_eq!(who(), "hos");
+    set_serving(&mut site, true);
+    assert_eq!(who(), "two");
+
     // The node of the task is lost, and the client only reads.
     let mut open = within(Some(&site.client), || TcpStream::connect((A, 8080)).unwrap());
     assert_eq!(question(&mut open).unwrap(), format!("two {CLIENT}"));
@@ -199,9 +209,15 @@ fn ipv6_comes_with_a_new_ingress_network_and_goes_with_a_purge() {
         |node: &Node| within(Some(&node.netns), || sysctl::read(mesh::ipv6::FORWARD).unwrap());
     let old =
         ClusterNetwork { id: "old".to_owned(), vni: 70_009, ipv6: false, ..site.mesh.clone() };
+    let _sshd = within(Some(&site.a.netns), || TcpListener::bind((A, 2222)).unwrap());
+    // A host reports a port when it has seen it twice.
+    let taken_ports = |node: &Node| {
+        let look = || node.run(|net| async move { net.current_facts().await }).tcp_ports;
+        (look(), look()).1
+    };
     for node in [&site.a, &site.b] {
         node.apply(&[&seen_from(&old, node)]).unwrap();
-        assert_eq!(forwards(node), "0");
+        assert_eq!((forwards(node).as_str(), taken_ports(node)), ("0", vec![]));
     }
 
     site.add(TWO, "two", &[8080, 9090]);
@@ -214,7 +230,7 @@ fn ipv6_comes_with_a_new_ingress_network_and_goes_with_a_purge() {
     assert!(ask(Some(&site.client), Tcp, (site.a.address, 8080).into()).is_ok());
     let refused = ask(Some(&site.client), Tcp, (A, 8080).into()).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
-    assert_eq!(forwards(&site.a), "1");
+    assert_eq!((forwards(&site.a).as_str(), taken_ports(&site.a)), ("1", vec![2222]));
 
     site.a.stop();
     within(Some(&site.a.netns), || crate::host::purge(&site.a.options).unwrap());

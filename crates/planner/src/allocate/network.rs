@@ -62,7 +62,8 @@ fn subnets(
     };
     // It also needs an address for each node, so it first tries the size that it has after `init`.
     let is_roomy = |pool: &&Ipv4Network| network.spec.ingress && pool.prefix() < INGRESS_SIZE;
-    let large = || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
+    let large =
+        || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
     let usual = || pools.iter().flat_map(|pool| cut(*pool, size));
     let free = || large().chain(usual()).filter(|it| is_clear(it, &taken));
     // If every subnet overlaps one that some host uses, take an overlapping one. Otherwise a few

@@ -12,7 +12,7 @@ pub const MAX_PORTS: usize = 256;
 /// Maximum number of subnets that a node can name.
 pub const MAX_SUBNETS: usize = 64;
 /// Lowest MTU of an underlay that counts for new networks, the minimum of IPv6.
-pub const MIN_UNDERLAY_MTU: u32 = 1280;
+pub const MIN_UNDERLAY_MTU: u32 = crate::defaults::IPV6_MTU;
 /// Advice for a host whose kernel cannot encrypt networks.
 pub const ENCRYPTION_REMEDY: &str = "run `modprobe -a esp4 xfrm_user seqiv gcm` there";
 /// Size of Docker's default address pool, 10.0.0.0/8.

@@ -33,7 +33,7 @@ pub struct NetworkSpec {
     pub annotations: Annotations,
     /// Driver and its options; an empty name means `overlay`.
     pub driver: Driver,
-    /// Gives endpoints IPv6 addresses too.
+    /// On the ingress network: published ports take clients with IPv6 too.
     pub ipv6: bool,
     /// Cuts the network off from the outside.
     pub internal: bool,

@@ -14,6 +14,7 @@ pub(super) const REGISTER: u32 = 8;
 pub(super) const CT_DIRECTION: u32 = 1;
 pub(super) const CT_MARK: u32 = 3;
 pub(super) const CT_ZONE: u32 = 17;
+pub(super) const L4PROTO: u32 = 16;
 pub(super) const ARP: [u8; 2] = [8, 6];
 pub(super) const SOURCE_NAT: u32 = 0;
 pub(super) const DESTINATION_NAT: u32 = 1;
@@ -131,7 +132,6 @@ pub(super) fn turn(list: Message, count: u32) -> Message {
 
 pub(super) fn port_in_register(list: Message) -> Message {
     const TRANSPORT: u32 = 2;
-    const L4PROTO: u32 = 16;
     payload(meta(list, L4PROTO, 0), TRANSPORT, 2, 2, 1)
 }
 

@@ -7,11 +7,11 @@ use ipnetwork::Ipv4Network;
 use super::super::message::Message;
 use super::super::route::Mac;
 use super::encode::{
-    ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, NEW, REGISTER, RELATED,
-    SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, limit_segments, lookup, meta, nat,
-    nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload, port_in_register,
-    port_key, socket, socket_in_registers, source_of_sender, to_this_host, translate, turn,
-    verdict, will_be_encrypted, within,
+    ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, L4PROTO, NEW, REGISTER,
+    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, limit_segments, lookup,
+    meta, nat, nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload,
+    port_in_register, port_key, socket, socket_in_registers, source_of_sender, to_this_host,
+    translate, turn, verdict, will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
@@ -30,6 +30,7 @@ pub(crate) enum Expr {
     Ipv6,
     /// Matches IPv6 packets to any address but `::1`.
     NotToIpv6Loopback,
+    Udp,
     /// Matches packets that came in through this link.
     From(String),
     /// Matches packets that came in through any other link.
@@ -206,6 +207,7 @@ impl Expr {
             Self::NotToIpv6Loopback => {
                 compare(payload(list, 1, 24, 16, 0), 1, &Ipv6Addr::LOCALHOST.octets())
             }
+            Self::Udp => equal(meta(list, L4PROTO, 0), &[17]),
             Self::From(name) => equal(meta(list, 6, 0), &padded(name)),
             Self::NotFrom(name) => compare(meta(list, 6, 0), 1, &padded(name)),
             Self::To(name) => equal(meta(list, 7, 0), &padded(name)),
