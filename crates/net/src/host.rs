@@ -30,16 +30,21 @@ use crate::{
 };
 
 /// Settings of the whole host that Swarm may change. `purge` restores them.
-const CHANGED: [&str; 5] =
-    [diff::FORWARD, diff::BRIDGE_RULES, NEIGHBOURS[0].0, NEIGHBOURS[1].0, NEIGHBOURS[2].0];
+fn changed() -> impl Iterator<Item = &'static str> {
+    [diff::FORWARD, diff::BRIDGE_RULES].into_iter().chain(TABLE_SIZES.map(|(name, _)| name))
+}
 
 /// The file with the values that settings had before Swarm changed them.
 const SETTINGS: &str = "settings";
 
-/// Sizes of the neighbour table, which all namespaces of a host share. Each task stores the
-/// hardware address of every task that it talks to. When the table is full, new connections fail.
+/// Sizes of tables that all namespaces of a host share. When one is full, new connections fail.
 /// Larger values on the host stay.
-const NEIGHBOURS: [(&str, u32); 3] = [
+const TABLE_SIZES: [(&str, u32); 5] = [
+    // A closed connection counts for two minutes, and a host with 1 GB has room for only 8,192. These
+    // are the kernel's defaults for more than 4 GB.
+    ("net/netfilter/nf_conntrack_buckets", 262_144),
+    ("net/netfilter/nf_conntrack_max", 262_144),
+    // Each task stores the hardware address of every task that it talks to.
     ("net/ipv4/neigh/default/gc_thresh3", 65_536),
     ("net/ipv4/neigh/default/gc_thresh2", 32_768),
     ("net/ipv4/neigh/default/gc_thresh1", 8192),
@@ -85,7 +90,6 @@ impl Host {
             info!(preferred = %options.subnet, %subnet, "the gateway bridge has another subnet");
         }
         remember(&state)?;
-        make_room_for_neighbours()?;
         let mut leases = Ipam::open(&state, subnet)?;
         leases.free_ports(|id| {
             let file = namespaces.join(names::netns(id));
@@ -116,6 +120,8 @@ impl Host {
             _in_use: in_use,
         };
         host.repair()?;
+        // The settings of conntrack may exist only now: the first rule loads its module.
+        enlarge_tables()?;
         Ok(host)
     }
 
@@ -384,18 +390,22 @@ fn remember(state: &Path) -> Result<(), NetError> {
     if file::read(&path)?.is_some_and(|text| !text.is_empty()) {
         return Ok(());
     }
-    let found = CHANGED.iter().filter_map(|name| Some((name, sysctl::read(name)?)));
+    let found = changed().filter_map(|name| Some((name, sysctl::read(name)?)));
     let lines: String = found.map(|(name, value)| format!("{name} {value}\n")).collect();
     private::write(&path, lines.as_bytes())
 }
 
-/// These settings exist only in the host's first network namespace.
-fn make_room_for_neighbours() -> Result<(), NetError> {
-    for (name, wanted) in NEIGHBOURS {
+/// Only the host's first network namespace has these settings, or may change them.
+fn enlarge_tables() -> Result<(), NetError> {
+    for (name, wanted) in TABLE_SIZES {
         let found = sysctl::read(name).and_then(|value| value.parse::<u32>().ok());
         if found.is_some_and(|found| found < wanted) {
-            let written = sysctl::write(name, &wanted.to_string());
-            written.map_err(|source| NetError::kernel(format!("raise {name}"), source))?;
+            match sysctl::write(name, &wanted.to_string()) {
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
+                other => {
+                    other.map_err(|source| NetError::kernel(format!("raise {name}"), source))?
+                }
+            }
         }
     }
     Ok(())
@@ -408,7 +418,7 @@ fn put_back(state: &Path, seen: &observe::Host) -> Result<(), NetError> {
             // Another bridge, such as Docker's, may need this setting now.
             continue;
         }
-        let is_changed = CHANGED.contains(&name) || name == mesh::ipv6::FORWARD;
+        let is_changed = changed().any(|it| it == name) || name == mesh::ipv6::FORWARD;
         if is_changed && sysctl::read(name).as_deref() != Some(value) {
             sysctl::write(name, value).map_err(|source| NetError::kernel(name, source))?;
         }
