@@ -57,12 +57,13 @@ fn each_fault_of_the_network_is_found_and_nothing_else() {
 }
 
 #[test]
-fn the_moves_to_a_node_that_returns_are_explained() {
+fn the_moves_to_a_node_that_returns_are_explained_and_made() {
     let cluster = Cluster::up(1);
     cluster.load_image();
     let _ = cluster.swarm("m1", &["node", "update", "--availability", "drain", "w1"]).ok();
-    let create = ["service", "create", "--name", "web", "--replicas", "4", "busybox:test"];
-    let _ = cluster.swarm("m1", &[&create[..], &["sleep", "1000000"]].concat()).ok();
+    let create = ["service", "create", "--name", "web", "--replicas", "4"];
+    let pace = ["--stop-grace-period", "100ms", "--update-monitor", "100ms", "busybox:test"];
+    let _ = cluster.swarm("m1", &[&create[..], &pace, &["sleep", "1000000"]].concat()).ok();
     let _ = cluster.swarm("m1", &["node", "update", "--availability", "active", "w1"]).ok();
 
     let planned = cluster.swarm("m1", &["rebalance", "--dry-run"]);
@@ -74,4 +75,12 @@ fn the_moves_to_a_node_that_returns_are_explained() {
         "{planned}"
     );
     assert!(cluster.swarm("m1", &["rebalance"]).refusal().contains("--dry-run"));
+
+    let _ = cluster.swarm("m1", &["update", "--rebalance", "1"]).ok();
+
+    until("each node runs two tasks", || {
+        let counts = ["m1", "w1"].map(|node| cluster.tasks(node).len());
+        assert!(counts[0] + counts[1] >= 4, "the new task starts first: {counts:?}");
+        if counts == [2, 2] { Ok(()) } else { Err(format!("{counts:?}")) }
+    });
 }
