@@ -32,8 +32,8 @@ pub(crate) struct ListeningPorts {
 }
 
 impl ListeningPorts {
-    /// Reads the listening sockets of the calling thread's namespace. Those that take only IPv6
-    /// count only `with_ipv6`.
+    /// Reads the listening sockets of the calling thread's namespace. Sockets that take only IPv6
+    /// are ignored unless `with_ipv6` is true.
     fn look(&mut self, with_ipv6: bool) -> io::Result<()> {
         let mut found = sockets::listeners(&mut Socket::open_diag()?)?;
         let chosen = ports::chosen_by_kernel();

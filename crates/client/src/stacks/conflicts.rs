@@ -7,7 +7,7 @@ use swarm_types::{Network, Service};
 use super::order::{excludes, published};
 use super::{StackError, is_of};
 
-/// Fails if an existing network has the name of one that the stack would create.
+/// Fails if the name of a new network is taken.
 pub(super) fn check_network(name: &str, all: &[Network]) -> Result<(), StackError> {
     if all.iter().any(|it| it.spec.annotations.name.eq_ignore_ascii_case(name)) {
         return Err(StackError::NameTaken { kind: "network", name: name.to_owned() });
@@ -15,7 +15,7 @@ pub(super) fn check_network(name: &str, all: &[Network]) -> Result<(), StackErro
     Ok(())
 }
 
-/// Fails if another service has the name or a published port of one of `specs`. `all` are the
+/// Fails if a name or a published port of `specs` belongs to another service. `all` are the
 /// services of the cluster. `is_pruned` selects those of the stack that the deployment removes.
 pub(super) fn check_services(
     stack: &str,

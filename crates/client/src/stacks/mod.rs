@@ -81,7 +81,7 @@ pub enum StackError {
         /// Its name.
         name: String,
     },
-    /// A network or service of the files has the name of one that is not part of the stack.
+    /// The name of a network or service is taken outside of the stack.
     #[error(
         "{kind} {name} exists and is not part of this stack: remove it, or choose another name"
     )]

@@ -144,8 +144,8 @@ pub(super) fn ingress(mesh: &Mesh, outer: &str, inner: &str) -> Table {
     Table { family: Family::Inet, name: TABLE, chains }
 }
 
-/// The same for clients with IPv6. As a table of its own, it starts no conntrack for IPv4 beside
-/// IPVS.
+/// Like [`ingress`], for clients with IPv6. An `inet` table would start conntrack for IPv4 too, which
+/// IPVS does not need.
 pub(super) fn ingress_ipv6(mesh: &Mesh, outer: &str, inner: &str) -> Table {
     let address = |task| counterpart(task).into();
     let chains = mesh.ipv6.then(|| distribute(mesh.serving(), (Expr::Ipv6, address), outer, inner));

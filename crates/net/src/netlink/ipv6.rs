@@ -21,7 +21,7 @@ pub(crate) fn counterpart(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(PREFIX.to_bits() | u128::from(address.to_bits()))
 }
 
-/// An IPv4 address, or the one in a [`counterpart`]. `None` for other IPv6 addresses.
+/// Reverses [`counterpart`]. Returns IPv4 addresses unchanged, and `None` for other IPv6 addresses.
 pub(crate) fn original(address: IpAddr) -> Option<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Some(address),
