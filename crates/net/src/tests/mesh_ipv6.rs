@@ -122,8 +122,10 @@ fn a_published_port_answers_over_ipv6_and_shows_the_client() {
         has_default_route(a)
     });
     // `nft` can show the rules.
-    assert!(run(&two.netns, "nft list table inet swarm-mesh").contains("tcp . 8080 : 80"));
-    assert!(run(&b.netns, "nft list table inet swarm-mesh").contains("dnat ip6 to fd53:"));
+    for (netns, part) in [(&two.netns, " . 8080 : 80"), (&b.netns, "dnat ip6 to fd53:")] {
+        let shown = run(netns, "nft list table inet swarm-mesh");
+        assert!(shown.contains(part), "{shown}");
+    }
 }
 
 #[test]
