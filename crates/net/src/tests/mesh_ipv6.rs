@@ -201,6 +201,8 @@ fn clients_with_ipv6_follow_tasks_that_leave_and_end() {
 
     assert_eq!(open.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert_eq!(who(), "hos");
+    let ingress = site.a.options.run_dir.join("netns/sw-ingress");
+    assert_eq!(run(&ingress, "ip -6 neighbour show nud permanent"), "", "of tasks that are gone");
 }
 
 /// The daemons are told only of the new ingress network, as if they had been off in between.
