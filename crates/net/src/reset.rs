@@ -17,8 +17,8 @@ use crate::scope::{Fate, Named, Stale};
 use crate::sysctl;
 
 /// Ends or redirects connections in the calling thread's namespace that use a stale address.
-/// Returns the ended ones. `named` returns the present networks. Connections over IPv6 are only
-/// read `with_ipv6`.
+/// Returns the ended ones. `named` returns the present networks. IPv6 connections are
+/// included if `with_ipv6` is true.
 ///
 /// The kernel searches the connections of all namespaces for this, which takes milliseconds. Reading
 /// them can take seconds on a busy host.

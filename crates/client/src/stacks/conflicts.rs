@@ -15,8 +15,8 @@ pub(super) fn check_network(name: &str, all: &[Network]) -> Result<(), StackErro
     Ok(())
 }
 
-/// Fails if a name or a published port of `specs` belongs to another service. `all` are the
-/// services of the cluster. `is_pruned` selects those of the stack that the deployment removes.
+/// Fails if a name or a published port in `specs` is taken. `all` lists every service of the cluster.
+/// `is_pruned` returns true for a service that the deployment removes.
 pub(super) fn check_services(
     stack: &str,
     specs: &[ServiceSpec],

@@ -51,8 +51,8 @@ impl RouteSocket {
         Self::on(Arc::clone(&self.reactor))
     }
 
-    /// Like [`Self::again`], but all IPv4 addresses in its requests and answers stand for their
-    /// [`ipv6::counterpart`].
+    /// Opens a connection for IPv6 in the calling thread's namespace. Callers pass and get IPv4
+    /// addresses. The connection converts them with [`ipv6::counterpart`].
     pub(crate) fn for_ipv6(&self) -> io::Result<Self> {
         Ok(Self { is_for_ipv6: true, ..self.again()? })
     }

@@ -69,7 +69,7 @@ impl Connection {
 
 /// The connections to read. The kernel selects them, because a busy host has hundreds of thousands.
 ///
-/// IPv6 has no filters by address, because Linux 6.1 inverts their result.
+/// The filters by address select only IPv4 connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filter {
     /// All connections over IPv4.

@@ -1,7 +1,8 @@
 //! Messages to the kernel over netlink.
 //!
-//! - `route`, `neighbour`: links, addresses, routes and forwarding entries. They use `connection`,
-//!   which is based on `rtnetlink`, and `heard` decodes its messages. `ipv6` translates them.
+//! - `route`, `neighbour`: links, addresses, routes and forwarding entries.
+//! - `connection`: sends these requests with `rtnetlink`; `heard`: decodes the answers; `ipv6`:
+//!   converts requests and answers between IPv4 and IPv6.
 //! - `nft`, `conntrack`, `ipsec`, `ipvs`: these protocols are encoded here. They use `message`, and
 //!   `socket`, a blocking socket with a deadline.
 //!

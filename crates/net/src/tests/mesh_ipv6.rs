@@ -205,7 +205,7 @@ fn clients_with_ipv6_follow_tasks_that_leave_and_end() {
     assert_eq!(run(&ingress, "ip -6 neighbour show nud permanent"), "", "of tasks that are gone");
 }
 
-/// The daemons are told only of the new ingress network, as if they had been off in between.
+/// The nodes miss the removal of the old ingress network, as stopped daemons do.
 #[test]
 fn ipv6_comes_with_a_new_ingress_network_and_goes_with_a_purge() {
     let mut site = site();

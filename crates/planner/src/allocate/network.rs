@@ -60,7 +60,7 @@ fn subnets(
     let is_clear = |subnet: &Ipv4Network, used: &BTreeSet<Ipv4Network>| {
         !used.iter().any(|other| subnet.overlaps(*other))
     };
-    // It also needs an address for each node, so it first tries the size that it has after `init`.
+    // The ingress network needs an address for each node, so a larger subnet is tried first.
     let is_roomy = |pool: &&Ipv4Network| network.spec.ingress && pool.prefix() < INGRESS_SIZE;
     let large =
         || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));

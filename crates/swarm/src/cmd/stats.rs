@@ -51,7 +51,7 @@ pub(crate) async fn run(args: Stats, client: &Client, out: &mut Printer) -> anyh
     for name in &args.tasks {
         let found = task::find_all(name, client).await;
         let mut tasks = task::or_container_hint(found, name, "stats", client).await?;
-        // The daemon refuses a task without a node. That must not hide the others of its service.
+        // Skip unassigned tasks, because the daemon would refuse the whole request.
         if tasks.iter().any(|task| task.node.is_some()) {
             tasks.retain(|task| task.node.is_some());
         }
