@@ -88,11 +88,15 @@ pub(crate) const FORWARD: &str = "net/ipv4/ip_forward";
 /// the ports would drop it.
 pub(crate) const BRIDGE_RULES: &str = "net/bridge/bridge-nf-call-iptables";
 
-/// The settings of the host that the gateway bridge needs.
+/// The settings of the whole host that the gateway bridge needs.
+pub(crate) const HOST_SETTINGS: [(&str, &str); 2] = [(FORWARD, "1"), (BRIDGE_RULES, "0")];
+
+/// [`HOST_SETTINGS`], and the settings of the bridge itself.
 pub(crate) fn settings(bridge: &str) -> [(String, &'static str); 4] {
+    let [forward, bridge_rules] = HOST_SETTINGS.map(|(name, value)| (name.to_owned(), value));
     [
-        (FORWARD.to_owned(), "1"),
-        (BRIDGE_RULES.to_owned(), "0"),
+        forward,
+        bridge_rules,
         (format!("net/ipv4/conf/{bridge}/route_localnet"), "1"),
         (format!("net/ipv6/conf/{bridge}/disable_ipv6"), "1"),
     ]

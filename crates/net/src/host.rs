@@ -19,42 +19,21 @@ use crate::diff::{self, DesiredHost, DesiredTask};
 use crate::encryption::{self, Encryption};
 use crate::error::NetError;
 use crate::host_facts::ListeningPorts;
-use crate::lease::{Ipam, Lease, file};
+use crate::lease::{Ipam, Lease};
 use crate::mesh::Balancer;
 use crate::netlink::route;
 use crate::networks::Networks;
 use crate::observe::{self, Kernel};
 use crate::{
-    data_port, external, firewall, mesh, names, netns, overlay, ports, private, ruleset, subnet,
-    sysctl,
+    data_port, external, firewall, host_settings, mesh, names, netns, overlay, ports, ruleset,
+    subnet,
 };
-
-/// Settings of the whole host that Swarm may change. `purge` restores them.
-fn changed() -> impl Iterator<Item = &'static str> {
-    [diff::FORWARD, diff::BRIDGE_RULES].into_iter().chain(TABLE_SIZES.map(|(name, _)| name))
-}
-
-/// The file with the values that settings had before Swarm changed them.
-const SETTINGS: &str = "settings";
-
-/// Sizes of tables that all namespaces of a host share. When one is full, new connections fail.
-/// Larger values on the host stay.
-const TABLE_SIZES: [(&str, u32); 5] = [
-    // A closed connection counts for two minutes, and a host with 1 GB has room for only 8,192. These
-    // are the kernel's defaults for more than 4 GB.
-    ("net/netfilter/nf_conntrack_buckets", 262_144),
-    ("net/netfilter/nf_conntrack_max", 262_144),
-    // Each task stores the hardware address of every task that it talks to.
-    ("net/ipv4/neigh/default/gc_thresh3", 65_536),
-    ("net/ipv4/neigh/default/gc_thresh2", 32_768),
-    ("net/ipv4/neigh/default/gc_thresh1", 8192),
-];
 
 #[derive(Debug)]
 pub(crate) struct Host {
     bridge: String,
     /// Directory of the files that outlive the daemon.
-    state: PathBuf,
+    pub(crate) state: PathBuf,
     /// Where namespace files are.
     pub(crate) namespaces: PathBuf,
     pub(crate) gateway: Ipv4Network,
@@ -89,7 +68,7 @@ impl Host {
         if subnet != options.subnet {
             info!(preferred = %options.subnet, %subnet, "the gateway bridge has another subnet");
         }
-        remember(&state)?;
+        host_settings::remember(&state)?;
         let mut leases = Ipam::open(&state, subnet)?;
         leases.free_ports(|id| {
             let file = namespaces.join(names::netns(id));
@@ -121,7 +100,7 @@ impl Host {
         };
         host.repair()?;
         // The settings of conntrack may exist only now: the first rule loads its module.
-        enlarge_tables()?;
+        host_settings::enlarge_tables(&host.state)?;
         Ok(host)
     }
 
@@ -171,19 +150,6 @@ impl Host {
             info!(bridge = self.bridge, steps = ops.len(), "repair the gateway network");
         }
         apply(kernel, self.scope("", Path::new(""), ""), &ops)
-    }
-
-    /// Makes this host forward IPv6 packets, until `purge`.
-    pub(crate) fn forward_ipv6(&self) -> Result<(), NetError> {
-        if sysctl::read(mesh::ipv6::FORWARD).as_deref() != Some("0") {
-            return Ok(());
-        }
-        let (path, line) = (self.state.join(SETTINGS), format!("{} 0\n", mesh::ipv6::FORWARD));
-        let saved = file::read(&path)?.unwrap_or_default();
-        if !saved.contains(&line) {
-            private::write(&path, (saved + &line).as_bytes())?;
-        }
-        mesh::ipv6::forward().map_err(|source| NetError::kernel("forward IPv6", source))
     }
 
     /// A new route of this host that overlaps the bridge's subnet.
@@ -356,7 +322,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     remove_networks(&mut kernel, &namespaces, |_| true)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
-    put_back(&state, &seen)?;
+    host_settings::restore(&state, seen.other_bridges)?;
     netns::unprepare(&namespaces)?;
     match fs::remove_dir_all(&state) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -381,49 +347,6 @@ fn remove_networks(
     encryption::remove(kernel)?;
     let guard = data_port::none().sync(&mut kernel.nft);
     guard.map(drop).map_err(|source| NetError::kernel("open the data path port", source))
-}
-
-/// Saves the host's settings before they are changed for the first time.
-fn remember(state: &Path) -> Result<(), NetError> {
-    let path = state.join(SETTINGS);
-    // The file can be empty after a power failure. The next boot has then reset all settings.
-    if file::read(&path)?.is_some_and(|text| !text.is_empty()) {
-        return Ok(());
-    }
-    let found = changed().filter_map(|name| Some((name, sysctl::read(name)?)));
-    let lines: String = found.map(|(name, value)| format!("{name} {value}\n")).collect();
-    private::write(&path, lines.as_bytes())
-}
-
-/// Only the host's first network namespace has these settings, or may change them.
-fn enlarge_tables() -> Result<(), NetError> {
-    for (name, wanted) in TABLE_SIZES {
-        let found = sysctl::read(name).and_then(|value| value.parse::<u32>().ok());
-        if found.is_some_and(|found| found < wanted) {
-            match sysctl::write(name, &wanted.to_string()) {
-                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
-                other => {
-                    other.map_err(|source| NetError::kernel(format!("raise {name}"), source))?
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-fn put_back(state: &Path, seen: &observe::Host) -> Result<(), NetError> {
-    let text = file::read(&state.join(SETTINGS))?.unwrap_or_default();
-    for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
-        if [diff::FORWARD, mesh::ipv6::FORWARD].contains(&name) && seen.other_bridges {
-            // Another bridge, such as Docker's, may need this setting now.
-            continue;
-        }
-        let is_changed = changed().any(|it| it == name) || name == mesh::ipv6::FORWARD;
-        if is_changed && sysctl::read(name).as_deref() != Some(value) {
-            sysctl::write(name, value).map_err(|source| NetError::kernel(name, source))?;
-        }
-    }
-    Ok(())
 }
 
 /// Removes all kernel objects of one id.

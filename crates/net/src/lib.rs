@@ -17,7 +17,7 @@
 //! - `overlay`: the namespace of a cluster network; `links`: a task's links to them; `networks`:
 //!   applies the networks that managers send; `scope`: finds the parts that a change affects.
 //! - `external`: containers of other programs on cluster networks.
-//! - `host_facts`: facts about this host for the managers.
+//! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.
 //! - `host` combines the steps on one thread, and `net` starts threads; `on_demand` opens the network;
 //!   `watch` repairs; `obstacles` reports problems on the host that affect tasks.
@@ -36,6 +36,7 @@ mod external;
 mod firewall;
 mod host;
 mod host_facts;
+mod host_settings;
 mod lease;
 mod links;
 mod mesh;

@@ -17,15 +17,14 @@ use crate::error::{NetError, Outcome};
 use crate::host::Host;
 use crate::lease::Lease;
 use crate::links::{self, TaskLink};
-use crate::mesh::{self, GatewayLink, Mesh, TaskSide};
+use crate::mesh::{self, GatewayLink, HostSide, Mesh, TaskSide};
 use crate::netlink::conntrack::Connection;
 use crate::netlink::route::{self, RouteSocket, Vxlan};
 use crate::netlink::{Socket, nft};
 use crate::observe::Kernel;
 use crate::overlay::{self, Overlay, Place};
 use crate::scope::{Named, Scope, Stale};
-use crate::{diff, sysctl};
-use crate::{names, netns, reset, virtual_ip};
+use crate::{diff, host_settings, names, netns, reset, sysctl, virtual_ip};
 
 /// The networks of this host.
 #[derive(Debug, Default)]
@@ -154,13 +153,16 @@ impl Host {
     /// This node's part of the routing mesh, with the ingress network; `None` if there is none.
     fn mesh(&self) -> Option<(Arc<ClusterNetwork>, Mesh)> {
         let network = self.networks.all().into_iter().find(|network| network.ingress)?;
-        // If Docker runs on the host, rules for routed packets may apply to bridged frames, see
-        // `diff::BRIDGE_RULES`.
-        let isolated = sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1");
         let leases = self.leases();
-        let manager_port = self.manager_port.load(Ordering::Relaxed);
-        let ipv6 = mesh::ipv6::is_on(&network);
-        let mesh = Mesh::of(&network, manager_port, leases.all(), self.balancer, isolated, ipv6)?;
+        let host = HostSide {
+            manager_port: self.manager_port.load(Ordering::Relaxed),
+            leases: leases.all(),
+            balancer: self.balancer,
+            // If Docker runs on the host, rules for routed packets may apply to bridged frames.
+            isolated: sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1"),
+            ipv6: mesh::ipv6::is_on(&network),
+        };
+        let mesh = Mesh::of(&network, &host)?;
         Some((network, mesh))
     }
 
@@ -283,7 +285,7 @@ impl Host {
             }
             synced.ipv6
         })?;
-        if mesh.ipv6 { self.forward_ipv6() } else { Ok(()) }
+        if mesh.ipv6 { host_settings::forward_ipv6(&self.state) } else { Ok(()) }
     }
 
     /// Corrects the rules for services in a task's namespace. If the tables were correct and did

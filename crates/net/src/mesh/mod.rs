@@ -64,6 +64,20 @@ pub(crate) struct Mesh {
     pub(crate) ipv6: bool,
 }
 
+/// Facts about this host from which its part of the mesh follows.
+#[derive(Debug)]
+pub(crate) struct HostSide<'a> {
+    pub(crate) manager_port: u16,
+    /// The leases of its tasks.
+    pub(crate) leases: &'a BTreeMap<String, Lease>,
+    pub(crate) balancer: Balancer,
+    /// Whether its tasks cannot reach each other over the gateway bridge. Then their published ports
+    /// use the ingress network too.
+    pub(crate) isolated: bool,
+    /// See [`ipv6::is_on`].
+    pub(crate) ipv6: bool,
+}
+
 /// A task behind a published port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Backend {
@@ -77,23 +91,13 @@ struct Backend {
 }
 
 impl Mesh {
-    /// `None` until this node has an address on the ingress network. `leases` are the leases of its
-    /// tasks.
-    ///
-    /// `isolated` is true if tasks of this node cannot reach each other over its gateway bridge.
-    /// Then their published ports use the ingress network too.
+    /// `None` until this node has an address on the ingress network.
     ///
     /// The ports of VXLAN and of this node's manager are excluded. Managers refuse services that
     /// publish them, but a service may be older than that rule, or the manager's port may have
     /// changed.
-    pub(crate) fn of(
-        network: &ClusterNetwork,
-        manager_port: u16,
-        leases: &BTreeMap<String, Lease>,
-        balancer: Balancer,
-        isolated: bool,
-        ipv6: bool,
-    ) -> Option<Self> {
+    pub(crate) fn of(network: &ClusterNetwork, host: &HostSide<'_>) -> Option<Self> {
+        let HostSide { manager_port, leases, balancer, isolated, ipv6 } = *host;
         let reserved = [
             (number(Protocol::Tcp), manager_port),
             (number(Protocol::Udp), network.data_path.port),
