@@ -69,18 +69,32 @@ impl Host {
     /// TCP segment size for the underlay; `None` if the underlay supports all packets of the
     /// network.
     pub(crate) fn segment_size(&self, network: &ClusterNetwork) -> Option<u16> {
-        let underlay = self.underlay_mtu.load(Ordering::Relaxed);
-        let fits = largest_mtu(underlay, network.encrypted);
-        // The header of IPv6 is 20 bytes longer.
-        let headers = if network.ipv6 { TCP_HEADERS + 20 } else { TCP_HEADERS };
-        let segment = u16::try_from(fits.checked_sub(headers)?).ok()?;
-        (fits < network.mtu && segment > 0).then_some(segment)
+        segment_size(self.underlay_mtu.load(Ordering::Relaxed), network)
     }
+}
+
+fn segment_size(underlay_mtu: u32, network: &ClusterNetwork) -> Option<u16> {
+    let fits = largest_mtu(underlay_mtu, network.encrypted);
+    // The header of IPv6 is 20 bytes longer.
+    let headers = if network.ipv6 { TCP_HEADERS + 20 } else { TCP_HEADERS };
+    let segment = u16::try_from(fits.checked_sub(headers)?).ok()?;
+    (fits < network.mtu && segment > 0).then_some(segment)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn segments_fit_a_small_underlay_with_the_longest_header() {
+        let network = crate::dns::tests::network("ingress", 1);
+        let with_ipv6 = ClusterNetwork { ipv6: true, ..network.clone() };
+
+        assert_eq!(segment_size(1400, &network), Some(1310));
+        assert_eq!(segment_size(1400, &with_ipv6), Some(1290));
+        assert_eq!(segment_size(1500, &with_ipv6), None);
+        assert_eq!(segment_size(0, &network), None, "the MTU is not known");
+    }
 
     #[test]
     fn the_interface_is_found_by_its_address() {
