@@ -25,8 +25,8 @@ pub struct Options {
     pub subnet: Ipv4Network,
     /// TCP port of this node's manager. The routing mesh never publishes a service there.
     pub manager_port: u16,
-    /// Load balancer of the routing mesh. `None` keeps the present one; after a reboot that is
-    /// nftables.
+    /// Load balancer of the routing mesh. `None` keeps the present one; after a reboot, it
+    /// chooses IPVS if the kernel has it.
     pub mesh: Option<Balancer>,
 }
 

@@ -27,8 +27,6 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// # Errors
-    ///
     /// [`Error::NotStarted`] when its command cannot be executed, and [`Error::AlreadyRan`] when it
     /// has ended or lost its process. Trying again does not help in these cases.
     pub async fn start(&self, id: &str) -> Result<u32, Error> {
@@ -159,8 +157,6 @@ impl Runtime {
 
     /// Deletes an ended process in containerd, because its shim and log writer run until then. The
     /// exit status stays in the container's record. Does nothing while the process runs.
-    ///
-    /// # Errors
     ///
     /// # Errors
     ///

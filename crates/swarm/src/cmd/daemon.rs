@@ -77,7 +77,7 @@ struct Settings {
     #[arg(long, value_name = "IP/BITS")]
     gateway_subnet: Option<Ipv4Network>,
     /// Load balancer for published ports [default: the one that this host already uses, or else
-    /// nftables]
+    /// ipvs if the kernel has it]
     #[arg(long, value_enum)]
     mesh: Option<Mesh>,
     /// Path of the socket that serves Docker's API, or none [default: docker.sock in the run
