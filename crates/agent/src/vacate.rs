@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use crate::executor::grace;
 use crate::{AgentState, LocalTask};
 
-/// How long the managers may take to end the tasks.
+/// How long the managers may take to confirm that the host shuts down.
 const ANSWER: Duration = Duration::from_secs(5);
 /// How long the managers may take to end the tasks.
 const LONGEST: Duration = Duration::from_secs(25);
@@ -70,7 +70,8 @@ async fn abandoned(mut state: watch::Receiver<AgentState>) {
     }
 }
 
-/// Stops every running container with its stop signal and grace period, and returns their number.
+/// Stops all running and paused containers with their stop signals and grace periods, and returns
+/// their number.
 /// No agent may run: it would report the tasks as failed. The next agent reports how they ended.
 ///
 /// # Errors
@@ -79,15 +80,21 @@ async fn abandoned(mut state: watch::Receiver<AgentState>) {
 /// function still tries all of them, and returns the first error.
 pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
     let containers = runtime.containers().await?;
-    let running = containers.into_iter().filter(|it| matches!(it.status, Status::Running { .. }));
-    let stop = async |id: String, grace: Duration| {
-        runtime.stop(&id, None, grace).await?;
-        // Otherwise its shim and log writer would delay the shutdown.
+    let is_live = |status| matches!(status, Status::Running { .. } | Status::Paused { .. });
+    let count = containers.iter().filter(|container| is_live(container.status)).count();
+    let stop = async |id: String, status: Status, grace: Duration| {
+        if matches!(status, Status::Paused { .. }) {
+            // A frozen process handles no signal.
+            runtime.resume(&id).await?;
+        }
+        if is_live(status) {
+            runtime.stop(&id, None, grace).await?;
+        }
+        // Also one that ended while the daemon was off: its shim would delay the shutdown.
         runtime.reap(&id).await
     };
-    let stops = running.map(|container| stop(container.id, grace(&container.labels)));
+    let stops = containers.into_iter().map(|it| stop(it.id, it.status, grace(&it.labels)));
     let stopped: Vec<Result<(), Error>> = iter(stops).buffer_unordered(AT_ONCE).collect().await;
-    let count = stopped.len();
     stopped.into_iter().collect::<Result<(), Error>>().map(|()| count)
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,20 @@ fn stop_tasks(cluster: &Cluster, daemon: &[String]) {
     let stop = [&["exec", "w1", "--"], &command[..], &["--stop-tasks"]].concat();
     let _ = cluster.dev(&stop).ok();
     assert!(cluster.tasks("w1").is_empty());
+}
+
+/// Freezes the only container of w1, as `docker pause` does.
+fn pause_container(cluster: &Cluster) {
+    let socket = cluster.dir().join("w1/containerd.sock");
+    let ctr = |arguments: &[&str]| {
+        let ran =
+            Command::new("ctr").arg("--address").arg(&socket).args(arguments).output().unwrap();
+        assert!(ran.status.success(), "{ran:?}");
+        String::from_utf8(ran.stdout).unwrap().trim().to_owned()
+    };
+    let namespace = ctr(&["namespaces", "ls", "--quiet"]);
+    let id = ctr(&["--namespace", &namespace, "tasks", "ls", "--quiet"]);
+    ctr(&["--namespace", &namespace, "tasks", "pause", &id]);
 }
 
 fn command_line(pid: i32) -> Vec<String> {
@@ -85,6 +100,7 @@ fn a_daemon_that_is_off_keeps_its_tasks() {
     let _ = cluster.dev(&["kill", "w1"]).ok();
     awaits(&cluster, "Down");
     assert_eq!(cluster.tasks("w1"), before);
+    pause_container(&cluster);
     stop_tasks(&cluster, &command);
 }
 
