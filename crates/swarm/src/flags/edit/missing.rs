@@ -79,14 +79,14 @@ fn of_container(told: &mut Told, edits: &Edits, spec: &ServiceSpec) {
 }
 
 /// A port is found by target, protocol and mode. Suggests a port that differs only in protocol or
-/// mode.
+/// mode, or that is published under this number.
 fn port(wanted: &PortConfig, ports: &[PortConfig]) -> Option<String> {
     if ports.iter().any(|port| values::place(port) == values::place(wanted)) {
         return None;
     }
     let mode = words::publish_mode(wanted.mode);
     let shown = format!("{}/{}", wanted.target, wanted.protocol.as_str());
-    let others = ports.iter().filter(|port| port.target == wanted.target);
+    let others = ports.iter().filter(|port| [port.target, port.published].contains(&wanted.target));
     let others: Vec<String> = others.map(removal).collect();
     let hint = match others.as_slice() {
         [] => String::new(),

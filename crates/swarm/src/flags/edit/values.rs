@@ -125,7 +125,8 @@ fn kind_of(resource: &GenericResource) -> &String {
 }
 
 /// Adds and removes networks, and sorts them by target. Fails if a network to add is already there,
-/// or if it cannot be combined with another one. A service without networks uses `bridge`.
+/// or if it cannot be combined with another one. A service without networks uses `bridge`, until it
+/// gets a network of the cluster.
 pub(super) fn networks(
     networks: &mut Vec<NetworkAttachmentConfig>,
     add: &[String],
@@ -144,7 +145,10 @@ pub(super) fn networks(
             None => on_bridge,
         };
         anyhow::ensure!(!there, "service is already attached to network {name}");
-        let other = if on_bridge { Some("bridge".to_owned()) } else { alone(networks, &added) };
+        let other = match on_bridge {
+            true => (!is_of_cluster(added.as_ref())).then(|| "bridge".to_owned()),
+            false => alone(networks, added.as_ref()),
+        };
         if let Some(other) = other {
             anyhow::bail!(
                 "--network-add {name}: the service is attached to network {other}, and one of \
@@ -166,12 +170,15 @@ pub(super) fn networks(
 /// Returns a network that cannot be combined with the new one.
 fn alone(
     networks: &[NetworkAttachmentConfig],
-    added: &Option<NetworkAttachmentConfig>,
+    added: Option<&NetworkAttachmentConfig>,
 ) -> Option<String> {
-    let joins = |it: &NetworkAttachmentConfig| matches!(it.target, NetworkTarget::Network(_));
-    let added_joins = added.as_ref().is_some_and(joins);
-    let other = networks.iter().find(|it| !added_joins || !joins(it));
+    let other = networks.iter().find(|it| !is_of_cluster(added) || !is_of_cluster(Some(it)));
     other.map(|it| words::network(it.target))
+}
+
+/// False for `host`, `none`, and `bridge`, which is `None`.
+fn is_of_cluster(network: Option<&NetworkAttachmentConfig>) -> bool {
+    network.is_some_and(|it| matches!(it.target, NetworkTarget::Network(_)))
 }
 
 /// Removes a host name from all lines, or `NAME:IP` from the line of that address. Removes lines

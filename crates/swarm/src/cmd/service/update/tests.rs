@@ -210,6 +210,12 @@ fn networks_are_added_once() {
 }
 
 #[test]
+fn a_service_without_networks_takes_one_of_the_cluster() {
+    let spec = after(&[&["--network-add", "up2ue2ty4cyshdwa1dkpu3mcq"]]);
+    assert_eq!(spec.task.networks.len(), 1);
+}
+
+#[test]
 fn networks_that_exclude_each_other_are_refused_with_the_flag_that_helps() {
     let on_bridge = || fixture::service("web", 1).spec;
     let on_host = || after(&[&["--network-add", "host", "--network-rm", "bridge"]]);
@@ -252,6 +258,8 @@ fn a_port_that_is_not_removed_is_named_with_the_flag_that_removes_it() {
         missing(&spec, &["--publish-rm", "99/udp"]),
         ["--publish-rm 99/udp: no such port is published in mode ingress, nothing is removed"]
     );
+    let by_published_port = missing(&spec, &["--publish-rm", "81"]);
+    assert!(by_published_port[0].contains("there is --publish-rm target=80,"));
     let removed = &["--publish-rm", "target=80,protocol=tcp,mode=host"];
     assert_eq!(missing(&spec, removed), [""; 0]);
     assert_eq!(update(spec, removed).unwrap().endpoint.ports.len(), 1);
