@@ -124,10 +124,11 @@ fn answer<'f>(facts: &'f NodeFacts, add: Add<'_>) -> Option<&'f NodeCheck> {
             format!("the node is {} ({})", node.status.state.as_str(), node.status.message)
         }
     };
+    // After a restore, two nodes can have the same name.
+    let id = facts.node.as_ref().map_or_else(|| facts.name.clone(), |node| node.id.to_string());
     let fix = format!(
         "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; if it is gone \
-         for good: `swarm node rm {}`",
-        facts.name
+         for good: `swarm node rm {id}`"
     );
     add(true, problem, &fix);
     None
@@ -201,7 +202,11 @@ fn silent_managers(check: &NodeCheck, facts: &Facts, add: Add<'_>) {
     for silent in silent.filter(|silent| !lost.contains(silent.address.as_str())) {
         let problem = format!("no connection to the manager at {}: {}", silent.address, silent.why);
         let port = silent.address.rsplit(':').next().unwrap_or_default();
-        add(true, problem, &format!("open {port}/tcp on that manager: `ufw allow {port}/tcp`"));
+        let fix = format!(
+            "check that its host and daemon run, and open {port}/tcp there for this node: \
+             `ufw allow proto tcp from ADDRESS to any port {port}`"
+        );
+        add(true, problem, &fix);
     }
 }
 
@@ -249,7 +254,10 @@ fn broken_way(way: Way, port: u32, node: String, others: &str) -> Finding {
     let (problem, fix) = match way {
         Way::Closed => (
             format!("containers do not reach those on {others}: no answer over {port}/udp{and_esp}"),
-            format!("open {port}/udp{and_esp} between these nodes: `ufw allow {port}/udp`"),
+            format!(
+                "open {port}/udp{and_esp} between these nodes: \
+                 `ufw allow proto udp from ADDRESS to any port {port}`"
+            ),
         ),
         Way::Narrow => (
             format!("large packets to containers on {others} are lost ({port}/udp)"),

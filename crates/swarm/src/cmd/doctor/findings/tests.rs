@@ -50,7 +50,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             |it| it.nodes[1].node.as_mut().unwrap().status.state = NodeState::Down,
             "fault n2",
             "the node is down",
-            "swarm node rm n2",
+            "swarm node rm",
         ),
         (
             |it| {
@@ -145,7 +145,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             |it| check(it, 1).found.silent_managers = vec![silent("192.0.2.1:2377")],
             "fault n2",
             "no connection to the manager at 192.0.2.1:2377",
-            "ufw allow 2377/tcp",
+            "ufw allow proto tcp from ADDRESS to any port 2377",
         ),
         (
             |it| check(it, 1).found.silent_name_servers = vec![silent("192.0.2.53")],
@@ -167,7 +167,7 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
             |it| set_way(it, [1, 2], false, false),
             "fault n1",
             "do not reach those on n2: no answer over 4789/udp",
-            "ufw allow 4789/udp",
+            "ufw allow proto udp from ADDRESS to any port 4789",
         ),
         (
             // The finding names n3, which is part of both broken paths.
@@ -210,6 +210,16 @@ fn each_fault_has_one_finding_that_says_what_to_do() {
         assert_eq!(format!("{severity} {}", one.nodes.join(", ")), whose, "{one:?}");
         assert!(one.problem.contains(problem) && one.fix.contains(fix), "{one:?}");
     }
+}
+
+#[test]
+fn a_node_that_is_gone_is_removed_by_its_id() {
+    let mut facts = healthy();
+    let node = facts.nodes[1].node.as_mut().unwrap();
+    node.status.state = NodeState::Down;
+    let command = format!("`swarm node rm {}`", node.id);
+
+    assert!(findings(&facts)[0].fix.contains(&command));
 }
 
 #[test]
