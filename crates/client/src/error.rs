@@ -11,8 +11,8 @@ use tonic::{Code, Status};
 pub enum ClientError {
     /// The server does not answer. Start the daemon, or use another socket.
     #[error(
-        "cannot reach {target}: {reason}; start it with `swarm daemon`, or name another socket with \
-         `--socket` or SWARM_SOCKET"
+        "cannot reach {target}: {reason}; start it with `systemctl start swarm` or `swarm daemon`, \
+         or name another socket with `--socket` or SWARM_SOCKET"
     )]
     Unreachable {
         /// The server's address.

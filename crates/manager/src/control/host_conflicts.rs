@@ -62,7 +62,7 @@ pub(super) fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String>
     let nodes = names(snapshot, lacks).filter(|_| spec.is_encrypted())?;
     let effect = match spec.ingress {
         true => "published ports do not answer there",
-        false => "tasks on this network run on other nodes",
+        false => "tasks on this network do not start there",
     };
     Some(format!("the kernel of {nodes} cannot encrypt networks: {effect}; {ENCRYPTION_REMEDY}"))
 }

@@ -268,6 +268,9 @@ impl Host {
             status if status.is_server_error() => {
                 RegistryError::Busy { host, status: status.as_u16(), why, wait }
             }
+            StatusCode::NOT_FOUND if path.is_empty() => {
+                RegistryError::NotFound { host, what: "registry API under /v2/".to_owned() }
+            }
             StatusCode::NOT_FOUND => RegistryError::NotFound { host, what },
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 RegistryError::Denied { host, what, why }

@@ -169,6 +169,6 @@ pub(crate) async fn restore(
         restored.node
     ))?;
     out.line(Command { role: NodeRole::Worker, token: &restored.worker })?;
-    out.line("Nodes of before are listed as down: remove them with `swarm node rm`.")?;
+    out.line("The former nodes are listed as down. Copy their labels, then run `swarm node rm`.")?;
     Ok(())
 }
