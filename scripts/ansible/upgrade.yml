@@ -10,6 +10,8 @@
   serial: 1
   any_errors_fatal: true
   tasks:
+    - name: Check that all managers are there
+      ansible.builtin.import_role: { name: swarm, tasks_from: ready }
     - name: Install the package
       ansible.builtin.import_role: { name: swarm, tasks_from: package }
     - name: Wait until the node is ready
