@@ -10,8 +10,18 @@
   serial: 1
   any_errors_fatal: true
   tasks:
-    - name: Check that all managers are there
-      ansible.builtin.import_role: { name: swarm, tasks_from: ready }
+    # Not this node: the upgrade may be what repairs it.
+    - name: Wait until the other managers answer
+      ansible.builtin.command: swarm node ls --format {% raw %}'{{.ID}} {{.ManagerStatus}}'{% endraw %}
+      delegate_to: "{{ groups.managers | difference([inventory_hostname]) | first | default(inventory_hostname) }}"
+      register: swarm_nodes
+      until: >-
+        swarm_nodes.rc == 0
+        and swarm_nodes.stdout_lines | reject('match', swarm_node.NodeID) | select('search', 'Unreachable') | length == 0
+      retries: 60
+      delay: 2
+      changed_when: false
+      check_mode: false
     - name: Install the package
       ansible.builtin.import_role: { name: swarm, tasks_from: package }
     - name: Wait until the node is ready
