@@ -72,6 +72,7 @@ async fn abandoned(mut state: watch::Receiver<AgentState>) {
 
 /// Stops all running and paused containers with their stop signals and grace periods, and returns
 /// their number.
+///
 /// No agent may run: it would report the tasks as failed. The next agent reports how they ended.
 ///
 /// # Errors
@@ -90,7 +91,8 @@ pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
         if is_live(status) {
             runtime.stop(&id, None, grace).await?;
         }
-        // Also one that ended while the daemon was off: its shim would delay the shutdown.
+        // Reap all containers, including those that had already exited. Otherwise systemd waits for
+        // their shims.
         runtime.reap(&id).await
     };
     let stops = containers.into_iter().map(|it| stop(it.id, it.status, grace(&it.labels)));

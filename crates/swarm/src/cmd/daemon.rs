@@ -76,8 +76,8 @@ struct Settings {
     /// or the next one that no route of this host uses]. The node keeps its first choice
     #[arg(long, value_name = "IP/BITS")]
     gateway_subnet: Option<Ipv4Network>,
-    /// Load balancer for published ports [default: the one that this host already uses, or else
-    /// ipvs if the kernel has it]
+    /// Load balancer for published ports [default: keep the current one. After a boot: ipvs, or
+    /// nftables on a kernel without IPVS]
     #[arg(long, value_enum)]
     mesh: Option<Mesh>,
     /// Path of the socket that serves Docker's API, or none [default: docker.sock in the run

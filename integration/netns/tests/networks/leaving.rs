@@ -105,7 +105,7 @@ fn a_shutdown_delay_gives_proxies_time_to_notice() {
             let (mut requests, mut served) = (0, BTreeSet::new());
             while goes_on.strong_count() > 0 {
                 let (tasks, learnt) = (resolve("tasks.web", PATIENCE).unwrap(), Instant::now());
-                // A new task may get the address of one that has ended.
+                // Forget addresses that are no longer in DNS, because a new task may reuse them.
                 served.retain(|task| tasks.contains(task));
                 while learnt.elapsed() < Duration::from_secs(1) {
                     for task in &tasks {

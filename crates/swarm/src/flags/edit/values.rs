@@ -125,8 +125,8 @@ fn kind_of(resource: &GenericResource) -> &String {
 }
 
 /// Adds and removes networks, and sorts them by target. Fails if a network to add is already there,
-/// or if it cannot be combined with another one. A service without networks uses `bridge`, until it
-/// gets a network of the cluster.
+/// or if it cannot be combined with another one. An empty list means `bridge`. Adding an overlay
+/// network replaces `bridge`.
 pub(super) fn networks(
     networks: &mut Vec<NetworkAttachmentConfig>,
     add: &[String],
@@ -176,7 +176,7 @@ fn alone(
     other.map(|it| words::network(it.target))
 }
 
-/// False for `host`, `none`, and `bridge`, which is `None`.
+/// Returns false for `host`, `none` and `bridge`. `None` stands for `bridge`.
 fn is_of_cluster(network: Option<&NetworkAttachmentConfig>) -> bool {
     network.is_some_and(|it| matches!(it.target, NetworkTarget::Network(_)))
 }
