@@ -4,8 +4,12 @@
 //!   connections are open.
 //! - [`serve`]: accepts connections of the cluster's nodes, and of clients without a certificate.
 //!   Each RPC decides whether such a client may call it.
+//! - [`serve_peers`]: the same for a node that runs no manager. It accepts only peer connections.
 //! - [`channel`]: connects to managers of the cluster and to no other servers.
+//! - [`channel_to_node`]: opens a peer connection to one node, worker or manager.
 //! - [`peer`]: tells a handler which node calls.
+//!
+//! Both kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
 //!
 //! An open connection keeps the certificate with which it began. Handlers therefore check
 //! [`Certificate::not_after`] and the Node object at each call.
@@ -19,10 +23,10 @@ mod peer;
 mod server;
 mod verify;
 
-pub use client::{InvalidAddress, Unconnected, channel, channel_to, connected};
+pub use client::{InvalidAddress, Unconnected, channel, channel_to, channel_to_node, connected};
 pub use credentials::{Credentials, CredentialsError, once_valid};
 pub use peer::{Connection, Peer, peer};
-pub use server::{handshakes, serve};
+pub use server::{handshakes, serve, serve_peers};
 
 use std::time::Duration;
 
@@ -33,6 +37,20 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 const STRANGERS: usize = 256;
 /// Connections of one worker at once. It needs two, and has more only until broken ones are closed.
 const OF_WORKER: usize = 8;
+
+/// The server name that a client requests for a peer connection.
+const PEER_NAME: &str = "swarm-peer";
+/// Maximum number of accepted peer connections.
+const MAX_PEER_CONNECTIONS: usize = 64;
+/// Maximum number of accepted peer connections of one node. One more closes the node's oldest.
+const MAX_PEER_CONNECTIONS_PER_NODE: usize = 8;
+/// HTTP/2 window of one call on a peer connection, in bytes.
+pub const PEER_CALL_WINDOW: u32 = 1 << 20;
+/// Maximum concurrent calls on a peer connection. The connection's window has room for all of them,
+/// so a slow reader does not block other calls.
+pub const MAX_PEER_CALLS: u32 = 8;
+/// How long the answer to a ping may take on a peer connection. Pings queue behind bulk data.
+pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a stranger may be silent once its connection is made.
 const FIRST_BYTE: Duration = Duration::from_secs(5);

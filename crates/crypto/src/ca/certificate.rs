@@ -32,7 +32,7 @@ pub(crate) const WORKER_NAME: &str = "swarm-worker";
 
 impl Identity {
     /// The organizational unit of this node.
-    pub(super) const fn unit(&self) -> &'static str {
+    pub(crate) const fn unit(&self) -> &'static str {
         match self.role {
             NodeRole::Manager => MANAGER_NAME,
             NodeRole::Worker => WORKER_NAME,

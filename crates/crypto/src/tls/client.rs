@@ -1,11 +1,13 @@
-//! Connects to a manager.
+//! Connects to a manager, or to a peer.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use rustls::AlertDescription;
 use rustls::pki_types::ServerName;
+use swarm_types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -14,7 +16,10 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::{Service, service_fn};
 
 use super::verify::plain;
-use super::{Credentials, HANDSHAKE_DEADLINE, Peer};
+use super::{
+    Credentials, HANDSHAKE_DEADLINE, MAX_PEER_CALLS, PEER_CALL_WINDOW, PEER_NAME,
+    PEER_PING_TIMEOUT, Peer,
+};
 use crate::ca::MANAGER_NAME;
 
 /// How often a connection is asked whether it still lives.
@@ -68,7 +73,7 @@ impl<C> Connector for C where
 ///
 /// [`InvalidAddress`]. A failed connection appears as an error of the calls.
 pub fn channel(addr: &str, credentials: &Credentials) -> Result<Channel, InvalidAddress> {
-    let (endpoint, connector) = prepared(addr, credentials, None)?;
+    let (endpoint, connector) = prepared(addr, credentials, MANAGER_NAME, None)?;
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
@@ -83,7 +88,32 @@ pub fn channel_to(
     credentials: &Credentials,
     accept: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,
 ) -> Result<Channel, InvalidAddress> {
-    let (endpoint, connector) = prepared(addr, credentials, Some(Arc::new(accept)))?;
+    let (endpoint, connector) = prepared(addr, credentials, MANAGER_NAME, Some(Arc::new(accept)))?;
+    Ok(endpoint.connect_with_connector_lazy(connector))
+}
+
+/// Returns a channel for the service `Peers` of `node` at `addr` (`host:port`).
+///
+/// It connects as [`channel`] does, but accepts only a certificate of that node, with either role.
+///
+/// # Errors
+///
+/// [`InvalidAddress`]. A failed connection appears as an error of the calls.
+pub fn channel_to_node(
+    addr: &str,
+    credentials: &Credentials,
+    node: NodeId,
+) -> Result<Channel, InvalidAddress> {
+    let accept = move |server: &Peer| match server.certificate.map(|it| it.identity.node) {
+        Some(found) if found == node => Ok(()),
+        Some(found) => Err(format!("node {found} answers in place of node {node}")),
+        None => Err("the server has no certificate".to_owned()),
+    };
+    let (endpoint, connector) = prepared(addr, credentials, PEER_NAME, Some(Arc::new(accept)))?;
+    let endpoint = endpoint
+        .keep_alive_timeout(PEER_PING_TIMEOUT)
+        .initial_stream_window_size(PEER_CALL_WINDOW)
+        .initial_connection_window_size(PEER_CALL_WINDOW * MAX_PEER_CALLS);
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
@@ -94,13 +124,14 @@ pub fn channel_to(
 ///
 /// [`InvalidAddress`], or the reason why the connection failed.
 pub async fn connected(addr: &str, credentials: &Credentials) -> Result<Channel, Unconnected> {
-    let (endpoint, connector) = prepared(addr, credentials, None)?;
+    let (endpoint, connector) = prepared(addr, credentials, MANAGER_NAME, None)?;
     Ok(endpoint.connect_with_connector(connector).await?)
 }
 
 fn prepared(
     addr: &str,
     credentials: &Credentials,
+    name: &'static str,
     accept: Option<Accept>,
 ) -> Result<(Endpoint, impl Connector), InvalidAddress> {
     let invalid = || InvalidAddress { text: addr.to_owned() };
@@ -114,7 +145,7 @@ fn prepared(
     let connector = service_fn(move |_| {
         let (addr, credentials, accept) = (addr.clone(), credentials.clone(), accept.clone());
         async move {
-            let connected = timeout(HANDSHAKE_DEADLINE, connect(&addr, &credentials)).await;
+            let connected = timeout(HANDSHAKE_DEADLINE, connect(&addr, &credentials, name)).await;
             let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
             if let Some(accept) = accept {
                 let (socket, session) = stream.get_ref();
@@ -132,9 +163,25 @@ fn prepared(
     Ok((endpoint, connector))
 }
 
-async fn connect(addr: &str, credentials: &Credentials) -> io::Result<TlsStream<TcpStream>> {
+async fn connect(
+    addr: &str,
+    credentials: &Credentials,
+    name: &'static str,
+) -> io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
-    let manager = ServerName::try_from(MANAGER_NAME).map_err(io::Error::other)?;
-    TlsConnector::from(credentials.client()).connect(manager, stream).await.map_err(plain)
+    let name = ServerName::try_from(name).map_err(io::Error::other)?;
+    TlsConnector::from(credentials.client()).connect(name, stream).await.map_err(handshake_error)
+}
+
+/// A node without a manager refuses clients of managers with the alert `access_denied`. Callers
+/// must treat that like a closed port, and try another manager.
+fn handshake_error(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(AlertDescription::AccessDenied)) => io::Error::new(
+            io::ErrorKind::ConnectionRefused,
+            "the node at this address is a worker or a locked manager",
+        ),
+        _ => plain(error),
+    }
 }

@@ -13,10 +13,12 @@ use std::task::{Context, Poll};
 use swarm_types::NodeId;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use super::{MAX_PEER_CONNECTIONS, MAX_PEER_CONNECTIONS_PER_NODE, OF_WORKER, STRANGERS};
+
 /// Bits of an IPv6 address that a host chooses freely.
 const HOST_BITS: u32 = 64;
 
-/// A worker, or the host of a stranger.
+/// A node, or the host of a stranger.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum ClientKey {
     Address(IpAddr),
@@ -35,13 +37,40 @@ impl ClientKey {
     }
 }
 
-/// The places of one listener.
+/// The limiters of one listener, by kind of connection.
+#[derive(Debug)]
+pub(super) struct Limiters {
+    pub(super) strangers: Arc<ConnectionLimiter>,
+    pub(super) workers: Arc<ConnectionLimiter>,
+    /// Separate from `workers`, so that transfers cannot close the session of a worker.
+    pub(super) peers: Arc<ConnectionLimiter>,
+}
+
+impl Limiters {
+    /// `shutdown` closes the peer connections. Their calls can run for hours, so a graceful shutdown
+    /// would not end.
+    pub(super) fn new(shutdown: CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            strangers: ConnectionLimiter::new(STRANGERS, STRANGERS),
+            workers: ConnectionLimiter::new(usize::MAX, OF_WORKER),
+            peers: ConnectionLimiter::until(
+                shutdown,
+                MAX_PEER_CONNECTIONS,
+                MAX_PEER_CONNECTIONS_PER_NODE,
+            ),
+        })
+    }
+}
+
+/// The places of one kind of connection.
 #[derive(Debug)]
 pub(super) struct ConnectionLimiter {
     /// Of all parties together.
     max: usize,
     max_per_client: usize,
     taken: Mutex<OpenConnections>,
+    /// Revokes all permits.
+    shutdown: CancellationToken,
 }
 
 #[derive(Debug, Default)]
@@ -72,8 +101,12 @@ impl OpenConnections {
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(max: usize, max_per_client: usize) -> Arc<Self> {
-        Arc::new(Self { max, max_per_client, taken: Mutex::default() })
+    fn new(max: usize, max_per_client: usize) -> Arc<Self> {
+        Self::until(CancellationToken::new(), max, max_per_client)
+    }
+
+    fn until(shutdown: CancellationToken, max: usize, max_per_client: usize) -> Arc<Self> {
+        Arc::new(Self { max, max_per_client, taken: Mutex::default(), shutdown })
     }
 
     fn taken(&self) -> MutexGuard<'_, OpenConnections> {
@@ -93,7 +126,7 @@ impl ConnectionLimiter {
         {
             lost.cancel();
         }
-        let (number, lost) = (taken.next, CancellationToken::new());
+        let (number, lost) = (taken.next, self.shutdown.child_token());
         taken.next += 1;
         taken.connections.insert(number, (client, lost.clone()));
         drop(taken);
@@ -114,7 +147,7 @@ pub(super) struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Ready once another connection has the place.
+    /// Ready once another connection has the place, or the limiter is shut down.
     pub(super) fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.lost.as_mut().poll(context)
     }

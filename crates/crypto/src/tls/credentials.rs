@@ -17,6 +17,7 @@ use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig,
 use swarm_types::ClusterId;
 use swarm_types::object::node::TlsInfo;
 
+use super::PEER_NAME;
 use super::verify::{ClientVerifier, ServerVerifier};
 use crate::ca::{
     CaError, Certificate, Fingerprint, JoinToken, NodeCertificate, NodeKey, Vouchers, from_pem,
@@ -157,6 +158,13 @@ impl Credentials {
         self.current().server.clone()
     }
 
+    /// Like [`Self::server`], but the handshake fails unless the client requests a peer connection.
+    pub(super) fn peer_server(&self) -> Option<Arc<ServerConfig>> {
+        let mut config = Arc::unwrap_or_clone(self.server()?);
+        config.cert_resolver = Arc::new(PeersOnly(config.cert_resolver.clone()));
+        Some(Arc::new(config))
+    }
+
     fn current(&self) -> Arc<Current> {
         self.own.load_full().unwrap_or_else(|| self.shared.load_full())
     }
@@ -269,6 +277,17 @@ impl ChainResolver {
 impl ResolvesServerCert for ChainResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.now())
+    }
+}
+
+/// Has a certificate only for peer connections. Rustls refuses other clients with the alert
+/// `access_denied`.
+#[derive(Debug)]
+struct PeersOnly(Arc<dyn ResolvesServerCert>);
+
+impl ResolvesServerCert for PeersOnly {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if hello.server_name() == Some(PEER_NAME) { self.0.resolve(hello) } else { None }
     }
 }
 

@@ -15,8 +15,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::connection_limits::{ClientKey, ConnectionLimiter, ConnectionPermit};
-use super::{FIRST_BYTE, STAY};
+use super::connection_limits::{ClientKey, ConnectionPermit, Limiters};
+use super::{FIRST_BYTE, PEER_NAME, STAY};
 use crate::ca::{Certificate, Identity, Voucher};
 
 /// Further certificates that are read of a manager's: more than it sends vouchers.
@@ -61,7 +61,7 @@ pub fn peer(extensions: &tonic::Extensions) -> Option<&Peer> {
 pub struct Connection {
     stream: TlsStream<TcpStream>,
     peer: Peer,
-    /// The place of a stranger or a worker. Closing the connection frees it.
+    /// The place of a stranger, a worker or a peer. Closing the connection frees it.
     permit: Option<ConnectionPermit>,
     /// Limits of a connection without a certificate.
     visit: Option<AnonymousDeadline>,
@@ -95,10 +95,13 @@ impl Connection {
     pub(super) fn new(
         stream: TlsStream<TcpStream>,
         addr: SocketAddr,
-        [strangers, workers]: &[Arc<ConnectionLimiter>; 2],
+        Limiters { strangers, workers, peers }: &Limiters,
     ) -> io::Result<Self> {
         let peer = Peer::of(addr, stream.get_ref().1.peer_certificates())?;
+        let is_peer = is_peer(&stream);
         let permit = match peer.certificate.map(|certificate| certificate.identity) {
+            None if is_peer => return Err(io::Error::other("a peer needs a certificate")),
+            Some(Identity { node, .. }) if is_peer => Some(peers.enter(ClientKey::Node(node))),
             None => Some(strangers.enter(ClientKey::stranger(addr.ip()))),
             Some(Identity { node, role: NodeRole::Worker, .. }) => {
                 Some(workers.enter(ClientKey::Node(node)))
@@ -108,6 +111,17 @@ impl Connection {
         let visit = peer.certificate.is_none().then(AnonymousDeadline::new);
         Ok(Self { stream, peer, permit, visit })
     }
+
+    /// True if a node has opened this connection with [`super::channel_to_node`]. Only the service
+    /// `Peers` may be served on it.
+    #[must_use]
+    pub fn is_peer(&self) -> bool {
+        is_peer(&self.stream)
+    }
+}
+
+fn is_peer(stream: &TlsStream<TcpStream>) -> bool {
+    stream.get_ref().1.server_name() == Some(PEER_NAME)
 }
 
 impl Connected for Connection {

@@ -4,7 +4,7 @@
 //! stream stops all handshakes. Each has a deadline, and their number is limited. At the limit, a
 //! new connection ends the oldest handshake, which most likely belongs to a client that does not
 //! answer. [`serve`] also limits the open connections: those of all clients without a certificate
-//! together, and those of each worker.
+//! together, those of each worker, and those of peers.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,14 +17,15 @@ use std::time::Duration;
 
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
+use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::connection_limits::ConnectionLimiter;
+use super::connection_limits::Limiters;
 use super::verify::plain;
-use super::{Connection, Credentials, HANDSHAKE_DEADLINE, OF_WORKER, STRANGERS};
+use super::{Connection, Credentials, HANDSHAKE_DEADLINE};
 
 /// Handshakes in progress at once.
 const HANDSHAKES: usize = 256;
@@ -36,18 +37,29 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A connection that fails its handshake is logged and forgotten; the stream itself never fails.
 /// Every new connection is shown the credentials of that moment. Hand the same token to
 /// `serve_with_incoming_shutdown`: without it tonic lets live connections outlast the stream.
+/// Peer connections are closed at once by `shutdown`.
 pub fn serve(
     listener: TcpListener,
     credentials: Credentials,
     shutdown: CancellationToken,
 ) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
-    let strangers = ConnectionLimiter::new(STRANGERS, STRANGERS);
-    let workers = ConnectionLimiter::new(usize::MAX, OF_WORKER);
-    let of_node = move |stream, addr| {
-        let limiters = [strangers.clone(), workers.clone()];
-        handshake(stream, addr, credentials.clone(), limiters)
-    };
+    let limiters = Limiters::new(shutdown.clone());
+    let of_node =
+        move |stream, addr| handshake(stream, addr, credentials.server(), limiters.clone());
     handshakes(listener, of_node, shutdown).map(Ok)
+}
+
+/// Like [`serve`], but accepts only peer connections. Clients of managers fail in the handshake, even
+/// if this node has a manager's certificate, as a locked manager does.
+pub fn serve_peers(
+    listener: TcpListener,
+    credentials: Credentials,
+    shutdown: CancellationToken,
+) -> impl Stream<Item = Connection> + Send {
+    let limiters = Limiters::new(shutdown.clone());
+    let of_peer =
+        move |stream, addr| handshake(stream, addr, credentials.peer_server(), limiters.clone());
+    handshakes(listener, of_peer, shutdown)
 }
 
 /// Accepts connections and returns those whose handshake succeeds, until `shutdown` is cancelled or
@@ -150,10 +162,9 @@ async fn attend<C>(addr: SocketAddr, handshake: impl Future<Output = io::Result<
 async fn handshake(
     stream: TcpStream,
     addr: SocketAddr,
-    credentials: Credentials,
-    limiters: [Arc<ConnectionLimiter>; 2],
+    config: Option<Arc<ServerConfig>>,
+    limiters: Arc<Limiters>,
 ) -> io::Result<Connection> {
-    let config = credentials.server();
     let config = config.ok_or_else(|| io::Error::other("no certificate to show"))?;
     stream.set_nodelay(true)?;
     let stream = TlsAcceptor::from(config).accept(stream).await.map_err(plain)?;

@@ -24,6 +24,7 @@ use crate::ca::{JoinToken, RootCa};
 use crate::testing::{identity, issued, issued_at, root};
 
 mod handshakes;
+mod peers;
 
 const WORKER: NodeRole = NodeRole::Worker;
 const MANAGER: NodeRole = NodeRole::Manager;

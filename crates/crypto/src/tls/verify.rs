@@ -2,8 +2,8 @@
 //!
 //! Rustls first checks the chain, the dates and the signatures. Then [`Certificate`] reads the
 //! certificate strictly. So a certificate of another cluster, or without a node's identity, is
-//! refused during the handshake. Of the roles, only "the server is a manager" is checked here. Each
-//! RPC checks further rights.
+//! refused during the handshake. Of the roles, only "the server is a manager" is checked here, for
+//! all but peer connections. Each RPC checks further rights.
 
 use std::io;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use rustls::{
 use swarm_types::ClusterId;
 use swarm_types::spec::node::NodeRole;
 
+use super::PEER_NAME;
 use crate::ca::{Certificate, MANAGER_NAME};
 
 /// Why a certificate with a good chain is refused all the same.
@@ -72,7 +73,7 @@ fn of_cluster(
     if read.identity.cluster == cluster { Ok(read) } else { Err(Refused::OtherCluster) }
 }
 
-/// Accepts managers.
+/// Accepts managers. Also accepts workers if this client has requested a peer connection.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     trust: Trust,
@@ -123,13 +124,10 @@ impl ServerCertVerifier for ServerVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        requested: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // Managers are known by role and cluster, not by the address they were reached at.
-        let manager = ServerName::try_from(MANAGER_NAME)
-            .map_err(|_| Error::General("the managers' name is not a name".to_owned()))?;
         let (chain, read) = match &self.trust {
             Trust::Cluster(chain, cluster) => (chain.clone(), of_cluster(end_entity, *cluster)),
             Trust::Digest(digest) => {
@@ -137,9 +135,18 @@ impl ServerCertVerifier for ServerVerifier {
                 (chain, Certificate::from_der(end_entity).map_err(Refused::from))
             }
         };
-        chain.verify_server_cert(end_entity, intermediates, &manager, ocsp_response, now)?;
+        // Servers are known by role and cluster, not by the address they were reached at.
+        let is_peer = requested.to_str() == PEER_NAME;
+        let role = match is_peer {
+            true => Certificate::from_der(end_entity).map_err(Refused::from)?.identity.unit(),
+            false => MANAGER_NAME,
+        };
+        let role = ServerName::try_from(role)
+            .map_err(|_| Error::General("the name of the role is not a name".to_owned()))?;
+        chain.verify_server_cert(end_entity, intermediates, &role, ocsp_response, now)?;
         match read?.identity.role {
             NodeRole::Manager => Ok(ServerCertVerified::assertion()),
+            NodeRole::Worker if is_peer => Ok(ServerCertVerified::assertion()),
             NodeRole::Worker => Err(Refused::NotAManager.into()),
         }
     }
