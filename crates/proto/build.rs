@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "ca.proto",
     "changes.proto",
     "containers.proto",
@@ -11,6 +11,7 @@ const FILES: [&str; 10] = [
     "dispatcher.proto",
     "files.proto",
     "node.proto",
+    "peers.proto",
     "raft.proto",
     "records.proto",
     "relay.proto",

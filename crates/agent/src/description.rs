@@ -37,6 +37,8 @@ pub(crate) struct Identity {
     pub(crate) labels: BTreeMap<String, String>,
     /// Address for container traffic from other nodes, if the node has networks.
     pub(crate) data_path_addr: Option<IpAddr>,
+    /// Port for calls of other nodes; 0 for none.
+    pub(crate) peer_port: u16,
     /// Reports obstacles on the host, such as a closed port; `None` without networks.
     pub(crate) net: Option<Net>,
     /// Reports full disks.
@@ -72,6 +74,7 @@ pub(crate) fn describe(
         warnings: warnings(identity),
         generic: Vec::new(),
         host: identity.net.as_ref().map(Net::facts).unwrap_or_default(),
+        peer_port: identity.peer_port,
     }
 }
 

@@ -103,6 +103,8 @@ pub struct Options {
     pub addr: Option<IpAddr>,
     /// Address for traffic between containers of different nodes; `None` means `addr`.
     pub data_path_addr: Option<Ipv4Addr>,
+    /// Port for calls of other nodes; 0 if this node does not listen.
+    pub peer_port: u16,
     /// The trusted root, and the issuer of the node's certificate. After a change, the agent opens
     /// a new session to report both to the managers.
     pub tls: watch::Receiver<TlsInfo>,
@@ -219,6 +221,7 @@ impl Agent {
             labels,
             addr,
             data_path_addr: source,
+            peer_port,
             tls,
             calls,
         } = options;
@@ -230,6 +233,7 @@ impl Agent {
             engine_version,
             labels,
             data_path_addr,
+            peer_port,
             net: Some(net.clone()),
             runtime: Some(runtime.clone()),
             image_warning: Some(image_warning),

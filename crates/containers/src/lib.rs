@@ -3,7 +3,7 @@
 //!
 //! They run as long as the daemon, in a cluster or not. All of them use the [`LocalNode`]. Its part in
 //! a cluster changes while they run: [`Membership`]. Managers also pass on calls for the tasks of
-//! other nodes ([`tasks`]).
+//! other nodes ([`tasks`]). [`peers`] serves direct calls of other nodes.
 
 #![warn(missing_docs)]
 
@@ -12,12 +12,15 @@ mod files;
 mod host_check;
 mod images;
 mod membership;
+mod peers;
 mod tasks;
 mod volumes;
 
 use std::error::Error;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures::Stream;
+use swarm_crypto::tls::Connection;
 use swarm_proto::v1::attachments_server::AttachmentsServer;
 use swarm_proto::v1::files_server::FilesServer;
 use swarm_proto::v1::images_server::ImagesServer;
@@ -82,6 +85,12 @@ impl LocalNode {
     /// Serves the connections by which managers call this node, until their sender is dropped.
     pub fn serve_managers(&self, connections: mpsc::Receiver<DuplexStream>) {
         tasks::serve(self, connections);
+    }
+
+    /// Serves calls of other nodes on these peer connections, until the stream ends. The listener
+    /// that accepted the connections closes them when it shuts down.
+    pub async fn serve_peers(self, connections: impl Stream<Item = Connection> + Send + 'static) {
+        peers::serve(self, connections).await;
     }
 }
 

@@ -38,12 +38,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use swarm_crypto::tls::Credentials;
+use swarm_crypto::tls::{Connection, Credentials};
 use swarm_proto::v1::control_server::ControlServer;
 use swarm_raft::Raft;
 use swarm_types::{NodeId, Sensitive};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
@@ -92,6 +92,8 @@ pub struct Options {
     pub credentials: Credentials,
     /// Port for nodes, managers and users.
     pub listener: TcpListener,
+    /// Receives the peer connections of that port. The manager closes them when it stops.
+    pub peers: mpsc::Sender<Connection>,
 }
 
 /// The control service for the node's own socket.
@@ -178,7 +180,12 @@ impl Manager {
         loops.spawn(leader::network_keys::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));
-        loops.spawn(port::serve(core.clone(), options.listener, options.credentials.clone()));
+        loops.spawn(port::serve(
+            core.clone(),
+            options.listener,
+            options.credentials.clone(),
+            options.peers,
+        ));
         let (tell, failed) = watch::channel(false);
         core.tracker.spawn(supervise(core.clone(), loops, tell));
         Ok(Self { core, credentials: options.credentials, address, failed })

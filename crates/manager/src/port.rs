@@ -4,6 +4,8 @@
 //! message can take a hundred times its encoded size. The limits also depend on the certificate. So
 //! neither workers nor containers and other hosts that can reach the port are able to exhaust the
 //! manager's memory. `swarm-crypto` limits the number of connections.
+//!
+//! Peer connections go to the node, which serves them in the same way on workers and managers.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -108,7 +110,12 @@ impl CallerLimits {
 }
 
 /// Serves the port until the manager stops.
-pub(crate) async fn serve(core: Arc<Core>, listener: TcpListener, credentials: Credentials) {
+pub(crate) async fn serve(
+    core: Arc<Core>,
+    listener: TcpListener,
+    credentials: Credentials,
+    peers: mpsc::Sender<Connection>,
+) {
     let stopping = core.stopping.clone();
     let incoming = tls::serve(listener, credentials.clone(), stopping.clone());
     let routes = routes(&core, &credentials);
@@ -120,7 +127,7 @@ pub(crate) async fn serve(core: Arc<Core>, listener: TcpListener, credentials: C
         [STRANGER, WORKER, MANAGER].map(server);
     let served = async {
         let sorted = async {
-            sort(incoming, &strangers, &workers, &managers).await;
+            sort(incoming, &strangers, &workers, &managers, &peers).await;
             Ok::<_, tonic::transport::Error>(())
         };
         try_join4(sorted, first, second, third).await
@@ -144,9 +151,15 @@ async fn sort(
     strangers: &mpsc::Sender<Connection>,
     workers: &mpsc::Sender<Connection>,
     managers: &mpsc::Sender<Connection>,
+    peers: &mpsc::Sender<Connection>,
 ) {
     let mut incoming = pin!(incoming);
     while let Some(Ok(connection)) = incoming.next().await {
+        if connection.is_peer() {
+            // Drop the connection if the queue is full: peers must not delay managers and agents.
+            let _ = peers.try_send(connection);
+            continue;
+        }
         let server = match connection.connect_info().certificate.map(|it| it.identity.role) {
             None => strangers,
             Some(NodeRole::Worker) => workers,

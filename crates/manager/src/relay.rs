@@ -1,4 +1,4 @@
-//! Calls to nodes, which have no open port: logs, exec and stats. This replaces swarmkit's log broker.
+//! Calls to nodes through their reverse tunnels: logs, exec and stats. This replaces swarmkit's log broker.
 //!
 //! Each node keeps a connection to the manager of its session, and serves `Tasks` on it. [`Relay`]
 //! accepts that connection. [`Forward`] passes calls from other managers to it. [`reach`] finds the

@@ -39,8 +39,8 @@ pub(crate) fn doubtful(socket: &mut Socket, bridge: &str) -> io::Result<Vec<Lack
     if let Some((family, chain)) = dropping(socket, Hook::Input)?.first() {
         lacks.push(Lack {
             what: format!("firewall chain {} drops what it does not know", name(*family, chain)),
-            fix: "open for the other nodes: 2377/tcp on managers, and 4789/udp, or the port of swarm \
-                  init --data-path-port, on every node"
+            fix: "on every node, open for the other nodes only: 2377/tcp, and 4789/udp or the \
+                  port of swarm init --data-path-port"
                 .to_owned(),
         });
     }

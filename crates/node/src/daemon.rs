@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -29,6 +30,8 @@ pub(crate) struct Daemon {
     pub(crate) networks: Networks,
     /// The containers that belong to no task.
     pub(crate) containers: Containers,
+    /// Why the port for other nodes is closed, while the node is in a cluster.
+    pub(crate) peer_port_error: watch::Sender<Option<String>>,
     pub(crate) tracker: TaskTracker,
     /// Cancelled when the daemon stops.
     pub(crate) stopping: CancellationToken,
@@ -67,6 +70,7 @@ impl Daemon {
             options,
             runtime,
             net,
+            peer_port_error: watch::Sender::new(None),
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),
         })

@@ -27,6 +27,7 @@ mod new_cluster;
 mod node_config;
 mod options;
 mod parts;
+mod peer_port;
 mod renewal;
 mod role_change;
 mod shutdown;

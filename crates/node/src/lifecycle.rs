@@ -27,6 +27,7 @@ use crate::manager::{ManagerParts, StoreSource, listen, peers};
 use crate::new_cluster::{Content, NewCluster};
 use crate::node_config::{NodeConfig, Part};
 use crate::parts::{Parts, Stop, start_agent};
+use crate::peer_port::{self, PeerPort};
 use crate::renewal::RootRotation;
 use crate::state::{NodeState, Store};
 use crate::view::View;
@@ -329,7 +330,12 @@ impl Lifecycle {
                 // Check first what may fail.
                 self.open_keys()?;
                 let advertise = advertise.or_else(|| advertise::towards(&managers, listened));
-                let advertise = manager_address(listened, advertise, &managers).await?;
+                // The restart frees the port of the worker for the manager.
+                if !self.parts.as_ref().is_some_and(|parts| parts.has_own_listener) {
+                    drop(listen(listened).await?);
+                }
+                let advertise =
+                    advertise.map_or_else(|| advertise::usual(&managers, listened), Ok)?;
                 Part::Manager { advertise, managers }
             }
             (NodeRole::Worker, None) => Part::Worker { advertise, managers },
@@ -390,6 +396,7 @@ impl Lifecycle {
             self.keys = None;
         }
         daemon.dir.prepare(store)?;
+        daemon.peer_port_error.send_replace(None);
         if matches!(source, StoreSource::Disk) {
             peers::update(&daemon, &mut config).await?;
         }
@@ -398,9 +405,11 @@ impl Lifecycle {
         daemon.net.set_manager_port(config.listened(&daemon.options).port()).await?;
         let _ = daemon.net.get().await?;
         let mut manager = None;
+        let (accepted, peers) = mpsc::channel(peer_port::BACKLOG);
         if state == NodeState::Manager {
             let keys = self.open_keys()?.sealer();
-            manager = ManagerParts::start(&daemon, &config, &identity, &keys, source).await?;
+            manager =
+                ManagerParts::start(&daemon, &config, &identity, &keys, source, accepted).await?;
         }
         if state == NodeState::Manager && manager.is_none() {
             // The next session reports the role of a manager, which leads to another attempt.
@@ -412,7 +421,13 @@ impl Lifecycle {
         }
         let (rotation, tls) = RootRotation::new(&identity, state == NodeState::Locked);
         let own = manager.as_ref().map(ManagerParts::local_address);
-        let agent = start_agent(&daemon, &self.containers, &config, own, &identity, tls).await;
+        let peers = match manager {
+            Some(_) => PeerPort::Manager(peers),
+            None => PeerPort::open(&daemon, config.listened(&daemon.options)).await,
+        };
+        let port = peers.number(&daemon, &config);
+        let agent =
+            start_agent(&daemon, &self.containers, &config, own, port, &identity, tls).await;
         let agent = match agent {
             Ok(agent) => agent,
             Err(error) => {
@@ -426,6 +441,7 @@ impl Lifecycle {
         let keys = manager.as_ref().and_then(|_| self.keys.take());
         let (events, receiver) = mpsc::channel(1);
         let mut parts = Parts::new(config, agent, manager, events);
+        parts.serve_peers(peers, self.containers.clone(), &identity);
         parts.watch(&daemon, &identity, rotation, keys, self.role_attempts);
         (self.parts, self.events, self.state) = (Some(parts), receiver, state);
         if state == NodeState::Locked {
@@ -436,6 +452,7 @@ impl Lifecycle {
 
     async fn stop_parts(&mut self, why: Stop) {
         let Some(parts) = self.parts.take() else { return };
+        self.daemon.peer_port_error.send_replace(None);
         self.changing();
         self.state = NodeState::Inactive;
         if let Some(keys) = parts.stop(why).await {

@@ -39,7 +39,7 @@ pub(crate) struct NodeConfig {
     pub(crate) part: Part,
     /// Address for the traffic of containers; `None` when it is the advertised one.
     pub(crate) data_path: Option<DataPath>,
-    /// Address of the managers' port; `None` when it is that of the daemon.
+    /// Address of the port for other nodes; `None` when it is that of the daemon.
     pub(crate) listen: Option<SocketAddr>,
 }
 
@@ -117,7 +117,7 @@ enum Role {
 }
 
 impl NodeConfig {
-    /// Address of the managers' port.
+    /// Address of the port for other nodes.
     pub(crate) fn listened(&self, options: &Options) -> SocketAddr {
         self.listen.unwrap_or(options.listen_addr)
     }

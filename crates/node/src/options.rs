@@ -10,7 +10,7 @@ use swarm_net::Balancer;
 
 use crate::api::ContainerPolicy;
 
-/// Default port of managers.
+/// Default port for other nodes.
 pub(crate) const PORT: u16 = 2377;
 /// Default path of the socket of Docker's API.
 pub(crate) const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";

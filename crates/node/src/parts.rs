@@ -1,5 +1,5 @@
-//! The parts of a node that belong to its cluster: the agent, the manager, and the background tasks
-//! that renew their files and report events.
+//! The parts of a node that belong to its cluster: the agent, the manager, the server for other
+//! nodes, and the background tasks that renew their files and report events.
 //!
 //! Only [`crate::lifecycle`] starts and stops them. [`crate::daemon`] has the parts that run in every
 //! state.
@@ -27,6 +27,7 @@ use crate::manager::own_key::OwnKey;
 use crate::manager::raft_join::RaftJoin;
 use crate::manager::{ManagerParts, address_change, autolock};
 use crate::node_config::NodeConfig;
+use crate::peer_port::PeerPort;
 use crate::renewal::{self, RootRotation, Signer};
 use crate::view::MemberView;
 use crate::{NodeError, advertise, role_change};
@@ -39,6 +40,8 @@ const READY_DEADLINE: Duration = Duration::from_secs(20);
 pub(crate) struct Parts {
     pub(crate) view: MemberView,
     pub(crate) manager: Option<ManagerParts>,
+    /// True if the parts listen on the node's port without a manager.
+    pub(crate) has_own_listener: bool,
     agent: Agent,
     background: Background,
     /// Returns the keys of the manager's store when the background tasks end.
@@ -76,7 +79,20 @@ impl Parts {
         let view = MemberView { config, agent: agent.state(), control, parts: Arc::new(member) };
         let background =
             Background { stop: CancellationToken::new(), tasks: TaskTracker::new(), events };
-        Self { view, manager, agent, background, keys: None }
+        Self { view, manager, has_own_listener: false, agent, background, keys: None }
+    }
+
+    /// Serves other nodes as a background task. The port is free again when those tasks have stopped.
+    pub(crate) fn serve_peers(
+        &mut self,
+        port: PeerPort,
+        local: LocalNode,
+        identity: &NodeIdentity,
+    ) {
+        self.has_own_listener = matches!(port, PeerPort::Own(_));
+        let connections =
+            port.connections(identity.credentials.clone(), self.background.stop.clone());
+        self.background.spawn(local.serve_peers(connections));
     }
 
     /// Starts the background tasks. `role_attempts` is the number of failed changes of the role.
@@ -239,6 +255,7 @@ pub(crate) async fn start_agent(
     containers: &LocalNode,
     config: &NodeConfig,
     own: Option<SocketAddr>,
+    peer_port: u16,
     identity: &NodeIdentity,
     tls: watch::Receiver<TlsInfo>,
 ) -> Result<Agent, NodeError> {
@@ -256,6 +273,7 @@ pub(crate) async fn start_agent(
         labels: daemon.options.labels.clone(),
         addr: config.part.advertise().as_ref().map(SocketAddr::ip),
         data_path_addr: config.data_path.as_ref().map(data_path_addr),
+        peer_port,
         calls,
         tls,
     };

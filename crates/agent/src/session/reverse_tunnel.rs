@@ -1,4 +1,4 @@
-//! A reverse tunnel, over which the manager calls this node. The node opens no port.
+//! A reverse tunnel, over which the manager calls this node. The node needs no open port for it.
 //!
 //! The tunnel only carries bytes; the service `Tasks` of this node answers the calls. If the tunnel
 //! breaks, the agent opens it again, and the session continues.

@@ -146,5 +146,7 @@ fn the_table_holds_every_call_there_is() {
 
     let held: BTreeSet<String> = CALLS.iter().flat_map(of).collect();
 
-    assert_eq!(held, swarm_proto::CALLS.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
+    // The manager passes peer connections to its node, and does not serve `Peers` itself.
+    let all = swarm_proto::CALLS.iter().filter(|call| !call.starts_with("Peers/"));
+    assert_eq!(held, all.map(ToString::to_string).collect::<BTreeSet<_>>());
 }

@@ -113,7 +113,8 @@ impl Many {
 
     fn seat(&mut self, node: NodeId, raft: Raft, credentials: Credentials, listener: TcpListener) {
         let (of, with) = (raft.clone(), credentials.clone());
-        let options = crate::Options { node, raft: of, credentials: with, listener };
+        let (peers, _) = tokio::sync::mpsc::channel(1);
+        let options = crate::Options { node, raft: of, credentials: with, listener, peers };
         let manager = Manager::start(options).unwrap();
         self.seats.push(Seat { node, raft, manager, credentials });
     }

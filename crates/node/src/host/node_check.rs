@@ -15,6 +15,7 @@ use v1::check_node_response::{Disk, HostFinding, NodePath, Silent};
 
 use super::check::{Finding, check};
 use crate::daemon::Daemon;
+use crate::peer_port;
 
 /// How long a manager or name server may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -48,6 +49,7 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
     let disks = found(disks, &mut findings);
     let lacks = found(host, &mut findings);
     findings.extend(lacks);
+    findings.extend(closed_peer_port(&daemon));
     v1::CheckNodeResponse {
         findings,
         paths,
@@ -89,6 +91,11 @@ async fn host(daemon: &Daemon) -> Result<Vec<HostFinding>, String> {
         Finding::Fine { .. } | Finding::Hint { .. } => None,
     };
     Ok(check(&daemon.options).await.into_iter().filter_map(lack).collect())
+}
+
+fn closed_peer_port(daemon: &Daemon) -> Option<HostFinding> {
+    let what = daemon.peer_port_error.borrow().clone()?;
+    Some(HostFinding { what, fix: peer_port::FIX.to_owned() })
 }
 
 async fn paths(daemon: &Daemon) -> Result<Vec<NodePath>, String> {

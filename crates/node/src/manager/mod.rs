@@ -15,9 +15,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use swarm_crypto::Sealer;
+use swarm_crypto::tls::Connection;
 use swarm_manager::{Authority, Manager, manager_channel};
 use swarm_raft::{Dial, OpenError, Raft};
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 use crate::NodeError;
 use crate::daemon::Daemon;
@@ -58,6 +60,7 @@ impl ManagerParts {
         identity: &NodeIdentity,
         keys: &Sealer,
         source: StoreSource,
+        peers: mpsc::Sender<Connection>,
     ) -> Result<Option<Self>, NodeError> {
         let Part::Manager { advertise, managers } = &config.part else { return Ok(None) };
         let listener = listen(config.listened(&daemon.options)).await?;
@@ -84,6 +87,7 @@ impl ManagerParts {
             raft: raft.clone(),
             credentials: identity.manager.clone(),
             listener,
+            peers,
         });
         let server = match server {
             Ok(server) => server,

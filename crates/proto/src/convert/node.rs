@@ -53,6 +53,7 @@ mirror!(NodeDescription {
     underlay_mtu: same,
     warnings: same,
     host: filled,
+    peer_port: small,
 });
 mirror!(HostFacts {
     tcp_ports: smalls,

@@ -66,7 +66,7 @@ struct Settings {
     /// Namespace in containerd for the node's containers [default: swarm]
     #[arg(long, value_name = "NAME")]
     containerd_namespace: Option<String>,
-    /// Address for the port of managers [default: 0.0.0.0:2377]
+    /// Address on which this node listens [default: 0.0.0.0:2377]
     #[arg(long, value_name = "IP:PORT")]
     listen_addr: Option<SocketAddr>,
     /// Parent cgroup of the containers [default: /swarm]

@@ -19,7 +19,7 @@ pub(crate) struct Init {
     /// Address at which other nodes reach this one; needed if the host has several
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]
     advertise_addr: String,
-    /// Address on which managers listen [default: that of `swarm daemon --listen-addr`]
+    /// Address on which this node listens [default: that of `swarm daemon --listen-addr`]
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]
     listen_addr: String,
     /// Whether this node takes tasks: active, pause (no new tasks) or drain (no tasks at all)

@@ -30,7 +30,7 @@ pub(crate) struct Join {
     /// Address at which the other nodes reach this one [default: the address that the managers see]
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]
     advertise_addr: String,
-    /// Address on which managers listen [default: that of `swarm daemon --listen-addr`]
+    /// Address on which this node listens [default: that of `swarm daemon --listen-addr`]
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]
     listen_addr: String,
     /// Address or interface for the traffic between containers [default: the advertised address]

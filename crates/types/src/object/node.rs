@@ -1,7 +1,7 @@
 //! A machine of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnetwork::IpNetwork;
 
@@ -41,6 +41,8 @@ pub struct NodeDescription {
     pub warnings: Vec<String>,
     /// Ports, subnets and firewall of the host. Empty for a node of an older version.
     pub host: HostFacts,
+    /// TCP port for calls of other nodes; 0 if the node does not listen.
+    pub peer_port: u16,
 }
 
 /// A plug-in of a node.
@@ -103,6 +105,13 @@ impl Node {
     pub fn volume(&self, name: &str) -> Option<&ReportedVolume> {
         let position = self.volumes.binary_search_by(|it| it.name.as_str().cmp(name)).ok()?;
         self.volumes.get(position)
+    }
+
+    /// The address for calls of other nodes; `None` if the node does not listen, or has no address.
+    #[must_use]
+    pub fn peer_addr(&self) -> Option<SocketAddr> {
+        let (ip, port) = (self.status.addr.parse().ok()?, self.description.peer_port);
+        (port != 0).then(|| SocketAddr::new(ip, port))
     }
 
     /// The command that allows these container settings on the node. It names those that are allowed

@@ -35,7 +35,8 @@ impl Port {
             (Self::credentials(&world, joiner, &node, &root), root)
         };
         let raft = world.core.raft.clone();
-        let options = Options { node: world.node, raft, credentials, listener };
+        let (peers, _) = tokio::sync::mpsc::channel(1);
+        let options = Options { node: world.node, raft, credentials, listener, peers };
         Self { manager: Manager::start(options).unwrap(), world, root }
     }
 

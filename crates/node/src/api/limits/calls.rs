@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     /// Services that only other nodes can call.
-    const OF_NODES: [&str; 5] = ["Ca", "Dispatcher", "Managers", "Raft", "Relay"];
+    const OF_NODES: [&str; 6] = ["Ca", "Dispatcher", "Managers", "Peers", "Raft", "Relay"];
 
     #[test]
     fn the_table_has_every_call_of_the_socket_once() {

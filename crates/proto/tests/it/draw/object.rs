@@ -29,7 +29,7 @@ fields! {
     }
     NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, generic, engine_version, engine_labels,
-        plugins, tls, data_path_addr, underlay_mtu, warnings, host
+        plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port
     }
     HostFacts { tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key }
     Plugin { kind, name }
