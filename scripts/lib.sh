@@ -52,8 +52,12 @@ debian_mirror() {
 # need_build_tools: installs the tools for compiling; containerd-client's build script runs protoc.
 need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 
-# need_runtime: installs the programs that run containers, make images and serve a registry.
-need_runtime() { need_root; need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables; }
+# need_runtime: installs the programs that run containers, make images, serve a registry and copy volumes.
+need_runtime() {
+    need_root
+    need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables \
+        rsync restic bubblewrap xfsprogs sqlite3
+}
 
 # need_etcd: the benchmarks compare with it.
 need_etcd() { need_packages etcd-server; }

@@ -16,6 +16,14 @@ const CONTAINERD: (u32, u32) = (1, 6);
 const RUNC: (u32, u32) = (1, 0);
 /// How long `runc --version` may take.
 const RUNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// The programs that copy volumes: name, Debian's package, and what fails without the program.
+const PROGRAMS: [(&str, &str, &str); 3] = [
+    ("rsync", "rsync", "volumes cannot be moved or backed up"),
+    ("restic", "restic", "volumes cannot be backed up or restored"),
+    ("bwrap", "bubblewrap", "volumes cannot be moved, backed up or restored"),
+];
+/// The folders in which `swarm-transfer` looks for those programs.
+const PROGRAM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// One thing that was looked at.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,6 +70,7 @@ pub async fn check(options: &Options) -> Vec<Finding> {
     let firewall = swarm_net::check_firewall(&options.net()).await;
     found.extend(firewall.into_iter().map(|it| Finding::Hint { what: it.what, fix: it.fix }));
     found.push(init());
+    found.extend(programs(PROGRAM_PATH));
     found
 }
 
@@ -151,6 +160,19 @@ fn init() -> Finding {
     }
 }
 
+fn programs(search_path: &str) -> [Finding; 3] {
+    PROGRAMS.map(|(name, package, effect)| {
+        let mut paths = search_path.split(':').map(|folder| Path::new(folder).join(name));
+        match paths.find(|path| path.is_file()) {
+            Some(path) => fine(format!("{name} {}", path.display())),
+            None => Finding::Hint {
+                what: format!("{name} is missing: {effect} here"),
+                fix: format!("install Debian's package {package}"),
+            },
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,6 +184,17 @@ mod tests {
         assert_eq!(numbers("1.10"), Some((1, 10)));
         assert_eq!(numbers("unknown"), None);
         assert!(numbers("1.10").unwrap() > CONTAINERD);
+    }
+
+    #[test]
+    fn missing_program_is_hint_with_package() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("rsync"), "").unwrap();
+
+        let [rsync, _, bwrap] = programs(&format!("/nowhere:{}", dir.path().display()));
+
+        assert!(matches!(rsync, Finding::Fine { .. }), "{rsync:?}");
+        assert!(matches!(&bwrap, Finding::Hint { fix, .. } if fix.ends_with("bubblewrap")));
     }
 
     #[test]

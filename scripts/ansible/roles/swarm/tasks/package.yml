@@ -1,4 +1,5 @@
-# The package brings containerd, the unit, kernel modules and sysctls, and starts the daemon.
+# The package brings containerd, rsync, restic, bubblewrap, the unit, kernel modules and sysctls, and
+# starts the daemon.
 - name: Read the installed version
   # dpkg also knows the version of a package that was removed.
   ansible.builtin.command: dpkg-query --show --showformat ${db:Status-Status},${Version} swarm-orchestrator
