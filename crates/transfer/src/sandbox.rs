@@ -36,6 +36,12 @@ impl Sandbox {
         self.mount("--bind", source, target)
     }
 
+    /// Hides `/dev`. Its nodes belong to the host, and a program could change their owner or mode.
+    pub(crate) fn without_devices(mut self) -> Self {
+        self.mounts.extend(["--tmpfs", "/dev", "--remount-ro", "/dev"].map(OsString::from));
+        self
+    }
+
     fn mount(mut self, option: &str, source: &Path, target: &str) -> Self {
         self.mounts.extend([option.into(), source.into(), target.into()]);
         self
@@ -57,14 +63,29 @@ impl Sandbox {
         command.args(CAPABILITIES.into_iter().flat_map(|name| ["--cap-add", name]));
         command.args(SYSTEM.into_iter().flat_map(|path| ["--ro-bind-try", path, path]));
         command.args(["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp"]);
+        // Root needs no capability to write to `/proc/sys`, and `bwrap` leaves it writable.
+        command.args(["--remount-ro", "/proc"]);
         command.args(self.mounts).arg("--").arg(find(program)?);
         command.env_clear().env("PATH", PATH).stdin(Stdio::null()).kill_on_drop(true);
         Ok(command)
     }
 }
 
-fn find(program: &'static str) -> Result<PathBuf, Error> {
+pub(crate) fn find(program: &'static str) -> Result<PathBuf, Error> {
     let mut paths = PATH.split(':').map(|folder| Path::new(folder).join(program));
     let package = if program == "bwrap" { "bubblewrap" } else { program };
     paths.find(|path| path.is_file()).ok_or(Error::NotInstalled { program, package })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn sandbox_without_devices_cannot_change_the_host() {
+        let script = "test ! -w /proc/sys/kernel/core_pattern -a ! -w /usr -a ! -e /dev/null";
+        let mut command = Sandbox::default().without_devices().command("sh").unwrap();
+
+        assert!(command.args(["-c", script]).status().await.unwrap().success());
+    }
 }
