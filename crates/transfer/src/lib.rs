@@ -6,7 +6,22 @@
 
 #![warn(missing_docs)]
 
+mod cgroup;
+mod changes;
 mod error;
+mod freeze;
+mod mirror;
+mod process;
+mod rsync;
 mod sandbox;
+mod snapshot;
+mod space;
 
+pub use cgroup::Writers;
+pub use changes::Checkpoint;
 pub use error::Error;
+pub use freeze::frozen;
+pub use mirror::{Baseline, Mirror, Progress};
+pub use rsync::{Destination, Folder, Pass, receive};
+pub use snapshot::snapshot;
+pub use space::{Usage, check_space, sync, usage};

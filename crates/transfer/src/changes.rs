@@ -1,0 +1,198 @@
+//! Lists the files whose content may have changed since a checkpoint.
+//!
+//! Size and mtime do not show every change. A file is listed in three cases:
+//!
+//! - Its ctime is later than the checkpoint's sync. After a sync, the first write through a mapping
+//!   updates the ctime, too.
+//! - A writer had it mapped. On tmpfs, writes through a mapping may never update the ctime.
+//! - A folder above it was renamed, which leaves the ctime of the file unchanged.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use crate::Error;
+use crate::process::{Process, blocking};
+use crate::sandbox::Sandbox;
+
+/// Maximum number of folders in a checkpoint, about 3 MB. The deepest folders are left out. They
+/// count as renamed whenever their ctime changes, which is slower but safe.
+const MAX_FOLDERS: usize = 100_000;
+/// Maximum size of the names of a file's extended attributes on Linux.
+const XATTR_LIST_MAX: usize = 65_536;
+const ACTION: &str = "list changed files";
+
+/// The state of a source at a sync. Later changes can be found from it.
+///
+/// It is valid only for the folder that it was taken of.
+#[derive(Clone, Debug)]
+pub struct Checkpoint {
+    pub(crate) synced_at: Timestamp,
+    /// Inodes that writers had mapped.
+    pub(crate) mapped: BTreeSet<u64>,
+    pub(crate) folders: Arc<Folders>,
+}
+
+/// The depth of each folder, and a hash of its path and inode.
+pub(crate) type Folders = BTreeSet<(usize, u64)>;
+
+/// A time on both the wall clock and the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timestamp(SystemTime, Instant);
+
+impl Timestamp {
+    pub(crate) fn now() -> Self {
+        Self(SystemTime::now(), Instant::now())
+    }
+
+    /// The time since the epoch. If the wall clock was set back since, so is the result.
+    fn since_epoch(self) -> Duration {
+        let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        since_epoch(self.0).min(since_epoch(SystemTime::now()).saturating_sub(self.1.elapsed()))
+    }
+}
+
+/// The result of a walk over the source.
+pub(crate) struct Changes {
+    /// An unnamed file of paths. Each starts with `./` and ends with a zero byte.
+    pub(crate) list: File,
+    pub(crate) is_empty: bool,
+    pub(crate) folders: Arc<Folders>,
+    /// Set if the walk may have missed files, for example because a folder vanished.
+    pub(crate) error: Option<Error>,
+}
+
+/// Walks the source. Without a checkpoint, every file is listed.
+pub(crate) async fn scan(
+    source: &Path,
+    since: Option<&Checkpoint>,
+    margin: Duration,
+) -> Result<Changes, Error> {
+    let mut command = Sandbox::default().read(source, "/volume").command("find")?;
+    command.args(["/volume", "-ignore_readdir_race", "-printf", r"%y %d %i %C@ %T@ ./%P\0"]);
+    command.stdout(Stdio::piped());
+    let mut process = Process::spawn("find", command)?;
+    let stdout = process.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe.into());
+    let output = stdout.and_then(|pipe| pipe.into_owned_fd()).map_err(Error::io(ACTION))?;
+    let filter = since.map(|since| Filter::new(since.clone(), margin));
+    let source = source.to_owned();
+    let reader = blocking(ACTION, move || read_entries(&source, output.into(), filter));
+    let (changes, exit) = tokio::try_join!(reader, process.wait())?;
+    match exit.check(&[]) {
+        Err(error) if changes.folders.is_empty() => Err(error),
+        result => Ok(Changes { error: result.err(), ..changes }),
+    }
+}
+
+fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Result<Changes, Error> {
+    let mut list = BufWriter::new(tempfile::tempfile().map_err(Error::io(ACTION))?);
+    let (mut folders, mut is_empty) = (Folders::new(), true);
+    let mut names = vec![0; XATTR_LIST_MAX];
+    for record in BufReader::new(output).split(0) {
+        let record = record.map_err(Error::io(ACTION))?;
+        let entry = Entry::parse(&record).ok_or(io::ErrorKind::InvalidData.into());
+        let entry = entry.map_err(Error::io(ACTION))?;
+        if entry.is_folder {
+            folders.insert(entry.identity());
+            if folders.len() > MAX_FOLDERS {
+                folders.pop_last();
+            }
+        }
+        if filter.as_mut().is_none_or(|filter| filter.has_changed(&entry)) {
+            refuse_trusted_attributes(
+                source,
+                Path::new(OsStr::from_bytes(entry.path)),
+                &mut names,
+            )?;
+            // For `./`, rsync would copy all files in the top folder.
+            if entry.depth > 0 {
+                list.write_all(&[entry.path, b"\0"].concat()).map_err(Error::io(ACTION))?;
+                is_empty = false;
+            }
+        }
+    }
+    let list = list.into_inner().map_err(|error| Error::io(ACTION)(error.into_error()))?;
+    Ok(Changes { list, is_empty, folders: Arc::new(folders), error: None })
+}
+
+/// Runs outside of the sandbox, because `trusted.*` is invisible without `CAP_SYS_ADMIN`. It reads
+/// only names of attributes, so a folder that is swapped for a link leaks no data.
+fn refuse_trusted_attributes(source: &Path, path: &Path, names: &mut [u8]) -> Result<(), Error> {
+    let length = rustix::fs::llistxattr(source.join(path), &mut *names).unwrap_or(0);
+    // XFS also shows ACLs as `trusted.SGI_*`.
+    let is_lost =
+        |name: &&[u8]| name.starts_with(b"trusted.") && !name.starts_with(b"trusted.SGI_");
+    names[..length].split(|&byte| byte == 0).find(is_lost).map_or(Ok(()), |name| {
+        let name = String::from_utf8_lossy(name).into_owned();
+        Err(Error::TrustedAttribute { path: path.to_owned(), name })
+    })
+}
+
+/// A record of `find`. Times are in seconds since the epoch.
+struct Entry<'a> {
+    is_folder: bool,
+    depth: usize,
+    inode: u64,
+    ctime: f64,
+    is_mtime_ctime: bool,
+    path: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    fn parse(record: &'a [u8]) -> Option<Self> {
+        let mut fields = record.splitn(6, |&byte| byte == b' ');
+        let mut text = || str::from_utf8(fields.next()?).ok();
+        let (kind, depth, inode, ctime, mtime) = (text()?, text()?, text()?, text()?, text()?);
+        Some(Self {
+            is_folder: kind == "d",
+            depth: depth.parse().ok()?,
+            inode: inode.parse().ok()?,
+            ctime: ctime.parse().ok()?,
+            is_mtime_ctime: mtime == ctime,
+            path: fields.next()?,
+        })
+    }
+
+    fn identity(&self) -> (usize, u64) {
+        let mut hasher = DefaultHasher::new();
+        (self.inode, self.path).hash(&mut hasher);
+        (self.depth, hasher.finish())
+    }
+}
+
+/// Selects changed entries. It expects each folder directly before its content.
+struct Filter {
+    since: Checkpoint,
+    min_ctime: f64,
+    /// Depth of the renamed folder that the walk is in.
+    renamed_depth: Option<usize>,
+}
+
+impl Filter {
+    fn new(since: Checkpoint, margin: Duration) -> Self {
+        let min_ctime = since.synced_at.since_epoch().saturating_sub(margin).as_secs_f64();
+        Self { since, min_ctime, renamed_depth: None }
+    }
+
+    fn has_changed(&mut self, entry: &Entry) -> bool {
+        if self.renamed_depth.is_some_and(|depth| entry.depth > depth) {
+            return true;
+        }
+        let is_recent = entry.ctime >= self.min_ctime;
+        // A new or removed entry sets a folder's ctime and mtime. A rename sets only its ctime,
+        // which also reveals a folder that was moved away and back.
+        let is_renamed = is_recent
+            && entry.is_folder
+            && entry.depth > 0
+            && !(entry.is_mtime_ctime && self.since.folders.contains(&entry.identity()));
+        self.renamed_depth = is_renamed.then_some(entry.depth);
+        is_recent || self.since.mapped.contains(&entry.inode)
+    }
+}

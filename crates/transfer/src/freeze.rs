@@ -1,0 +1,114 @@
+//! Freezes containers for a limited time.
+//!
+//! A watchdog process does both the freeze and the thaw. So the limit holds even if the daemon is
+//! killed or stalls at any point.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use tokio::process::{Child, Command};
+
+use crate::cgroup::{Cgroup, Control};
+use crate::{Error, Writers, sandbox};
+
+/// Arguments: the limit in seconds, then the file, freeze value and thaw value of each cgroup.
+/// `cat` ends when the daemon closes the pipe or dies.
+const WATCHDOG: &str = r#"
+trap '' HUP INT TERM PIPE
+limit=$1; shift
+freeze() { while [ $# -gt 0 ]; do echo "$2" > "$1"; shift 3; done; }
+thaw() { while [ $# -gt 0 ]; do echo "$3" > "$1"; shift 3; done; }
+freeze "$@"
+timeout --foreground --signal=KILL "$limit" cat
+thaw "$@"
+"#;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const THAW_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Freezes the writers, runs `work` and thaws them. Returns the result and the pause.
+///
+/// A writer that is already frozen stays frozen. If no writer runs, there is no limit and the
+/// pause is zero. Dropping the future thaws the writers.
+///
+/// # Errors
+///
+/// The error of `work`, or [`Error::PauseExceeded`] if a writer was thawed before `work` ended.
+/// At the limit, `work` is dropped.
+pub async fn frozen<T>(
+    writers: &Writers,
+    limit: Duration,
+    work: impl Future<Output = Result<T, Error>> + Send,
+) -> Result<(T, Duration), Error> {
+    let cgroups = writers.cgroups()?;
+    if cgroups.is_empty() {
+        return Ok((work.await?, Duration::ZERO));
+    }
+    let start = Instant::now();
+    let watchdog = Watchdog::spawn(&cgroups, limit)?;
+    let guarded = async {
+        while !all_frozen(&cgroups)? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let value = work.await?;
+        all_frozen(&cgroups)?.then_some(value).ok_or(Error::PauseExceeded { limit })
+    };
+    let result = tokio::time::timeout(limit, guarded).await;
+    watchdog.thaw().await;
+    let value = result.map_err(|_| Error::PauseExceeded { limit })??;
+    Ok((value, start.elapsed()))
+}
+
+fn all_frozen(cgroups: &BTreeSet<Cgroup>) -> Result<bool, Error> {
+    cgroups.iter().try_fold(true, |all, cgroup| Ok(all && cgroup.is_frozen()?))
+}
+
+struct Watchdog {
+    child: Child,
+    /// The freezers that may still need a thaw.
+    controls: Vec<Control>,
+}
+
+impl Watchdog {
+    fn spawn(cgroups: &BTreeSet<Cgroup>, limit: Duration) -> Result<Self, Error> {
+        let mut command = Command::new(sandbox::find("setsid")?);
+        // For `timeout`, 0 means no limit.
+        let seconds = format!("{:.3}", limit.as_secs_f64().max(0.001));
+        command.args(["sh", "-c", WATCHDOG, "swarm-thaw", &seconds]);
+        let mut controls = Vec::new();
+        for cgroup in cgroups {
+            if cgroup.is_thawed()? {
+                let control = cgroup.control();
+                command.arg(&control.file).args([control.freeze, control.thaw]);
+                controls.push(control);
+            }
+        }
+        command.env_clear().env("PATH", "/usr/bin:/bin");
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let child = command.spawn().map_err(Error::io("start the freeze watchdog"))?;
+        Ok(Self { child, controls })
+    }
+
+    /// Waits for the watchdog's exit, so that its thaw cannot end a later freeze.
+    async fn thaw(mut self) {
+        drop(self.child.stdin.take());
+        let exit = tokio::time::timeout(THAW_TIMEOUT, self.child.wait()).await;
+        if matches!(exit, Ok(Ok(status)) if status.success()) {
+            self.controls.clear();
+        }
+    }
+}
+
+impl Drop for Watchdog {
+    /// Thaws directly too, because the watchdog may have been killed.
+    fn drop(&mut self) {
+        for Control { file, thaw, .. } in &self.controls {
+            if let Err(error) = fs::write(file, thaw)
+                && file.exists()
+            {
+                tracing::error!(%error, file = %file.display(), "cannot thaw a container");
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! A consistent copy of a folder: copy while the writers run, then copy the rest while they do not.
+//!
+//! [`changes`] decides which files are compared by content, and [`rsync`](crate::rsync) runs the
+//! passes. The checkpoint advances only after a complete round, so a failed round can be repeated.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::changes::{self, Changes, Timestamp};
+use crate::process::blocking;
+use crate::rsync::Sender;
+use crate::{Checkpoint, Destination, Error, Pass, Writers, sync};
+
+/// File systems round a ctime down, some to whole seconds.
+const CTIME_MARGIN: Duration = Duration::from_secs(2);
+
+/// What the destination holds at the start.
+#[derive(Clone, Debug)]
+pub enum Baseline {
+    /// No files.
+    Empty,
+    /// Files of unknown age. The first round compares all of them by content.
+    Unknown,
+    /// The source as of the [`Mirror::finish`] that returned this checkpoint.
+    Since(Checkpoint),
+}
+
+/// Counts the bytes of the files that a copy has processed. Clones share the counter.
+#[derive(Clone, Default, Debug)]
+pub struct Progress(Arc<AtomicU64>);
+
+impl Progress {
+    /// The bytes so far. Holes count, and a file counts again in each pass that reads it.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Adds to the counter.
+    pub fn add(&self, bytes: u64) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+/// Makes a destination equal to a source folder.
+pub struct Mirror {
+    sender: Sender,
+    baseline: Baseline,
+    ctime_margin: Duration,
+}
+
+impl Mirror {
+    /// `rate_limit` is in bytes per second and applies only to [`Mirror::precopy`].
+    #[must_use]
+    pub fn new(
+        source: PathBuf,
+        destination: Box<dyn Destination>,
+        baseline: Baseline,
+        rate_limit: Option<u64>,
+        progress: Progress,
+    ) -> Self {
+        let sender = Sender { source, destination, rate_limit, progress };
+        Self { sender, baseline, ctime_margin: CTIME_MARGIN }
+    }
+
+    /// Sets how long before a sync a file's ctime still counts as a change. The default is 2 s.
+    #[must_use]
+    pub const fn with_ctime_margin(mut self, margin: Duration) -> Self {
+        self.ctime_margin = margin;
+        self
+    }
+
+    /// Copies at low priority while the writers run, and returns how long that took.
+    ///
+    /// Each further call copies what has changed since the previous one.
+    ///
+    /// # Errors
+    ///
+    /// The error of the destination or of a program, or [`Error::TrustedAttribute`]. Files that
+    /// vanish or cannot be copied are no error: [`Mirror::finish`] tries them again.
+    pub async fn precopy(&mut self, writers: &Writers) -> Result<Duration, Error> {
+        let start = Instant::now();
+        let synced_at = Timestamp::now();
+        sync(&self.sender.source).await?;
+        let (changes, mapped) = self.scan(writers).await?;
+        let is_complete = if matches!(self.baseline, Baseline::Empty) {
+            self.baseline = Baseline::Unknown;
+            // A file that this pass fails to copy is missing, and the final pass notices that.
+            self.sender.send(Pass::Initial, None).await?;
+            true
+        } else {
+            // Delete first, so that a renamed folder does not need its space twice.
+            self.sender.send(Pass::Delete, None).await?;
+            self.update(Pass::Update, &changes).await? && changes.error.is_none()
+        };
+        if is_complete {
+            let folders = changes.folders;
+            self.baseline = Baseline::Since(Checkpoint { synced_at, mapped, folders });
+        }
+        Ok(start.elapsed())
+    }
+
+    /// Copies the rest. The caller has stopped or frozen the writers.
+    ///
+    /// Afterwards the destination equals the source, but is not synced. Without an earlier
+    /// [`Mirror::precopy`], this call does all the work.
+    ///
+    /// # Errors
+    ///
+    /// The error of the destination or of a program, or [`Error::TrustedAttribute`]. The
+    /// destination is then inconsistent until a later call succeeds.
+    pub async fn finish(&mut self, writers: &Writers) -> Result<Checkpoint, Error> {
+        let synced_at = if let Baseline::Since(checkpoint) = &self.baseline {
+            // Another sync would lengthen the pause, and an earlier time is safe.
+            checkpoint.synced_at
+        } else {
+            let now = Timestamp::now();
+            sync(&self.sender.source).await?;
+            now
+        };
+        let (mut changes, mapped) = self.scan(writers).await?;
+        changes.error.take().map_or(Ok(()), Err)?;
+        if matches!(self.baseline, Baseline::Empty) {
+            self.baseline = Baseline::Unknown;
+        } else {
+            self.update(Pass::FinalUpdate, &changes).await?;
+        }
+        self.sender.send(Pass::Final, None).await?;
+        let checkpoint = Checkpoint { synced_at, mapped, folders: changes.folders };
+        self.baseline = Baseline::Since(checkpoint.clone());
+        Ok(checkpoint)
+    }
+
+    /// Returns the changes since the baseline, and the inodes that are mapped now.
+    async fn scan(&mut self, writers: &Writers) -> Result<(Changes, BTreeSet<u64>), Error> {
+        let (writers, source) = (writers.clone(), self.sender.source.clone());
+        let mapped = blocking("list mapped files", move || writers.mapped_inodes(&source)).await?;
+        let since = match &mut self.baseline {
+            Baseline::Since(checkpoint) => {
+                checkpoint.mapped.extend(&mapped);
+                Some(&*checkpoint)
+            }
+            Baseline::Empty | Baseline::Unknown => None,
+        };
+        Ok((changes::scan(&self.sender.source, since, self.ctime_margin).await?, mapped))
+    }
+
+    /// Returns whether all changed files that still exist were copied.
+    async fn update(&self, pass: Pass, changes: &Changes) -> Result<bool, Error> {
+        if changes.is_empty {
+            return Ok(true);
+        }
+        self.sender.unlink(&changes.list).await?;
+        self.sender.send(pass, Some(&changes.list)).await
+    }
+}

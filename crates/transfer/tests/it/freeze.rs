@@ -1,0 +1,95 @@
+use std::future::pending;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use swarm_transfer::{Error, Writers, frozen};
+
+use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers, until};
+
+#[tokio::test]
+async fn frozen_writers_return_to_their_previous_state() {
+    for freezer in freezers() {
+        let [running, paused, mut exited] = [freezer; 3].map(Container::idle);
+        paused.pause();
+        exited.child.kill().unwrap();
+        exited.child.wait().unwrap();
+        let writers = Writers([&running, &paused, &exited].map(|one| one.child.id()).to_vec());
+
+        let work = async { Ok(running.is_frozen()) };
+        let (was_frozen, pause) = frozen(&writers, DEADLINE, work).await.unwrap();
+
+        assert!(was_frozen && pause > Duration::ZERO, "{freezer:?}");
+        assert!(!running.is_frozen() && paused.is_frozen(), "{freezer:?}");
+    }
+}
+
+#[tokio::test]
+async fn frozen_without_writers_has_no_limit() {
+    let work = async { Ok(tokio::process::Command::new("true").status().await.is_ok()) };
+
+    let result = frozen(&Writers::default(), Duration::ZERO, work).await;
+
+    assert_eq!(result.unwrap(), (true, Duration::ZERO));
+}
+
+#[tokio::test]
+async fn frozen_past_the_limit_fails_and_thaws() {
+    for container in freezers().into_iter().map(Container::idle) {
+        let result = frozen::<()>(&container.writers(), Duration::from_millis(50), pending()).await;
+
+        assert!(result.unwrap_err().to_string().ends_with("more than 50ms"));
+        assert!(!container.is_frozen());
+    }
+}
+
+#[tokio::test]
+async fn frozen_with_early_thaw_fails() {
+    for container in freezers().into_iter().map(Container::idle) {
+        let work = async {
+            container.resume();
+            Ok(())
+        };
+
+        let result = frozen(&container.writers(), DEADLINE, work).await;
+
+        assert!(matches!(result, Err(Error::PauseExceeded { .. })), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn frozen_when_dropped_thaws() {
+    for container in freezers().into_iter().map(Container::idle) {
+        let writers = container.writers();
+
+        tokio::select! {
+            result = frozen::<()>(&writers, DEADLINE * 2, pending()) => panic!("{result:?}"),
+            () = until(|| container.is_frozen()) => {}
+        }
+
+        assert!(!container.is_frozen());
+    }
+}
+
+#[tokio::test]
+async fn watchdog_of_killed_or_stalled_daemon_thaws() {
+    if let Some(argument) = child_argument() {
+        let (pid, seconds) = argument.split_once(' ').unwrap();
+        let limit = Duration::from_secs(seconds.parse().unwrap());
+        let _ = frozen::<()>(&Writers(vec![pid.parse().unwrap()]), limit, pending()).await;
+        return;
+    }
+    for container in freezers().into_iter().map(Container::idle) {
+        for (signal, seconds) in [(Signal::KILL, 600), (Signal::STOP, 1)] {
+            let test = "freeze::watchdog_of_killed_or_stalled_daemon_thaws";
+            let argument = format!("{} {seconds}", container.child.id());
+            let mut daemon = child_process(test, &argument).spawn().unwrap();
+            until(|| container.is_frozen()).await;
+
+            kill_process(Pid::from_child(&daemon), signal).unwrap();
+
+            until(|| !container.is_frozen()).await;
+            daemon.kill().unwrap();
+            daemon.wait().unwrap();
+        }
+    }
+}

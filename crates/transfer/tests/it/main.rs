@@ -1,0 +1,9 @@
+//! Tests with the real programs, file systems and cgroups. They need root.
+
+#![cfg(test)]
+
+mod fixture;
+mod freeze;
+mod mirror;
+mod receiver;
+mod snapshot;

@@ -1,0 +1,76 @@
+use std::fs;
+use std::process::Command;
+use std::sync::Mutex;
+
+use swarm_transfer::{Error, Progress, Usage, Writers, check_space, snapshot, usage};
+
+use crate::fixture::{Container, DEADLINE, Disk, Folders, freezers, sh, until};
+
+fn pairs<const N: usize>(all: [&Folders; N]) -> [(std::path::PathBuf, std::path::PathBuf); N] {
+    all.map(|folders| (folders.source.clone(), folders.target.clone()))
+}
+
+#[tokio::test]
+async fn snapshot_of_two_folders_is_of_one_moment() {
+    // The xfs disk is smaller than the margin of the space check, so only reflinks can succeed.
+    for disk in [Disk::xfs(), Disk::tmpfs("size=1G")] {
+        let [first, second] = [&disk.path; 2].map(|path| Folders::below(path));
+        let script =
+            r#"i=1000000; while :; do i=$((i+1)); echo $i 1<> "$0/n"; echo $i 1<> "$1/n"; done"#;
+        let mut command = Command::new("nice");
+        command.args(["sh", "-c", script]).args([&first.source, &second.source]);
+        let writer = Container::start(freezers()[0], &mut command);
+        until(|| fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())).await;
+        let (events, progress) = (Mutex::new(Vec::new()), Progress::default());
+        let on_pause = |is_paused| events.lock().unwrap().push((is_paused, writer.is_frozen()));
+
+        let folders = pairs([&first, &second]);
+        snapshot(&folders, &writer.writers(), DEADLINE, &progress, &on_pause).await.unwrap();
+
+        let read = |folders: &Folders| fs::read_to_string(folders.target.join("n")).unwrap();
+        let [ahead, behind] = [&first, &second].map(|one| read(one).trim().parse::<u64>().unwrap());
+        assert!(ahead == behind || ahead == behind + 1, "{ahead} {behind}");
+        assert_eq!(*events.lock().unwrap(), [(true, false), (false, false)]);
+        assert!(progress.bytes() > 0);
+    }
+}
+
+#[tokio::test]
+async fn snapshot_with_reflinks_keeps_all_attributes() {
+    let disk = Disk::xfs();
+    let folders = Folders::below(&disk.path);
+    folders.fill();
+    let pairs = pairs([&folders]);
+
+    let task = async move {
+        snapshot(&pairs, &Writers::default(), DEADLINE, &Progress::default(), &|_| {}).await
+    };
+    tokio::spawn(task).await.unwrap().unwrap();
+
+    folders.assert_equal();
+}
+
+#[tokio::test]
+async fn snapshot_without_space_fails_before_the_pause() {
+    let disk = Disk::tmpfs("size=4M");
+    let folders = Folders::below(&disk.path);
+    sh(&folders.source, "head -c 3M /dev/urandom > data");
+    let (pairs, writers) = (pairs([&folders]), Writers::default());
+
+    let result = snapshot(&pairs, &writers, DEADLINE, &Progress::default(), &|_| panic!()).await;
+
+    let expected = "not enough disk space: 515 MiB needed, 1 MiB free";
+    assert_eq!(result.unwrap_err().to_string(), expected);
+    assert_eq!(fs::read_dir(&folders.target).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn usage_skips_holes_and_links_and_is_checked_for_inodes() {
+    let disk = Disk::tmpfs("size=1G,nr_inodes=100");
+    sh(&disk.path, "head -c 1M /dev/urandom > a; ln a b; truncate -s 9M sparse");
+
+    let usage = usage(&disk.path).await.unwrap();
+
+    assert_eq!(usage, Usage { bytes: 1 << 20, files: 3 });
+    assert!(matches!(check_space(&disk.path, usage), Err(Error::NoInodes { .. })));
+}
