@@ -1,6 +1,6 @@
 # Opens the ports of Swarm to the other hosts of the inventory, in the firewalls that are active: 2377/tcp
-# (managers), 4789/udp (networks), 4790/udp and ESP (encrypted networks). Rules for hosts that left the
-# inventory stay until you delete them.
+# (managers and copies of volumes), 4789/udp (networks), 4790/udp and ESP (encrypted networks). Rules for hosts
+# that left the inventory stay until you delete them.
 - name: Tell the other hosts the address of this one
   ansible.builtin.set_fact:
     swarm_peer: "{{ swarm_address }}"
