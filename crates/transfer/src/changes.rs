@@ -60,10 +60,14 @@ impl Timestamp {
 }
 
 /// The result of a walk over the source.
+///
+/// A list is an unnamed file of paths, or `None` if it is empty. Each path starts with `./` and
+/// ends with a zero byte.
 pub(crate) struct Changes {
-    /// An unnamed file of paths. Each starts with `./` and ends with a zero byte.
-    pub(crate) list: File,
-    pub(crate) is_empty: bool,
+    /// Files that can be updated in place, and all other kinds of entries.
+    pub(crate) dense: Option<File>,
+    /// Files with holes, which an update in place would fill.
+    pub(crate) sparse: Option<File>,
     pub(crate) folders: Arc<Folders>,
     /// Set if the walk may have missed files, for example because a folder vanished.
     pub(crate) error: Option<Error>,
@@ -75,14 +79,23 @@ pub(crate) async fn scan(
     since: Option<&Checkpoint>,
     margin: Duration,
 ) -> Result<Changes, Error> {
+    walk(source, Path::new(""), since.map(|since| Filter::new(since.clone(), margin))).await
+}
+
+/// Fails with [`Error::TrustedAttribute`] if a copy of `part` of `source` would lose one.
+pub(crate) async fn check_attributes(source: &Path, part: &Path) -> Result<(), Error> {
+    walk(source, part, None).await.map(drop)
+}
+
+async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Changes, Error> {
     let mut command = Sandbox::default().read(source, "/volume").command("find")?;
-    command.args(["/volume", "-ignore_readdir_race", "-printf", r"%y %d %i %C@ %T@ ./%P\0"]);
+    command.arg(Path::new("/volume").join(part));
+    command.args(["-ignore_readdir_race", "-printf", r"%y %d %i %s %b %C@ %T@ ./%P\0"]);
     command.stdout(Stdio::piped());
     let mut process = Process::spawn("find", command)?;
     let stdout = process.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe.into());
     let output = stdout.and_then(|pipe| pipe.into_owned_fd()).map_err(Error::io(ACTION))?;
-    let filter = since.map(|since| Filter::new(since.clone(), margin));
-    let source = source.to_owned();
+    let source = source.join(part);
     let reader = blocking(ACTION, move || read_entries(&source, output.into(), filter));
     let (changes, exit) = tokio::try_join!(reader, process.wait())?;
     match exit.check(&[]) {
@@ -92,8 +105,7 @@ pub(crate) async fn scan(
 }
 
 fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Result<Changes, Error> {
-    let mut list = BufWriter::new(tempfile::tempfile().map_err(Error::io(ACTION))?);
-    let (mut folders, mut is_empty) = (Folders::new(), true);
+    let (mut dense, mut sparse, mut folders) = (List::default(), List::default(), Folders::new());
     let mut names = vec![0; XATTR_LIST_MAX];
     for record in BufReader::new(output).split(0) {
         let record = record.map_err(Error::io(ACTION))?;
@@ -113,13 +125,33 @@ fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Resu
             )?;
             // For `./`, rsync would copy all files in the top folder.
             if entry.depth > 0 {
-                list.write_all(&[entry.path, b"\0"].concat()).map_err(Error::io(ACTION))?;
-                is_empty = false;
+                let list = if entry.is_sparse { &mut sparse } else { &mut dense };
+                list.push(entry.path).map_err(Error::io(ACTION))?;
             }
         }
     }
-    let list = list.into_inner().map_err(|error| Error::io(ACTION)(error.into_error()))?;
-    Ok(Changes { list, is_empty, folders: Arc::new(folders), error: None })
+    let (dense, sparse) = (dense.into_file()?, sparse.into_file()?);
+    Ok(Changes { dense, sparse, folders: Arc::new(folders), error: None })
+}
+
+/// Writes a list of [`Changes`].
+#[derive(Default)]
+struct List(Option<BufWriter<File>>);
+
+impl List {
+    fn push(&mut self, path: &[u8]) -> io::Result<()> {
+        let writer = match &mut self.0 {
+            Some(writer) => writer,
+            None => self.0.insert(BufWriter::new(tempfile::tempfile()?)),
+        };
+        writer.write_all(path)?;
+        writer.write_all(b"\0")
+    }
+
+    fn into_file(self) -> Result<Option<File>, Error> {
+        let file = self.0.map(BufWriter::into_inner).transpose();
+        file.map_err(|error| Error::io(ACTION)(error.into_error()))
+    }
 }
 
 /// Runs outside of the sandbox, because `trusted.*` is invisible without `CAP_SYS_ADMIN`. It reads
@@ -138,6 +170,8 @@ fn refuse_trusted_attributes(source: &Path, path: &Path, names: &mut [u8]) -> Re
 /// A record of `find`. Times are in seconds since the epoch.
 struct Entry<'a> {
     is_folder: bool,
+    /// More than a sixteenth of the file is holes.
+    is_sparse: bool,
     depth: usize,
     inode: u64,
     ctime: f64,
@@ -147,11 +181,14 @@ struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     fn parse(record: &'a [u8]) -> Option<Self> {
-        let mut fields = record.splitn(6, |&byte| byte == b' ');
+        let mut fields = record.splitn(8, |&byte| byte == b' ');
         let mut text = || str::from_utf8(fields.next()?).ok();
-        let (kind, depth, inode, ctime, mtime) = (text()?, text()?, text()?, text()?, text()?);
+        let (kind, depth, inode) = (text()?, text()?, text()?);
+        let (size, blocks): (u64, u64) = (text()?.parse().ok()?, text()?.parse().ok()?);
+        let (ctime, mtime) = (text()?, text()?);
         Some(Self {
             is_folder: kind == "d",
+            is_sparse: kind == "f" && blocks.saturating_mul(512) < size - size / 16,
             depth: depth.parse().ok()?,
             inode: inode.parse().ok()?,
             ctime: ctime.parse().ok()?,

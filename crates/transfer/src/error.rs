@@ -55,10 +55,61 @@ pub enum Error {
     /// A file has a `trusted.*` attribute, which a program in the sandbox cannot read or write.
     #[error("cannot copy extended attribute {name} of {path:?}: trusted.* is not supported")]
     TrustedAttribute {
-        /// The file, relative to the volume.
+        /// The file, relative to the copied folder.
         path: PathBuf,
         /// Name of the attribute.
         name: String,
+    },
+    /// An address, a secret, a path or an archive cannot be used. A retry does not help.
+    #[error("invalid {subject}: {reason}")]
+    Invalid {
+        /// What was refused, such as "backup secret".
+        subject: &'static str,
+        /// The cause, and what to do.
+        reason: String,
+    },
+    /// The password opens no key of the repository.
+    #[error(
+        "wrong password for backup repository {address}: \
+         set RESTIC_PASSWORD to the password that the backups were made with"
+    )]
+    WrongPassword {
+        /// Address of the repository.
+        address: String,
+    },
+    /// Files of the repository are missing or corrupt.
+    #[error(
+        "damaged backup repository {address}: {message}; \
+         examine it with `restic check --read-data`, or back up to another address"
+    )]
+    Damaged {
+        /// Address of the repository.
+        address: String,
+        /// What restic reported.
+        message: String,
+    },
+    /// The storage of the repository does not answer, or refuses access.
+    #[error(
+        "cannot reach backup repository {address}: {message}; \
+         check the address, the storage and the keys in the backup secret"
+    )]
+    Unreachable {
+        /// Address of the repository.
+        address: String,
+        /// The last error of the storage.
+        message: String,
+    },
+    /// The storage answers, but has no repository at the address.
+    #[error("backup repository {address} not found: check the address, or make a backup first")]
+    NoRepository {
+        /// Address of the repository.
+        address: String,
+    },
+    /// No snapshot matches, or several do.
+    #[error("cannot select a snapshot: {reason}")]
+    NoSnapshot {
+        /// The cause, and what to do.
+        reason: String,
     },
     /// A call of the operating system failed.
     #[error("cannot {action}: {cause}")]
@@ -71,6 +122,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn invalid(subject: &'static str, reason: impl Into<String>) -> Self {
+        Self::Invalid { subject, reason: reason.into() }
+    }
+
     pub(crate) fn io(action: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |cause| Self::Io { action, cause }
     }

@@ -2,16 +2,23 @@
 //! repository with `restic`, and to and from an archive with `tar`.
 //!
 //! This crate knows only folders, process ids and byte streams. The agent decides what is copied
-//! where. Containers and peers control the files, so each program runs in a [`sandbox`].
+//! where. Containers and peers control the files, so each program that opens them is confined by
+//! `sandbox.rs`, and is started and killed by `process.rs`.
+//!
+//! Start reading at [`Mirror`] for moves, [`replicate`] and [`snapshot()`] for copies of volumes
+//! in use, [`frozen`] for the pause, [`restic`] for backups, and [`archive`] for exports.
 
 #![warn(missing_docs)]
 
+pub mod archive;
 mod cgroup;
 mod changes;
 mod error;
 mod freeze;
+mod lines;
 mod mirror;
 mod process;
+pub mod restic;
 mod rsync;
 mod sandbox;
 mod snapshot;
@@ -23,5 +30,5 @@ pub use error::Error;
 pub use freeze::frozen;
 pub use mirror::{Baseline, Mirror, Progress};
 pub use rsync::{Destination, Folder, Pass, receive};
-pub use snapshot::snapshot;
+pub use snapshot::{has_reflinks, replicate, snapshot};
 pub use space::{Usage, check_space, sync, usage};

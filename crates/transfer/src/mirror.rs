@@ -4,10 +4,11 @@
 //! passes. The checkpoint advances only after a complete round, so a failed round can be repeated.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::changes::{self, Changes, Timestamp};
 use crate::process::blocking;
@@ -94,7 +95,7 @@ impl Mirror {
         } else {
             // Delete first, so that a renamed folder does not need its space twice.
             self.sender.send(Pass::Delete, None).await?;
-            self.update(Pass::Update, &changes).await? && changes.error.is_none()
+            self.update(Pass::Update, Pass::Replace, &changes).await? && changes.error.is_none()
         };
         if is_complete {
             let folders = changes.folders;
@@ -126,12 +127,24 @@ impl Mirror {
         if matches!(self.baseline, Baseline::Empty) {
             self.baseline = Baseline::Unknown;
         } else {
-            self.update(Pass::FinalUpdate, &changes).await?;
+            self.update(Pass::FinalUpdate, Pass::FinalReplace, &changes).await?;
         }
         self.sender.send(Pass::Final, None).await?;
         let checkpoint = Checkpoint { synced_at, mapped, folders: changes.folders };
         self.baseline = Baseline::Since(checkpoint.clone());
         Ok(checkpoint)
+    }
+
+    /// Waits until the files of a fresh clone are older than the margin. Otherwise the round after
+    /// the first would compare all of them again. `cp` changes the top folder last.
+    pub(crate) async fn wait_for_margin(&self) {
+        let Ok(top) = tokio::fs::metadata(&self.sender.source).await else { return };
+        let next_second = u64::try_from(top.ctime()).unwrap_or(0) + 1;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let wait = (Duration::from_secs(next_second) + self.ctime_margin).saturating_sub(now);
+        if !matches!(self.baseline, Baseline::Since(_)) {
+            tokio::time::sleep(wait.min(self.ctime_margin)).await;
+        }
     }
 
     /// Returns the changes since the baseline, and the inodes that are mapped now.
@@ -149,11 +162,15 @@ impl Mirror {
     }
 
     /// Returns whether all changed files that still exist were copied.
-    async fn update(&self, pass: Pass, changes: &Changes) -> Result<bool, Error> {
-        if changes.is_empty {
-            return Ok(true);
+    async fn update(&self, dense: Pass, sparse: Pass, changes: &Changes) -> Result<bool, Error> {
+        let mut is_complete = true;
+        if let Some(list) = &changes.dense {
+            self.sender.unlink(list).await?;
+            is_complete &= self.sender.send(dense, Some(list)).await?;
         }
-        self.sender.unlink(&changes.list).await?;
-        self.sender.send(pass, Some(&changes.list)).await
+        if let Some(list) = &changes.sparse {
+            is_complete &= self.sender.send(sparse, Some(list)).await?;
+        }
+        Ok(is_complete)
     }
 }

@@ -29,20 +29,22 @@ const PARTIAL: i32 = 23;
 /// Exit code of rsync: some files vanished.
 const VANISHED: i32 = 24;
 
-/// Links, owners, modes, times in nanoseconds, devices, hard links, ACLs, attributes and holes.
-const PRESERVE: [&str; 3] = ["-logptDHAXS", "--numeric-ids", "--modify-window=-1"];
+/// Links, owners, modes, times in nanoseconds, devices, hard links, ACLs and attributes.
+const PRESERVE: [&str; 3] = ["-logptDHAX", "--numeric-ids", "--modify-window=-1"];
 /// The protocol features of the sender, as rsync 3.2.7 announces them. Later versions have them
 /// too. The receiver chooses from these and tells the sender.
 const FEATURES: &str = "-e.iLsfxCIvu";
 /// Moves the stream from the standard output to descriptor 3, and progress to the error output.
-const SENDER: &str = r#"exec rsync "$@" 3>&1 1>&2"#;
+/// The remote shell opens `/dev/null` for its background job, and an empty file is enough.
+const SENDER: &str = r#": > /dev/null; exec rsync "$@" 3>&1 1>&2"#;
 /// A remote shell that ignores its arguments and relays to descriptor 3.
 const REMOTE_SHELL: &str = "--rsh=sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'";
 /// Reads paths up to an empty one, and removes those that are hard links. The peer's paths only
-/// filter the result of `find`; no program opens them.
+/// filter the result of `find`; no program opens them. `/tmp` is in memory, so the list is limited
+/// to 1 GiB, and `sed` to 256 MiB for an endless path.
 const UNLINK: &str = "set -e; cd /volume
 find . ! -type d -links +1 -fprint0 /tmp/linked
-sed -z '/^$/q' > /tmp/listed
+(trap '' XFSZ; ulimit -f 2097152; ulimit -v 262144; sed -z '/^$/q' > /tmp/listed)
 grep -zq '^$' /tmp/listed || { echo 'the list of files is truncated' >&2; exit 1; }
 [ -s /tmp/linked ] || exit 0
 sort -z -o /tmp/linked /tmp/linked
@@ -68,6 +70,10 @@ pub enum Pass {
     FinalUpdate = 5,
     /// Makes the whole tree equal, but compares content only by size and mtime.
     Final = 6,
+    /// Compares the listed sparse files by content and replaces them while writers run.
+    Replace = 7,
+    /// Like [`Pass::Replace`], after the writers have stopped.
+    FinalReplace = 8,
 }
 
 impl Pass {
@@ -80,14 +86,15 @@ impl Pass {
     /// The pass with this number, or `None` if this version does not know it.
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
-        [Self::Initial, Self::Delete, Self::Unlink, Self::Update, Self::FinalUpdate, Self::Final]
+        use Pass::{Delete, Final, FinalReplace, FinalUpdate, Initial, Replace, Unlink, Update};
+        [Initial, Delete, Unlink, Update, FinalUpdate, Final, Replace, FinalReplace]
             .into_iter()
             .find(|pass| pass.number() == number)
     }
 
     /// Whether writers run during the pass.
     const fn is_live(self) -> bool {
-        matches!(self, Self::Initial | Self::Delete | Self::Update)
+        matches!(self, Self::Initial | Self::Delete | Self::Update | Self::Replace)
     }
 
     const fn accepted_codes(self) -> &'static [i32] {
@@ -97,8 +104,10 @@ impl Pass {
     /// The arguments of rsync that both ends share.
     fn arguments(self) -> Vec<String> {
         let specific: &[&str] = match self {
-            Self::Initial | Self::Final => &["-r", "--delete"],
+            Self::Initial | Self::Final => &["-r", "--delete", "--sparse"],
             Self::Delete => &["-r", "--delete", "--existing", "--ignore-existing"],
+            Self::Replace | Self::FinalReplace => &["-dR", "--ignore-times", "--sparse", "--force"],
+            // With `--inplace --sparse`, rsync 3.2.7 keeps old data in place of trailing zeros.
             Self::Update | Self::FinalUpdate => &["-dR", "--ignore-times", "--inplace", "--force"],
             Self::Unlink => &[],
         };
@@ -109,14 +118,9 @@ impl Pass {
     /// A command that runs a shell script, at low priority while writers run.
     fn shell(self, sandbox: Sandbox, script: &str) -> Result<Command, Error> {
         crate::sandbox::find("rsync")?;
-        let mut command = sandbox.command("nice")?;
-        if self.is_live() {
-            // The idle class could starve a pass until it times out.
-            command.args(["-n", "10", "ionice", "--ignore", "-c", "best-effort", "-n", "7"]);
-        } else {
-            command.args(["-n", "0"]);
-        }
-        command.args(["sh", "-c", script, "sh"]);
+        let sandbox = if self.is_live() { sandbox.with_low_priority() } else { sandbox };
+        let mut command = sandbox.command("sh")?;
+        command.args(["-c", script, "sh"]);
         Ok(command)
     }
 }
@@ -147,8 +151,9 @@ impl Destination for Folder {
 ///
 /// [`Error::Program`] if the stream is invalid, ends early or stalls, or if a write fails.
 pub async fn receive(folder: &Path, pass: Pass, stream: DuplexStream) -> Result<(), Error> {
-    let sandbox = Sandbox::default().write(folder, "/volume").without_devices();
+    let sandbox = Sandbox::default().write(folder, "/volume");
     let is_unlink = pass == Pass::Unlink;
+    let sandbox = if is_unlink { sandbox.scratch("/tmp") } else { sandbox };
     let mut command = pass.shell(sandbox, if is_unlink { UNLINK } else { r#"exec rsync "$@""# })?;
     if !is_unlink {
         command.arg("--server").args(pass.arguments()).args([FEATURES, ".", "/volume/"]);
@@ -175,7 +180,8 @@ impl Sender {
     /// Runs a pass over the listed files, or else over the tree. Returns `false` if a file could
     /// not be copied while writers run, for example because it was truncated.
     pub(crate) async fn send(&self, pass: Pass, list: Option<&File>) -> Result<bool, Error> {
-        let mut command = pass.shell(Sandbox::default().read(&self.source, "/volume"), SENDER)?;
+        let sandbox = Sandbox::default().read(&self.source, "/volume").scratch("/dev");
+        let mut command = pass.shell(sandbox, SENDER)?;
         command.args(pass.arguments()).args([REMOTE_SHELL, "--blocking-io"]);
         command.args(["--info=progress2", "--no-human-readable"]);
         if let Some(rate) = self.rate_limit.filter(|_| pass.is_live()) {
@@ -239,7 +245,9 @@ impl Sender {
                 drop(receiver);
                 match (tokio::time::timeout(timeout(received.is_ok()), sender).await, received) {
                     (Ok(sent), received) => outcome(sent, received),
-                    (Err(timeout), received) => received.and(Err(Error::io(ACTION)(timeout.into()))),
+                    (Err(timeout), received) => {
+                        received.and(Err(Error::io(ACTION)(timeout.into())))
+                    }
                 }
             }
         }

@@ -1,6 +1,8 @@
 //! Runs a program with `bwrap`, in namespaces that show only the given folders and `/usr`.
 //!
-//! So a link in a volume cannot lead the program to other files of the host.
+//! So a link in a volume cannot lead the program to other files of the host. There is no `/dev`,
+//! because a program could change the owner or mode of the host's device nodes. Only the given
+//! folders are writable, so a link cannot lead the program to fill the memory either.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -23,6 +25,8 @@ const CAPABILITIES: [&str; 6] =
 pub(crate) struct Sandbox {
     mounts: Vec<OsString>,
     has_network: bool,
+    hides_proc: bool,
+    is_low_priority: bool,
 }
 
 impl Sandbox {
@@ -36,9 +40,21 @@ impl Sandbox {
         self.mount("--bind", source, target)
     }
 
-    /// Hides `/dev`. Its nodes belong to the host, and a program could change their owner or mode.
-    pub(crate) fn without_devices(mut self) -> Self {
-        self.mounts.extend(["--tmpfs", "/dev", "--remount-ro", "/dev"].map(OsString::from));
+    /// Adds an empty, writable folder in memory at `target`.
+    pub(crate) fn scratch(mut self, target: &str) -> Self {
+        self.mounts.extend(["--tmpfs".into(), target.into()]);
+        self
+    }
+
+    /// Leaves out `/proc`, which shows the environment of the program.
+    pub(crate) const fn without_proc(mut self) -> Self {
+        self.hides_proc = true;
+        self
+    }
+
+    /// Lowers the CPU and I/O priority of the program.
+    pub(crate) const fn with_low_priority(mut self) -> Self {
+        self.is_low_priority = true;
         self
     }
 
@@ -53,8 +69,8 @@ impl Sandbox {
         self
     }
 
-    /// The command for a program, with an empty environment and no input. The program and its
-    /// children end when the child is dropped or the daemon dies.
+    /// The command for a program, with an empty environment and no input. Start it with
+    /// [`Process::spawn`](crate::process::Process::spawn).
     pub(crate) fn command(self, program: &'static str) -> Result<Command, Error> {
         let mut command = Command::new(find("bwrap")?);
         command.args(["--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc"]);
@@ -62,11 +78,18 @@ impl Sandbox {
         command.args(["--cap-drop", "ALL"]);
         command.args(CAPABILITIES.into_iter().flat_map(|name| ["--cap-add", name]));
         command.args(SYSTEM.into_iter().flat_map(|path| ["--ro-bind-try", path, path]));
-        command.args(["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp"]);
-        // Root needs no capability to write to `/proc/sys`, and `bwrap` leaves it writable.
-        command.args(["--remount-ro", "/proc"]);
-        command.args(self.mounts).arg("--").arg(find(program)?);
-        command.env_clear().env("PATH", PATH).stdin(Stdio::null()).kill_on_drop(true);
+        if !self.hides_proc {
+            // Root needs no capability to write to `/proc/sys`, and `bwrap` leaves it writable.
+            command.args(["--proc", "/proc", "--remount-ro", "/proc"]);
+            // `/proc/1/exe` leads to the file of `bwrap` on a writable mount of the host.
+            command.args(["--tmpfs", "/proc/1", "--remount-ro", "/proc/1"]);
+        }
+        command.args(self.mounts).args(["--remount-ro", "/", "--"]);
+        if self.is_low_priority {
+            // The idle class could starve a copy until it times out.
+            command.args(["nice", "-n10", "ionice", "--ignore", "--class=best-effort", "-n7"]);
+        }
+        command.arg(find(program)?).env_clear().env("PATH", PATH).stdin(Stdio::null());
         Ok(command)
     }
 }
@@ -82,10 +105,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn sandbox_without_devices_cannot_change_the_host() {
-        let script = "test ! -w /proc/sys/kernel/core_pattern -a ! -w /usr -a ! -e /dev/null";
-        let mut command = Sandbox::default().without_devices().command("sh").unwrap();
+    async fn sandbox_has_no_writable_path_by_default() {
+        let script = "for path in / /usr /tmp /dev/null /proc/1/exe /proc/sys/kernel/core_pattern
+                      do test ! -w $path || echo $path; done";
+        let mut command = Sandbox::default().command("sh").unwrap();
 
-        assert!(command.args(["-c", script]).status().await.unwrap().success());
+        let output = command.args(["-c", script]).output().await.unwrap();
+
+        assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
     }
 }

@@ -7,12 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 
+use crate::freeze::frozen_with_events;
 use crate::process::{DISK_TIMEOUT, Process, within};
 use crate::sandbox::Sandbox;
-use crate::{Baseline, Error, Folder, Mirror, Progress, Usage, Writers};
-use crate::{changes, check_space, frozen, sync, usage};
+use crate::{Baseline, Checkpoint, Error, Folder, Mirror, Progress, Usage, Writers};
+use crate::{changes, check_space, sync, usage};
 
 /// Maximum number of rounds before the freeze.
 const MAX_PRECOPIES: usize = 3;
@@ -20,7 +21,7 @@ const MAX_PRECOPIES: usize = 3;
 /// Copies each source to its target, all as of one moment, and returns the pause of the writers.
 ///
 /// `folders` are pairs of a source and an existing, empty target on the same file system.
-/// `on_pause` gets `true` before a freeze and `false` after the thaw, also if the future is dropped.
+/// `on_pause` gets `true` before a freeze and `false` after the thaw, even on cancellation.
 ///
 /// # Errors
 ///
@@ -56,23 +57,41 @@ pub async fn snapshot(
         let target = Box::new(Folder(target.clone()));
         Mirror::new(source.clone(), target, baseline.clone(), None, progress.clone())
     };
-    copy_all(folders.iter().map(mirror).collect(), &pause).await
+    let mut mirrors: Vec<Mirror> = folders.iter().map(mirror).collect();
+    Ok(replicate(&mut mirrors, writers, limit, on_pause).await?.1)
 }
 
 async fn clone_all(folders: &[(PathBuf, PathBuf)], pause: &Pause<'_>) -> Result<Duration, Error> {
     for (source, _) in folders {
-        // The scan refuses attributes that the copy would lose.
-        changes::scan(source, None, Duration::ZERO).await?;
+        changes::check_attributes(source, Path::new("")).await?;
     }
     // A clone first writes the dirty pages of its file. Most of that can precede the freeze.
     try_join_all(folders.iter().map(|(source, _)| sync(source))).await?;
-    pause.run(try_join_all(folders.iter().map(|(source, target)| clone(source, target)))).await
+    pause
+        .run(try_join_all(folders.iter().map(|(source, target)| clone(source, target))))
+        .await
+        .map(|(_, pause)| pause)
 }
 
-async fn copy_all(mut mirrors: Vec<Mirror>, pause: &Pause<'_>) -> Result<Duration, Error> {
+/// Brings all mirrors to one moment: copies while the writers run, then freezes them for the rest.
+/// Returns the checkpoint of each mirror, and the pause. `on_pause` is as in [`snapshot`].
+///
+/// # Errors
+///
+/// [`Error::PauseExceeded`], and the errors of [`Mirror::finish`].
+pub async fn replicate(
+    mirrors: &mut [Mirror],
+    writers: &Writers,
+    limit: Duration,
+    on_pause: &(dyn Fn(bool) + Sync),
+) -> Result<(Vec<Checkpoint>, Duration), Error> {
+    let pause = Pause { writers, limit, on_pause };
+    if writers.0.is_empty() {
+        join_all(mirrors.iter().map(Mirror::wait_for_margin)).await;
+    }
     for _ in 0..MAX_PRECOPIES {
         let mut elapsed = Duration::ZERO;
-        for mirror in &mut mirrors {
+        for mirror in mirrors.iter_mut() {
             elapsed += mirror.precopy(pause.writers).await?;
         }
         if pause.writers.0.is_empty() || elapsed < pause.limit / 2 {
@@ -83,7 +102,11 @@ async fn copy_all(mut mirrors: Vec<Mirror>, pause: &Pause<'_>) -> Result<Duratio
 }
 
 /// Tries a clone between two mounts, in a temporary folder below `target`.
-async fn has_reflinks(target: &Path) -> Result<bool, Error> {
+///
+/// # Errors
+///
+/// [`Error::Io`] if that folder cannot be created.
+pub async fn has_reflinks(target: &Path) -> Result<bool, Error> {
     let prepare = || {
         let probe = tempfile::tempdir_in(target)?;
         fs::create_dir(probe.path().join("from"))?;
@@ -97,7 +120,7 @@ async fn has_reflinks(target: &Path) -> Result<bool, Error> {
 
 async fn clone(source: &Path, target: &Path) -> Result<(), Error> {
     let sandbox = Sandbox::default().read(source, "/source").write(target, "/target");
-    let mut command = sandbox.without_devices().command("cp")?;
+    let mut command = sandbox.command("cp")?;
     // With `--archive` alone, `cp` ignores attributes that it fails to copy.
     command.args(["--archive", "--preserve=xattr", "--reflink=always", "/source/.", "/target"]);
     let exit = within(DISK_TIMEOUT, "clone the volume", Process::spawn("cp", command)?.wait());
@@ -114,18 +137,7 @@ impl Pause<'_> {
     async fn run<T>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send,
-    ) -> Result<Duration, Error> {
-        (self.on_pause)(true);
-        let _resume = Resume(self.on_pause);
-        Ok(frozen(self.writers, self.limit, work).await?.1)
-    }
-}
-
-/// Reports the end of a pause when dropped.
-struct Resume<'a>(&'a (dyn Fn(bool) + Sync));
-
-impl Drop for Resume<'_> {
-    fn drop(&mut self) {
-        (self.0)(false);
+    ) -> Result<(T, Duration), Error> {
+        frozen_with_events(self.writers, self.limit, self.on_pause, work).await
     }
 }

@@ -22,9 +22,17 @@ ln -s /etc/shadow symlink; chown -h 12:34 symlink; mkfifo fifo; mknod device c 1
 truncate -s 8M sparse; echo end >> sparse; touch -d @1000000000.123456789 setuid empty
 chown 70:71 .; chmod 2750 .";
 
-pub(crate) fn sh(folder: &Path, script: &str) {
-    let status = Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap();
-    assert!(status.success(), "{script}");
+/// Runs a shell script in `folder`, and returns its output.
+pub(crate) fn sh(folder: &Path, script: &str) -> Vec<u8> {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(folder).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+pub(crate) fn new_folder(parent: &Path, name: &str) -> PathBuf {
+    let folder = parent.join(name);
+    fs::create_dir(&folder).unwrap();
+    folder
 }
 
 pub(crate) async fn until(condition: impl Fn() -> bool) {
@@ -49,8 +57,8 @@ impl Folders {
 
     pub(crate) fn below(parent: &Path) -> Self {
         let root = tempfile::tempdir_in(parent).unwrap();
-        sh(root.path(), "mkdir source target");
-        Self { source: root.path().join("source"), target: root.path().join("target"), root }
+        let [source, target] = ["source", "target"].map(|name| new_folder(root.path(), name));
+        Self { root, source, target }
     }
 
     /// Creates each kind of file and attribute in the source.

@@ -71,6 +71,27 @@ async fn frozen_when_dropped_thaws() {
 }
 
 #[tokio::test]
+async fn frozen_during_other_freeze_waits_without_using_its_limit() {
+    let [shared, other] = [freezers()[0]; 2].map(Container::idle);
+    let (writers, limit) = (shared.writers(), Duration::from_secs(1));
+    let first = frozen::<()>(&writers, DEADLINE, async {
+        frozen(&other.writers(), DEADLINE, async { Ok(()) }).await.unwrap();
+        pending().await
+    });
+    let second = async {
+        until(|| shared.is_frozen()).await;
+        frozen(&writers, limit, async { Ok(shared.is_frozen()) }).await
+    };
+    let start = std::time::Instant::now();
+
+    let (cancelled, second) = tokio::join!(tokio::time::timeout(limit * 3 / 2, first), second);
+
+    let (was_frozen, pause) = second.unwrap();
+    assert!(cancelled.is_err() && was_frozen && !shared.is_frozen());
+    assert!(start.elapsed() - pause > limit);
+}
+
+#[tokio::test]
 async fn watchdog_of_killed_or_stalled_daemon_thaws() {
     if let Some(argument) = child_argument() {
         let (pid, seconds) = argument.split_once(' ').unwrap();

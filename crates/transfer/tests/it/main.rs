@@ -2,8 +2,10 @@
 
 #![cfg(test)]
 
+mod archive;
 mod fixture;
 mod freeze;
 mod mirror;
 mod receiver;
+mod restic;
 mod snapshot;

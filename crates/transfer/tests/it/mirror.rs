@@ -16,9 +16,11 @@ use crate::fixture::{
 const NO_WRITERS: &Writers = &Writers(Vec::new());
 
 /// Name, initial files, and a change. All files have equal size and mtime before and after it.
-const CHANGES: [(&str, &str, &str); 13] = [
+const CHANGES: [(&str, &str, &str); 15] = [
     ("rewrite", "echo 1 > a", "echo 2 > a"),
-    ("zeros", "yes | head -c 64K > a", "truncate -s 0 a; truncate -s 64K a"),
+    ("zeros", "yes | head -c 64K > a", "head -c 64K /dev/zero > a"),
+    ("split-holes", "truncate -s 64K a; ln a b", "rm b; truncate -s 64K b; echo 2 1<> b"),
+    ("holes", "yes | head -c 64K > a", "truncate -s 0 a; truncate -s 64K a"),
     ("delete", "mkdir d; echo 1 > d/a; echo 2 > b", "rm -r d b"),
     ("swap-files", "echo 1 > a; echo 2 > b", "mv a t; mv b a; mv t b"),
     ("swap-folders", "mkdir -p a/d b/d; echo 1 > a/d/f; echo 2 > b/d/f", "mv a t; mv b a; mv t b"),
@@ -97,6 +99,21 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
     folders.assert_equal();
     assert_eq!(progress.bytes() - before, 1 << 20);
     assert_eq!(hot.metadata().unwrap().nlink(), 1);
+}
+
+#[tokio::test]
+async fn replicate_of_fresh_files_without_writers_reads_them_once() {
+    let (folders, progress) = (Folders::new(), Progress::default());
+    sh(&folders.source, "head -c 1M /dev/urandom > data");
+    let target = Box::new(Folder(folders.target.clone()));
+    let mirror =
+        Mirror::new(folders.source.clone(), target, Baseline::Unknown, None, progress.clone());
+    let mut mirrors = [mirror.with_ctime_margin(Duration::from_millis(500))];
+
+    swarm_transfer::replicate(&mut mirrors, NO_WRITERS, Duration::ZERO, &|_| ()).await.unwrap();
+
+    folders.assert_equal();
+    assert_eq!(progress.bytes(), 1 << 20);
 }
 
 /// Maps a file, and writes each byte of the standard input to its start.

@@ -15,7 +15,7 @@ async fn send_through_link(folders: &Folders) {
     let (mut socket, child_socket) = UnixStream::pair().unwrap();
     let child_socket = child_socket.into_std().unwrap();
     child_socket.set_nonblocking(false).unwrap();
-    let script = r#"exec rsync -logptDHAXSdRI --numeric-ids --inplace --no-implied-dirs \
+    let script = r#"exec rsync -logptDHAXdRI --numeric-ids --inplace --no-implied-dirs \
         --timeout=30 --blocking-io \
         --rsh="sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'" d/f peer:/ 3>&1 1>&2"#;
     let mut sender = Command::new("sh")

@@ -1,0 +1,258 @@
+//! The jobs on a repository. Each call of restic costs 0.5 s for the key, so jobs make few.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde_json::Value;
+
+use super::run::{self, Access, Run};
+use super::snapshot::{self, BACKUP_TAG, BYTES_TAG};
+use super::{BackupOptions, DATA, Keep, Repository, Snapshot, folder};
+use crate::sandbox::Sandbox;
+use crate::{Error, changes};
+
+/// `--force` reads every file, because a write through `mmap` can leave its times unchanged.
+const BACKUP: [&str; 4] = ["backup", "--json", "--force", "--host=swarm"];
+/// Levels between the user's address and a repository.
+const VOLUME_DEPTH: usize = 2;
+const CLUSTER_DEPTH: usize = 1;
+
+impl Repository {
+    /// Saves `folder` as `/data`, or a part of it as `/data/PATH`. Creates a missing repository.
+    ///
+    /// `on_progress` gets the number of bytes that were read so far.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the path is missing, empty or a link. [`Error::Program`] if a file
+    /// cannot be read; no snapshot stays then. [`Error::TrustedAttribute`] before any write.
+    /// Otherwise as [`Self::snapshots`].
+    pub async fn backup(
+        &self,
+        folder: &Path,
+        options: &BackupOptions<'_>,
+        on_progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<Snapshot, Error> {
+        if options.id.contains(',') {
+            return Err(Error::invalid("backup id", "it contains a comma; use another id"));
+        }
+        let target = match options.path {
+            Some(path) => folder::resolve(folder, path).await?,
+            None => DATA.into(),
+        };
+        changes::check_attributes(folder, Path::new(options.path.unwrap_or_default())).await?;
+        self.unlock_or_create(VOLUME_DEPTH).await?;
+        let rate_limit = options.rate_limit.map(|rate| rate.div_ceil(1024));
+        let run = self
+            .restic(Sandbox::default().read(folder, DATA), Access::Write(Some(options.cache)))?
+            .args(BACKUP)
+            .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
+            .args([format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{}", options.id, options.bytes)])
+            .args([target]);
+        self.save(run, options.id, on_progress).await
+    }
+
+    /// Saves one file as `/data/NAME`. Creates the repository if needed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::backup`].
+    pub async fn save_file(&self, name: &str, file: &Path) -> Result<Snapshot, Error> {
+        let sandbox = Sandbox::default().read(file, &file_path(name)?);
+        let metadata =
+            tokio::fs::metadata(file).await.map_err(Error::io("read the file to save"))?;
+        self.unlock_or_create(CLUSTER_DEPTH).await?;
+        let tag = format!("--tag={BYTES_TAG}{}", metadata.len());
+        let run = self.restic(sandbox, Access::Write(None))?.args(BACKUP).args([&tag, DATA]);
+        self.save(run, "", &|_| ()).await
+    }
+
+    async fn save(
+        &self,
+        run: Run<'_>,
+        backup: &str,
+        on_progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<Snapshot, Error> {
+        let start = SystemTime::now();
+        let mut id = None;
+        let saved = run.with_progress().lines(|line| {
+            let status: Value = serde_json::from_str(line).unwrap_or_default();
+            let bytes = status["bytes_done"].as_u64().or(status["total_bytes_processed"].as_u64());
+            bytes.into_iter().for_each(on_progress);
+            id = status["snapshot_id"].as_str().map(str::to_owned).or(id.take());
+        });
+        if let Err(error) = saved.await {
+            return Err(match self.discard(backup, start).await {
+                Err(cause) if matches!(error, Error::Program { .. }) => Error::Program {
+                    program: "restic",
+                    message: format!("{error}; an incomplete snapshot may remain: {cause}"),
+                },
+                _ => error,
+            });
+        }
+        // restic 0.14 prints only a prefix of the id.
+        let id = id.ok_or_else(|| unexpected("backup"))?;
+        self.list(Some(&id)).await?.pop().ok_or_else(|| unexpected("snapshots"))
+    }
+
+    /// Removes the snapshot of a failed backup. restic is killed at the first unreadable file, but
+    /// it may have saved a snapshot by then.
+    async fn discard(&self, backup: &str, start: SystemTime) -> Result<(), Error> {
+        let mut snapshots = self.list(None).await?;
+        let period = start..=SystemTime::now();
+        snapshots.retain(|snapshot| snapshot.backup == backup && period.contains(&snapshot.time));
+        if snapshots.is_empty() {
+            return Ok(());
+        }
+        self.unlock().await?;
+        let run = self.restic(Sandbox::default(), Access::Write(None))?.args(["forget"]);
+        run.args(snapshots.iter().map(|snapshot| &snapshot.id)).short().finish().await
+    }
+
+    /// Removes the snapshots that `keep` does not keep, and the data that only they use.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if `keep` has no rule. Otherwise as [`Self::check`].
+    pub async fn forget(&self, keep: &Keep, cache: &Path) -> Result<(), Error> {
+        let rules = keep.arguments();
+        if rules.is_empty() {
+            return Err(Error::invalid("retention", "it keeps no snapshot; set at least one rule"));
+        }
+        self.unlock().await?;
+        let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
+        run.args(["forget", "--prune", "--group-by=paths"]).args(rules).finish().await
+    }
+
+    /// Checks the structure of the repository, and reads a random 5 % of its data.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoRepository`] before the first backup. Otherwise as [`Self::snapshots`].
+    pub async fn check(&self, cache: &Path) -> Result<(), Error> {
+        self.unlock().await?;
+        let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
+        run.args(["check", "--read-data-subset=5%"]).finish().await
+    }
+
+    /// Lists the snapshots, oldest first, and none if the repository does not exist. Takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::WrongPassword`], [`Error::Damaged`], or [`Error::Unreachable`] within 30 s.
+    pub async fn snapshots(&self) -> Result<Vec<Snapshot>, Error> {
+        match self.list(None).await {
+            Err(Error::NoRepository { .. }) => Ok(Vec::new()),
+            listed => listed,
+        }
+    }
+
+    async fn list(&self, id: Option<&str>) -> Result<Vec<Snapshot>, Error> {
+        self.check_folder().await?;
+        let mut snapshots = None;
+        let run = self.restic(Sandbox::default(), Access::Read)?.args(["snapshots", "--json"]);
+        let on_line = |line: &str| snapshots = snapshot::parse_list(line).or(snapshots.take());
+        run.args(id).short().lines(on_line).await?;
+        snapshots.ok_or_else(|| unexpected("snapshots"))
+    }
+
+    /// Restores a snapshot into the empty `folder`, which also gets the saved owner and mode.
+    ///
+    /// Takes no lock, and does not sync the files. restic before 0.15 fills holes with zeros.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the folder is not empty. [`Error::NoSnapshot`] if the id is not that
+    /// of a volume's snapshot. [`Error::Program`] if a file cannot be written. Otherwise as
+    /// [`Self::check`]. The folder may then hold a part of the files.
+    pub async fn restore(&self, snapshot: &str, folder: &Path) -> Result<(), Error> {
+        crate::archive::require_empty(folder).await?;
+        self.require_volume(snapshot).await?;
+        let sparse = run::restores_holes(self).await?.then_some("--sparse");
+        let run = self.restic(Sandbox::default().write(folder, DATA), Access::Read)?;
+        run.args(["restore", "--target=/", snapshot]).args(sparse).finish().await
+    }
+
+    /// Requires `/data` as the only top folder. Other files would be restored into the memory of
+    /// the sandbox, and the volume would stay empty.
+    async fn require_volume(&self, snapshot: &str) -> Result<(), Error> {
+        require_id(snapshot)?;
+        self.check_folder().await?;
+        let (mut has_data, mut has_other) = (false, false);
+        let run = self.restic(Sandbox::default(), Access::Read)?;
+        let listed = run.args(["ls", "--json", snapshot, "/"]).lines(|line| {
+            let entry: Value = serde_json::from_str(line).unwrap_or_default();
+            let is_data = entry["path"] == DATA && entry["type"] == "dir";
+            has_data |= is_data;
+            has_other |= !is_data && entry["path"].is_string();
+        });
+        listed.await?;
+        if has_data && !has_other {
+            return Ok(());
+        }
+        let reason = format!("{snapshot} is missing or is not a backup of {DATA}; choose another");
+        Err(Error::NoSnapshot { reason })
+    }
+
+    /// Writes the file that [`Self::save_file`] saved to `to`, and syncs it. A new file gets mode
+    /// 0600.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Program`] if the snapshot or the file does not exist. Otherwise as
+    /// [`Self::check`]. `to` may then be incomplete.
+    pub async fn load_file(&self, snapshot: &str, name: &str, to: &Path) -> Result<(), Error> {
+        require_id(snapshot)?;
+        let path = file_path(name)?;
+        self.check_folder().await?;
+        let to = to.to_owned();
+        let opened = folder::blocking(move || {
+            let file =
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(to)?;
+            Ok((file.try_clone()?, file))
+        });
+        let (output, file) = opened.await.map_err(Error::io("create the restored file"))?;
+        let run = self.restic(Sandbox::default(), Access::Read)?;
+        run.args(["dump", snapshot, &path]).output_to(output).finish().await?;
+        folder::blocking(move || file.sync_all()).await.map_err(Error::io("sync the restored file"))
+    }
+
+    /// Removes all locks. restic finds stale locks by pid, which is the same in each sandbox.
+    async fn unlock(&self) -> Result<(), Error> {
+        self.check_folder().await?;
+        let run = self.restic(Sandbox::default(), Access::Write(None))?;
+        run.args(["unlock", "--remove-all"]).short().finish().await
+    }
+
+    async fn unlock_or_create(&self, depth: usize) -> Result<(), Error> {
+        match self.unlock().await {
+            Err(Error::NoRepository { .. }) => {
+                self.create_folder(depth).await?;
+                // No short limit: a kill between the key and the config leaves a broken repository.
+                self.restic(Sandbox::default(), Access::Write(None))?.args(["init"]).finish().await
+            }
+            unlocked => unlocked,
+        }
+    }
+}
+
+fn require_id(snapshot: &str) -> Result<(), Error> {
+    if snapshot.len() == 64 && snapshot.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Ok(());
+    }
+    Err(Error::NoSnapshot { reason: format!("{snapshot:?} is not a full id; give all 64 digits") })
+}
+
+fn file_path(name: &str) -> Result<String, Error> {
+    if ["", ".", ".."].contains(&name) || name.contains('/') {
+        return Err(Error::invalid("file name", format!("{name:?} is a path; give a plain name")));
+    }
+    Ok(format!("{DATA}/{name}"))
+}
+
+fn unexpected(command: &str) -> Error {
+    let message = format!("unexpected output of `restic {command}`; use restic 0.14 or later");
+    Error::Program { program: "restic", message }
+}

@@ -1,0 +1,272 @@
+//! Backups with restic. Most tests start from a repository with a key that is cheap to open.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use swarm_transfer::Error;
+use swarm_transfer::restic::{BackupOptions, Keep, Repository, Root, Snapshot};
+use tempfile::{TempDir, tempdir};
+use tokio::sync::Notify;
+
+use crate::fixture::{Folders, new_folder, sh};
+
+const SECRET: &[u8] = b"RESTIC_PASSWORD=hunter2";
+
+struct Fixture {
+    folders: Folders,
+    cache: PathBuf,
+    root: Root,
+    repository: Repository,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let folders = Folders::new();
+        let [cache, root] = ["cache", "root"].map(|name| new_folder(folders.root.path(), name));
+        sh(&folders.source, "mkdir dump; echo rows > dump/db.sql; chown -R 70 dump");
+        folders.fill();
+        let root = Root::parse(root.to_str().unwrap(), SECRET).unwrap();
+        Self { repository: root.volume("pg"), folders, cache, root }
+    }
+
+    fn with_repository() -> Self {
+        let fixture = Self::new();
+        fs::create_dir_all(fixture.repository.address()).unwrap();
+        sh(fixture.repository.address().as_ref(), include_str!("empty-repository.sh"));
+        fixture
+    }
+
+    async fn assert_restores_all(&self, snapshot: &Snapshot) {
+        let target = &self.folders.target;
+        self.repository.restore(&snapshot.id, target).await.unwrap();
+        // restic before 0.15 fills holes.
+        let dig = "fallocate --dig-holes sparse; touch -r ../source/sparse sparse";
+        sh(target, &format!("restic restore --help | grep -q -e --sparse || {{ {dig}; }}"));
+        self.folders.assert_equal();
+    }
+
+    fn options<'a>(&'a self, id: &'a str, path: Option<&'a str>) -> BackupOptions<'a> {
+        BackupOptions { id, path, bytes: 42, rate_limit: None, cache: &self.cache }
+    }
+
+    async fn backup(&self, id: &str, path: Option<&str>) -> Result<Snapshot, Error> {
+        self.repository.backup(&self.folders.source, &self.options(id, path), &|_| ()).await
+    }
+
+    async fn restore(&self, snapshot: &Snapshot) -> Result<TempDir, Error> {
+        let copy = tempdir().unwrap();
+        self.repository.restore(&snapshot.id, copy.path()).await.map(|()| copy)
+    }
+
+    fn count(&self, folder: &str) -> usize {
+        fs::read_dir(format!("{}/{folder}", self.repository.address())).unwrap().count()
+    }
+}
+
+#[tokio::test]
+async fn restore_keeps_attributes_and_fails_on_wrong_password_or_damage() {
+    let fixture = Fixture::with_repository();
+
+    let snapshot = fixture.backup("b1", None).await.unwrap();
+
+    assert_eq!((snapshot.backup.as_str(), &snapshot.path, snapshot.bytes), ("b1", &None, 42));
+    fixture.assert_restores_all(&snapshot).await;
+
+    let other_password = fixture.root.volume("other").env_file();
+    let thief = Repository::new(fixture.repository.address().into(), &other_password).unwrap();
+    let refused =
+        thief.backup(&fixture.folders.source, &fixture.options("b2", None), &|_| ()).await;
+    assert!(matches!(refused, Err(Error::WrongPassword { .. })), "{refused:?}");
+    assert_eq!(fixture.count("keys"), 1);
+
+    sh(fixture.repository.address().as_ref(), "rm data/*/*");
+    let checked = fixture.repository.check(&fixture.cache).await;
+    assert!(matches!(checked, Err(Error::Damaged { .. })), "{checked:?}");
+    let restored = fixture.restore(&snapshot).await;
+    assert!(matches!(restored, Err(Error::Damaged { .. })), "{restored:?}");
+    sh(fixture.repository.address().as_ref(), "echo x >> snapshots/$(ls snapshots)");
+    let listed = fixture.repository.snapshots().await;
+    assert!(matches!(listed, Err(Error::Damaged { .. })), "{listed:?}");
+}
+
+#[tokio::test]
+async fn forget_after_killed_backup_keeps_last_of_each_path() {
+    let fixture = Fixture::with_repository();
+    let whole = fixture.backup("b1", None).await.unwrap();
+    fixture.backup("b2", Some("dump")).await.unwrap();
+    let dump = fixture.backup("b3", Some("./dump/")).await.unwrap();
+    sh(&fixture.folders.source, "head -c 1M /dev/urandom > large");
+    let slow = BackupOptions { rate_limit: Some(10_000), ..fixture.options("b4", None) };
+    let started = Notify::new();
+    let on_progress = |_| started.notify_one();
+    let (repository, volume) = (&fixture.repository, &fixture.folders.source);
+    tokio::select! {
+        ended = repository.backup(volume, &slow, &on_progress) => panic!("{ended:?}"),
+        () = started.notified() => assert_eq!(fixture.count("locks"), 1),
+    }
+
+    fixture.repository.forget(&Keep { last: 1, ..Keep::default() }, &fixture.cache).await.unwrap();
+
+    assert_eq!(fixture.repository.snapshots().await.unwrap(), [whole, dump.clone()]);
+    assert_eq!(dump.path.as_deref(), Some("dump"));
+    let copy = fixture.restore(&dump).await.unwrap();
+    let files = sh(copy.path(), "find . -printf '%p %U\n'");
+    assert_eq!(files, b". 70\n./dump 70\n./dump/db.sql 70\n");
+}
+
+#[tokio::test]
+async fn backup_unreadable_file_leaves_no_snapshot() {
+    let fixture = Fixture::with_repository();
+    // Even root cannot open a path of over 4096 bytes.
+    sh(&fixture.folders.source, "mkdir -p $(for i in $(seq 20); do printf '%0250d/' 0; done)");
+
+    let error = fixture.backup("b1", None).await.unwrap_err().to_string();
+
+    assert!(error.contains("cannot save all files"), "{error}");
+    assert_eq!(fixture.count("snapshots"), 0);
+}
+
+#[tokio::test]
+async fn backup_bad_path_is_refused() {
+    let fixture = Fixture::new();
+    sh(&fixture.folders.source, "ln -s /etc up");
+    for path in ["", ".", "/etc", "../source", "missing", "empty", "acl", "up", "up/ssl"] {
+        let refused = fixture.backup("b1", Some(path)).await;
+
+        assert!(matches!(refused, Err(Error::Invalid { .. })), "{path}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn backup_of_trusted_attribute_is_refused_only_within_its_path() {
+    let fixture = Fixture::with_repository();
+    fixture.folders.set_attribute("deep/er", "trusted.overlay.opaque", b"y");
+
+    for path in [None, Some("deep")] {
+        let refused = fixture.backup("b1", path).await;
+
+        assert!(matches!(refused, Err(Error::TrustedAttribute { .. })), "{refused:?}");
+    }
+    fixture.backup("b1", Some("dump")).await.unwrap();
+}
+
+#[tokio::test]
+async fn backup_missing_root_folder_creates_nothing() {
+    let fixture = Fixture::new();
+    let root = fixture.folders.root.path().join("root");
+    fs::remove_dir(&root).unwrap();
+
+    let saved = fixture.backup("b1", None).await;
+    let listed = fixture.root.cluster().snapshots().await;
+
+    assert!(matches!(saved, Err(Error::Unreachable { .. })), "{saved:?}");
+    assert!(matches!(listed, Err(Error::Unreachable { .. })), "{listed:?}");
+    assert!(!root.exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshots_silent_server_times_out() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let root = Root::parse(&format!("rest:http://{}/", server.local_addr().unwrap()), SECRET);
+
+    let error = root.unwrap().cluster().snapshots().await.unwrap_err().to_string();
+
+    assert!(error.contains("no answer within 30 s"), "{error}");
+}
+
+#[test]
+fn volume_password_equals_that_of_openssl() {
+    let script = "printf %s volumes/pg | openssl dgst -sha256 -hmac hunter2 -r | head -c 64";
+    let password = String::from_utf8(sh("/".as_ref(), script)).unwrap();
+
+    let env_file = Root::parse("/backups", SECRET).unwrap().volume("pg").env_file();
+
+    assert_eq!(env_file, format!("RESTIC_PASSWORD='{password}'\n").as_bytes());
+}
+
+#[tokio::test]
+async fn save_file_creates_repository_and_load_file_returns_bytes() {
+    let fixture = Fixture::new();
+    let (cluster, copy) = (fixture.root.cluster(), fixture.folders.root.path().join("copy"));
+    assert_eq!(cluster.snapshots().await.unwrap(), []);
+
+    let snapshot = cluster.save_file("state", &fixture.folders.source.join("link")).await.unwrap();
+    cluster.load_file(&snapshot.id, "state", &copy).await.unwrap();
+
+    assert_eq!(fs::read(copy).unwrap(), b"data\n");
+}
+
+#[test]
+fn futures_are_send() {
+    fn assert_send(_: impl Future + Send) {}
+    let Fixture { repository, folders: Folders { source: volume, .. }, cache, .. } =
+        &Fixture::new();
+    let options = BackupOptions { id: "", path: None, bytes: 0, rate_limit: None, cache };
+
+    assert_send(async {
+        repository.backup(volume, &options, &|_| ()).await?;
+        repository.forget(&Keep::default(), cache).await?;
+        repository.check(cache).await?;
+        repository.snapshots().await?;
+        repository.restore("", volume).await?;
+        repository.save_file("", volume).await?;
+        repository.load_file("", "", volume).await?;
+        swarm_transfer::archive::export(volume, tokio::io::sink()).await?;
+        swarm_transfer::archive::import(volume, tokio::io::empty()).await
+    });
+}
+
+/// Starts an S3 server with the keys `swarm` and `s3-secret`, and returns its port.
+async fn start_seaweedfs(folder: PathBuf) -> (tokio::process::Child, u16) {
+    let mut weed = tokio::process::Command::new("weed");
+    weed.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3"]);
+    weed.args(["-s3.port.iceberg=0", "-master.volumeSizeLimitMB=16", "-volume.max=50"]);
+    let services = ["s3", "master", "volume", "filer"];
+    let ports = services.map(|_| [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()));
+    let ports = ports.map(|pair| pair.map(|listener| listener.local_addr().unwrap().port()));
+    for (service, [http, grpc]) in services.into_iter().zip(ports) {
+        weed.args([format!("-{service}.port={http}"), format!("-{service}.port.grpc={grpc}")]);
+    }
+    weed.env("AWS_ACCESS_KEY_ID", "swarm").env("AWS_SECRET_ACCESS_KEY", "s3-secret");
+    weed.current_dir(folder).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+    let (child, port) = (weed.spawn().unwrap(), ports[0][0]);
+    let listening = async {
+        let mut poll = tokio::time::interval(Duration::from_millis(100));
+        while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+            poll.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), listening).await.unwrap();
+    (child, port)
+}
+
+#[tokio::test]
+#[ignore = "needs `weed` of seaweedfs on PATH"]
+async fn s3_server_round_trip_succeeds_and_wrong_key_fails() {
+    let mut fixture = Fixture::new();
+    let (mut server, port) = start_seaweedfs(new_folder(fixture.folders.root.path(), "s3")).await;
+    let root = |key: &str| {
+        let secret =
+            format!("RESTIC_PASSWORD=p4ss\nAWS_ACCESS_KEY_ID=swarm\nAWS_SECRET_ACCESS_KEY={key}");
+        Root::parse(&format!("s3:http://localhost:{port}/backups"), secret.as_bytes()).unwrap()
+    };
+    fixture.repository = root("s3-secret").volume("pg");
+    assert_eq!(fixture.repository.snapshots().await.unwrap(), []);
+
+    fixture.backup("b1", None).await.unwrap();
+    let snapshot = fixture.backup("b2", None).await.unwrap();
+    fixture.repository.forget(&Keep { last: 1, ..Keep::default() }, &fixture.cache).await.unwrap();
+    fixture.repository.check(&fixture.cache).await.unwrap();
+
+    fixture.assert_restores_all(&snapshot).await;
+    assert_eq!(fixture.repository.snapshots().await.unwrap(), [snapshot]);
+    assert_eq!(root("s3-secret").cluster().snapshots().await.unwrap(), []);
+    let refused = root("wrong").volume("pg").snapshots().await;
+    assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+    server.kill().await.unwrap();
+    let refused = fixture.backup("b3", None).await;
+    assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+}
