@@ -18,7 +18,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 24] = [
+const BOXED: [&str; 25] = [
     "Change.change.assign_task",
     "Change.change.create_cluster",
     "Change.change.create_config",
@@ -38,6 +38,7 @@ const BOXED: [&str; 24] = [
     "RollbackService.status",
     "SetEndpoint.endpoint",
     "SetUpdateStatus.status",
+    "SetVolumeActivity.activity",
     "Task.template.own",
     "TaskRuntime.runtime.container",
     "UpdateConfigObject.spec",

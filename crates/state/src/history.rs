@@ -199,6 +199,8 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 root_ca: RootCa::default(),
                 data_path_keys: Vec::new(),
                 unlock_key: Sensitive::default(),
+                backup_key: None,
+                backup_status: None,
                 removed_nodes: Vec::new(),
                 ..Cluster::clone(it)
             };

@@ -18,6 +18,7 @@ use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, JobStatus, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, Task, TaskStatus};
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
+use crate::object::volume_operation::{OperationProgress, VolumeActivity};
 use crate::spec::Annotations;
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::network::IpamConfig;
@@ -26,8 +27,8 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    ClusterId, ConfigId, ID_LEN, NetworkId, NodeId, Origin, Reason, RequestId, SecretId, ServiceId,
-    SessionId, TaskId, TaskState, Timestamp, VolumeId,
+    ClusterId, ConfigId, ID_LEN, NetworkId, NodeId, OperationId, Origin, Reason, RequestId,
+    SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, VolumeId,
 };
 
 /// One entry of the log.
@@ -319,6 +320,12 @@ pub enum Change {
     },
     /// An assigned task gets the volumes that its image declares.
     AddTaskVolumes(TaskId, Vec<VolumeMount>),
+    /// A user or a deploy replaces the labels of a volume.
+    SetVolumeLabels(VolumeId, BTreeMap<String, String>),
+    /// An operation on a volume starts, enters its next phase, or ends.
+    SetVolumeActivity(VolumeId, Box<VolumeActivity>),
+    /// A node reports how far an operation has come. Ignored if the operation has ended.
+    ReportVolumeProgress(VolumeId, OperationId, OperationProgress),
 }
 
 /// Part of [`Change::OpenSession`].

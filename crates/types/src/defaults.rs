@@ -172,6 +172,7 @@ impl Default for ClusterSpec {
             ca: CaConfig::default(),
             default_log_driver: None,
             autolock: false,
+            backup: None,
         }
     }
 }

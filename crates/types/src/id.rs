@@ -115,6 +115,8 @@ ids! {
     VolumeId;
     /// A copy of a volume on a node.
     CopyId;
+    /// An operation on volumes, such as a move or a backup.
+    OperationId;
     /// A node's session with a manager; a newer one supersedes it.
     SessionId;
     /// A mutating call; retries of the call carry the same one.

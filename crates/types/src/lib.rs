@@ -30,6 +30,7 @@ mod time;
 pub mod unsupported;
 pub mod update;
 pub mod validate;
+pub mod volume_policy;
 
 pub use change::{
     AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL, NewTemplate,
@@ -38,7 +39,7 @@ pub use change::{
 pub use history::{Origin, PastChange};
 pub use id::{
     ClusterId, ConfigId, CopyId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId, NodeId,
-    RequestId, SecretId, ServiceId, SessionId, TaskId, VolumeId,
+    OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, VolumeId,
 };
 pub use object::Meta;
 pub use object::cluster::Cluster;

@@ -61,6 +61,9 @@ pub enum Reason {
     Restarted,
     /// A container waited too long for its attachment to a network.
     AttachTimeout,
+    /// An operation on a volume starts, goes on, or ends. A task that stops for it is replaced under
+    /// every restart policy.
+    VolumeOperation,
 }
 
 impl fmt::Display for Reason {
@@ -94,6 +97,7 @@ impl fmt::Display for Reason {
             Self::Uneven => "another node has fewer tasks",
             Self::Restarted => "a user restarts the task",
             Self::AttachTimeout => "its container does not wait any longer",
+            Self::VolumeOperation => "an operation on a volume needs it",
         })
     }
 }

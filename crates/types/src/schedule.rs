@@ -76,13 +76,22 @@ impl Schedule {
             let other = LABELS.into_iter().find(|label| labels.contains_key(*label));
             return other.map_or(Ok(None), |label| Err(InvalidSchedule::Missing(label)));
         };
-        let zone = labels.get(TIME_ZONE_LABEL).map_or("UTC", String::as_str);
         let overlap = match labels.get(OVERLAP_LABEL).map(String::as_str) {
             None | Some("skip") => Overlap::Skip,
             Some("queue") => Overlap::Queue,
             Some("replace") => Overlap::Replace,
             Some(other) => return Err(InvalidSchedule::Overlap(other.to_owned())),
         };
+        Self::new(line, labels.get(TIME_ZONE_LABEL).map(String::as_str), overlap).map(Some)
+    }
+
+    /// Reads a cron line for a time zone; `None` means UTC.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidSchedule`] for the line or the zone.
+    pub fn new(line: &str, zone: Option<&str>, overlap: Overlap) -> Result<Self, InvalidSchedule> {
+        let zone = zone.unwrap_or("UTC");
         // As in cron: of the hours that a change of the clocks repeats or leaves out, one run is left.
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -90,13 +99,13 @@ impl Schedule {
             .fixed_time_rule(FixedTimeRule::NoWildcard);
         let cron = parser.build().parse(line).map_err(|error| {
             let why = error.to_string().trim_end_matches('.').to_owned();
-            InvalidSchedule::Line { line: line.clone(), why }
+            InvalidSchedule::Line { line: line.to_owned(), why }
         })?;
         // Part of this program, so that all managers know the same ones.
         let zone = TimeZoneDatabase::bundled()
             .get(zone)
             .map_err(|_| InvalidSchedule::TimeZone(zone.to_owned()))?;
-        Ok(Some(Self { overlap, cron, zone }))
+        Ok(Self { overlap, cron, zone })
     }
 
     /// The first run after that time; `None` for a date that never comes, such as 30 February.

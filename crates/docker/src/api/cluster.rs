@@ -115,6 +115,7 @@ pub(crate) async fn update(State(api): Shared, query: Query, body: Json) -> Outc
     spec.node_stop_grace = cluster.spec.node_stop_grace;
     spec.network_key_period = cluster.spec.network_key_period;
     spec.rebalance = cluster.spec.rebalance;
+    spec.backup.clone_from(&cluster.spec.backup);
     if spec != cluster.spec {
         cluster.meta.spec_version = version;
         api.client.update_cluster(&cluster, &spec).await?;

@@ -22,6 +22,7 @@ pub(crate) fn cluster(spec: &Object<'_>) -> Result<ClusterSpec, ReadError> {
         node_stop_grace: default.node_stop_grace,
         network_key_period: default.network_key_period,
         rebalance: default.rebalance,
+        backup: default.backup,
         ca: ca(&spec.object("CAConfig")?)?,
         default_log_driver: driver(&spec.object("TaskDefaults")?, "LogDriver")?,
         autolock: spec.object("EncryptionConfig")?.flag("AutoLockManagers")?,

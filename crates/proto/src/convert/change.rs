@@ -112,6 +112,11 @@ changes! {
         RenameSecret RenameSecret "rename_secret" { secret: id, annotations: need }
         RenameConfig RenameConfig "rename_config" { config: id, annotations: need }
         AddTaskVolumes AddTaskVolumes "add_task_volumes" { task: id, volumes: list }
+        SetVolumeLabels SetVolumeLabels "set_volume_labels" { volume: id, labels: same }
+        SetVolumeActivity SetVolumeActivity "set_volume_activity" { volume: id, activity: boxed }
+        ReportVolumeProgress ReportVolumeProgress "report_volume_progress" {
+            volume: id, operation: id, progress: need
+        }
     }
     named {
         SetDesired "set_desired" { task = task: id, desired = desired: word, reason = reason: word }

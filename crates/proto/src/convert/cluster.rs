@@ -1,12 +1,15 @@
 //! The cluster, with its keys and without.
 
-use swarm_types::object::cluster::{DataPathKey, RemovedNode, RootCa, RootRotation};
-use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa, RaftConfig};
+use swarm_types::object::cluster::{
+    Attempt, ClusterBackupStatus, DataPathKey, RemovedNode, RootCa, RootRotation, SavedBackup,
+};
+use swarm_types::spec::cluster::{BackupConfig, CaConfig, ClusterSpec, ExternalCa, RaftConfig};
 use swarm_types::{Cluster, Sensitive};
 
 use crate::codec::{addrs, id, mirror, need, small};
 use crate::v1;
 
+mirror!(BackupConfig { repository: same, secret: same });
 mirror!(ClusterSpec {
     annotations: need,
     task_history_limit: same,
@@ -15,6 +18,7 @@ mirror!(ClusterSpec {
     ca: need,
     default_log_driver: maybe,
     autolock: same,
+    backup: maybe,
 } as {
     heartbeat_period_ns = heartbeat_period: span,
     node_stop_grace_ns = node_stop_grace: span,
@@ -49,8 +53,17 @@ mirror!(Cluster {
     data_path_keys: list,
     key_clock: same,
     unlock_key: need,
+    backup_key: maybe,
+    backup_status: maybe,
     removed_nodes: list,
 });
+mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
+mirror!(SavedBackup {
+    snapshot: same,
+    content_hash: same,
+    keys_hash: same,
+} as { taken_at_ns = taken_at: time });
+mirror!(Attempt { error: same, keys_hash: same } as { ended_at_ns = ended_at: time });
 mirror!(RootCa {
     cert: same,
     key: need,
@@ -84,6 +97,8 @@ impl From<&Cluster> for v1::ClusterView {
             data_path_port: small::enc(&it.data_path_port),
             // Takes reading certificates, which managers do.
             tls: None,
+            // Depends on the time and on other objects.
+            backup: None,
         }
     }
 }

@@ -18,3 +18,4 @@ mod service;
 pub(crate) mod task;
 mod task_spec;
 mod volume;
+mod volume_operation;

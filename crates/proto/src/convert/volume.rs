@@ -25,6 +25,7 @@ mirror!(Volume {
     removed_hostname: same,
     generation: same,
     copy: need,
+    activity: filled,
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
 mirror!(RequiredCopy { volume: id, generation: same, copy: need });

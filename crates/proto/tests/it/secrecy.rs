@@ -22,6 +22,7 @@ fn least<T: crate::draw::Draw>() -> T {
 fn cluster() -> Cluster {
     let mut cluster: Cluster = least();
     cluster.unlock_key = secret();
+    cluster.backup_key = Some(secret());
     cluster.root_ca.key = secret();
     cluster.root_ca.worker_token = secret();
     cluster.root_ca.manager_token = secret();

@@ -14,6 +14,7 @@ mod session;
 mod slot;
 mod task;
 mod volume;
+mod volume_operation;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -268,6 +269,11 @@ impl Txn {
                 self.report_volumes(*node, *session, volumes)
             }
             Change::AddTaskVolumes(task, mounts) => self.add_task_volumes(*task, mounts),
+            Change::SetVolumeLabels(id, labels) => self.set_volume_labels(*id, labels),
+            Change::SetVolumeActivity(id, activity) => self.set_volume_activity(*id, activity),
+            Change::ReportVolumeProgress(id, operation, progress) => {
+                self.report_volume_progress(*id, *operation, *progress)
+            }
         }
     }
 }

@@ -49,7 +49,7 @@ impl Txn {
             let node = Node { session: None, status, unreported_since: self.index, ..node };
             self.update(node, Writer::Planner)?;
         }
-        Ok(())
+        self.forget_volume_operations()
     }
 
     pub(super) fn node_down(

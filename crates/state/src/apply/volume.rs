@@ -6,6 +6,7 @@ use std::sync::Arc;
 use swarm_types::object::volume::{
     CurrentCopy, ReportedVolume, TaskVolume, VolumeMount, VolumeScope,
 };
+use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
@@ -28,6 +29,9 @@ impl Txn {
         let Some(volume) = self.tables.volume_by_name(name) else {
             return invalid(format!("volume {name} does not exist"));
         };
+        if let Some(operation) = volume.blocking_operation() {
+            return invalid(format!("volume {name} waits for its {}", operation.kind.as_str()));
+        }
         let mut volume = Volume::clone(volume);
         match self.tables.volume_node(&volume) {
             _ if volume.scope == VolumeScope::PerNode => return Ok(volume),
@@ -167,6 +171,7 @@ impl Txn {
         node: Option<NodeId>,
         copy: CurrentCopy,
     ) -> Result<Volume, Refusal> {
+        old.busy_reason().map_or(Ok(()), invalid)?;
         if let Some(node) = node {
             self.need::<Node>(node)?;
         }
@@ -174,11 +179,16 @@ impl Txn {
         let marks = reported.filter_map(|it| it.mark).filter(|mark| old.is_older_than(mark));
         let highest = marks.map(|mark| mark.generation).fold(old.generation, u64::max);
         let generation = highest.saturating_add(1);
-        Ok(Volume { node, copy, generation, removed_hostname: String::new(), ..old.clone() })
+        // These copies have the data of the old generation, which may now be their only trace.
+        let activity =
+            VolumeActivity { standby: None, moved_from: Vec::new(), ..old.activity.clone() };
+        let removed_hostname = String::new();
+        Ok(Volume { node, copy, generation, removed_hostname, activity, ..old.clone() })
     }
 
     pub(super) fn remove_volume(&mut self, id: VolumeId) -> Result<(), Refusal> {
         let volume = self.need::<Volume>(id)?;
+        volume.busy_reason().map_or(Ok(()), invalid)?;
         if let Some(task) = self.tables.tasks_mounting(volume.name()).find(|task| task.wanted()) {
             return Err(in_use(id, task));
         }

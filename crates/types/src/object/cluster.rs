@@ -38,6 +38,10 @@ pub struct Cluster {
     pub key_clock: u64,
     /// Key that unlocks managers; empty without autolock.
     pub unlock_key: Sensitive,
+    /// Key that seals the cluster's backups in the repository; `None` before the first setup.
+    pub backup_key: Option<Sensitive>,
+    /// Results of these backups; `None` before the first attempt with the present repository.
+    pub backup_status: Option<ClusterBackupStatus>,
     /// Certificates of removed nodes, refused until they expire.
     pub removed_nodes: Vec<RemovedNode>,
 }
@@ -105,6 +109,41 @@ pub struct DataPathKey {
     pub generation: u64,
     /// When it was made.
     pub created_at: Timestamp,
+}
+
+/// Results of the leader's jobs on the repository with the cluster's backups.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ClusterBackupStatus {
+    /// The newest backup.
+    pub last: Option<SavedBackup>,
+    /// The last attempt to back up.
+    pub attempt: Option<Attempt>,
+    /// The last `restic check`. Before the first one, the time of the first backup.
+    pub check: Option<Attempt>,
+}
+
+/// A backup of the cluster in the repository.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SavedBackup {
+    /// Id of restic's snapshot.
+    pub snapshot: String,
+    /// The moment that it shows.
+    pub taken_at: Timestamp,
+    /// Hash of its services, networks, secrets, configs, nodes and volumes.
+    pub content_hash: u64,
+    /// Hash of its keys, tokens and backup settings.
+    pub keys_hash: u64,
+}
+
+/// How a job on the repository ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Attempt {
+    /// When it ended.
+    pub ended_at: Timestamp,
+    /// Why it failed; empty after a success.
+    pub error: String,
+    /// As [`SavedBackup::keys_hash`], when it began.
+    pub keys_hash: u64,
 }
 
 /// A node that was removed while its certificate is still valid.

@@ -9,6 +9,7 @@ pub mod secret;
 pub mod service;
 pub mod task;
 pub mod volume;
+pub mod volume_operation;
 
 use crate::Timestamp;
 

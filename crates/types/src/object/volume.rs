@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Meta;
+use super::volume_operation::VolumeActivity;
 use crate::spec::Annotations;
 use crate::{CopyId, NodeId, VolumeId};
 
@@ -29,7 +30,8 @@ pub struct Volume {
     pub id: VolumeId,
     /// Versions and times.
     pub meta: Meta,
-    /// Its name, which is case-sensitive, and the labels of the mount that first named it.
+    /// Its name, which is case-sensitive, and its labels. The first ones are those of the mount that
+    /// first named it.
     pub annotations: Annotations,
     /// The stack of the service that first named it; empty without one.
     pub stack: String,
@@ -47,6 +49,8 @@ pub struct Volume {
     pub generation: u64,
     /// The copy that holds the data.
     pub copy: CurrentCopy,
+    /// Moves, backups and standby copies.
+    pub activity: VolumeActivity,
 }
 
 impl Volume {
@@ -137,18 +141,6 @@ pub fn is_volume_name(name: &str) -> bool {
 #[must_use]
 pub fn is_volume_option(key: &str) -> bool {
     key.starts_with("swarm.volume.") || key.starts_with("swarm.backup.")
-}
-
-/// Why the labels of a volume are invalid; `None` if they are valid.
-#[must_use]
-pub fn invalid_volume_option(labels: &BTreeMap<String, String>) -> Option<String> {
-    labels.iter().filter(|(key, _)| is_volume_option(key)).find_map(|(key, value)| {
-        if key != SCOPE_LABEL {
-            return Some(format!("not supported yet: volume label {key:?}"));
-        }
-        let is_invalid = VolumeScope::parse(value).is_none();
-        is_invalid.then(|| format!("label {key} must be single or per-node, not {value:?}"))
-    })
 }
 
 /// The authoritative copy of a `single` volume.
@@ -269,22 +261,6 @@ mod tests {
             (CopyMark { volume: VolumeId::MAX, ..current }, false),
         ] {
             assert_eq!(required.accepts(&mark), is_accepted, "{mark:?}");
-        }
-    }
-
-    #[test]
-    fn unknown_volume_options_are_refused_by_name() {
-        for (key, value, expected) in [
-            (SCOPE_LABEL, "single", None),
-            (SCOPE_LABEL, "per-node", None),
-            ("team", "shop", None),
-            (SCOPE_LABEL, "global", Some("must be single or per-node")),
-            ("swarm.backup.schedule", "@daily", Some("not supported yet")),
-            ("swarm.volume.standby", "5m", Some("not supported yet")),
-        ] {
-            let found = invalid_volume_option(&[(key.to_owned(), value.to_owned())].into());
-            assert_eq!(found.is_some(), expected.is_some(), "{key}");
-            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{key}");
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct ClusterSpec {
     pub default_log_driver: Option<Driver>,
     /// Managers need the unlock key after a restart.
     pub autolock: bool,
+    /// Where backups go; `None` before a user has set that.
+    pub backup: Option<BackupConfig>,
 }
 
 impl ClusterSpec {
@@ -52,6 +54,15 @@ impl ClusterSpec {
             period => period,
         }
     }
+}
+
+/// The destination of the backups of volumes and of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupConfig {
+    /// Address as restic takes it. Each volume has a repository below it.
+    pub repository: String,
+    /// Name of the secret with lines such as `RESTIC_PASSWORD=...`.
+    pub secret: String,
 }
 
 /// Settings of consensus as Docker's API has them.

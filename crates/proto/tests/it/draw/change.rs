@@ -125,6 +125,9 @@ cases! {
             node: from.draw(), session: from.draw(), volumes: from.draw()
         },
         |from| Change::AddTaskVolumes(from.draw(), from.draw()),
+        |from| Change::SetVolumeLabels(from.draw(), from.draw()),
+        |from| Change::SetVolumeActivity(from.draw(), from.draw()),
+        |from| Change::ReportVolumeProgress(from.draw(), from.draw(), from.draw()),
     ]
     Record [
         |from| Record::Object(from.draw()),

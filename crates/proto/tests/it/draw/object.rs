@@ -6,6 +6,7 @@ use swarm_types::object::node::*;
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
 use swarm_types::object::volume::*;
+use swarm_types::object::volume_operation::*;
 use swarm_types::{Config, Meta, Network, Object, Reason, Secret, TaskState};
 
 use super::{Choices, Draw, cases, fields};
@@ -14,8 +15,11 @@ fields! {
     Meta { version, spec_version, decided_version, created_at, updated_at }
     Cluster {
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
-        vni_base, data_path_keys, key_clock, unlock_key, removed_nodes
+        vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes
     }
+    ClusterBackupStatus { last, attempt, check }
+    SavedBackup { snapshot, taken_at, content_hash, keys_hash }
+    Attempt { ended_at, error, keys_hash }
     RootCa {
         cert, key, digest, worker_token, manager_token, rotation, last_forced_rotation,
         cross_signed
@@ -58,8 +62,18 @@ fields! {
     Config { id, meta, spec }
     Volume {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
-        generation, copy
+        generation, copy, activity
     }
+    VolumeActivity { operation, outcomes, last_backup, standby, moved_from }
+    Operation {
+        id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
+        stopping_since, progress
+    }
+    OperationProgress { bytes, total_bytes, rate, expected_pause }
+    OperationOutcome { id, kind, ended_at, error, warning, pause }
+    BackupRecord { snapshot, taken_at, is_partial }
+    StandbyCopy { node, name, spare, taken_at }
+    MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }
     ReportedVolume { name, is_external, scope, mark }
@@ -81,7 +95,15 @@ cases! {
         |_| Reason::RunDue, |_| Reason::RunAgain, |_| Reason::ClientGone, |_| Reason::Superseded,
         |_| Reason::Paused, |_| Reason::Update, |_| Reason::NotReplaced, |_| Reason::MayStart,
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
-        |_| Reason::Restarted, |_| Reason::AttachTimeout,
+        |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
+    ]
+    OperationKind [
+        |_| OperationKind::Move, |_| OperationKind::Backup, |_| OperationKind::Check,
+        |_| OperationKind::Restore, |_| OperationKind::RestoreAs, |_| OperationKind::Import,
+        |_| OperationKind::Standby, |_| OperationKind::Failover, |_| OperationKind::Cleanup,
+    ]
+    OperationPhase [
+        |_| OperationPhase::Copying, |_| OperationPhase::Stopping, |_| OperationPhase::Finishing,
     ]
     UpdateState [
         |_| UpdateState::Updating, |_| UpdateState::Paused, |_| UpdateState::Completed,

@@ -68,8 +68,9 @@ fields! {
     FileTarget { name, uid, gid, mode }
     ClusterSpec {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
-        network_key_period, rebalance, ca, default_log_driver, autolock
+        network_key_period, rebalance, ca, default_log_driver, autolock, backup
     }
+    BackupConfig { repository, secret }
     RaftConfig {
         snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick,
         heartbeat_tick, election_timeout

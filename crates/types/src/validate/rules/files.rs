@@ -4,10 +4,11 @@ use std::path::Path;
 
 use super::Rule;
 use super::form::{quote_value, twice};
-use crate::object::volume::{SCOPE_LABEL, invalid_volume_option};
+use crate::object::volume::SCOPE_LABEL;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind, TmpfsOptions, VolumeOptions};
 use crate::spec::secret::{ConfigReference, FileTarget, SecretReference};
+use crate::volume_policy::VolumePolicy;
 use crate::{ConfigId, SecretId};
 
 pub(super) const RULES: &[Rule<ContainerSpec>] = &[
@@ -91,7 +92,7 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "invalid label of a volume",
         found: |it| {
             let mut options = it.mounts.iter().filter_map(|mount| mount.volume.as_ref());
-            options.find_map(|options| invalid_volume_option(&options.labels))
+            options.find_map(|options| VolumePolicy::of(&options.labels).err())
         },
         breaks: |it| {
             let labels = [(SCOPE_LABEL.to_owned(), "global".to_owned())].into();

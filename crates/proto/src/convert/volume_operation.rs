@@ -1,0 +1,55 @@
+//! Operations on volumes, and the jobs of nodes.
+
+use swarm_types::object::volume_operation::{
+    BackupRecord, BackupRepository, ImagePull, MovedCopy, Operation, OperationKind,
+    OperationOutcome, OperationPhase, OperationProgress, PhaseResult, StandbyCopy, VolumeActivity,
+    VolumeJob,
+};
+
+use crate::codec::{mirror, words};
+
+words! {
+    OperationKind { Move, Backup, Check, Restore, RestoreAs, Import, Standby, Failover, Cleanup }
+    OperationPhase { Copying, Stopping, Finishing }
+}
+
+mirror!(VolumeActivity {
+    operation: maybe,
+    outcomes: list,
+    last_backup: maybe,
+    standby: maybe,
+    moved_from: list,
+});
+mirror!(Operation {
+    id: id,
+    kind: word,
+    phase: word,
+    node: id,
+    copy: same,
+    snapshot: same,
+    new_volume: same,
+    is_scheduled: same,
+    force: same,
+    progress: filled,
+} as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
+mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
+    as { expected_pause_ns = expected_pause: span });
+mirror!(OperationOutcome { id: id, kind: word, error: same, warning: same }
+    as { ended_at_ns = ended_at: time, pause_ns = pause: span });
+mirror!(BackupRecord { snapshot: same, is_partial: same } as { taken_at_ns = taken_at: time });
+mirror!(StandbyCopy { node: id, name: same, spare: same } as { taken_at_ns = taken_at: time });
+mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
+mirror!(VolumeJob {
+    id: id,
+    volumes: list,
+    peer: maybe_id,
+    peer_keys: same,
+    peer_addr: same,
+    is_receiver: same,
+    images: list,
+    repositories: list,
+});
+mirror!(ImagePull { image: same, registry_auth: need });
+mirror!(BackupRepository { address: same, env_file: need });
+mirror!(PhaseResult { phase: word, snapshots: same, warning: same }
+    as { pause_ns = pause: span, age_ns = age: span });

@@ -1,0 +1,281 @@
+//! Work on a volume that takes time: moves, backups, restores and standby copies.
+//!
+//! The leader drives an [`Operation`] through its phases, and nodes carry out [`VolumeJob`]s. An
+//! operation on a group is stored in each volume of the group, under one id. See
+//! `docs/decisions/0028-volume-operations.md`.
+
+use std::time::Duration;
+
+use super::volume::Volume;
+use crate::{CopyId, NodeId, OperationId, Sensitive, Timestamp};
+
+/// The running operation of a volume, and the results of earlier ones.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VolumeActivity {
+    /// A volume has one operation at a time, so its backup repository has one job at a time.
+    pub operation: Option<Operation>,
+    /// The last outcome of each kind of operation.
+    pub outcomes: Vec<OperationOutcome>,
+    /// The newest backup.
+    pub last_backup: Option<BackupRecord>,
+    /// The newest complete standby copy.
+    pub standby: Option<StandbyCopy>,
+    /// Sources of completed moves that still exist, oldest first.
+    pub moved_from: Vec<MovedCopy>,
+}
+
+impl VolumeActivity {
+    /// How the last operation of that kind ended.
+    #[must_use]
+    pub fn outcome(&self, kind: OperationKind) -> Option<&OperationOutcome> {
+        self.outcomes.iter().find(|outcome| outcome.kind == kind)
+    }
+}
+
+/// What an operation does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OperationKind {
+    /// Copies a group to another node, and makes those copies current.
+    Move,
+    /// Saves one moment of a group in the backup repositories.
+    Backup,
+    /// Runs `restic check` on the repository of the volume.
+    Check,
+    /// Restores a snapshot as a new copy, and makes that copy current.
+    Restore,
+    /// Restores a snapshot as a new volume.
+    RestoreAs,
+    /// Makes a copy current that a node has unpacked from an archive.
+    Import,
+    /// Copies one moment of a group to its standby node.
+    Standby,
+    /// Makes the standby copies of a group current.
+    Failover,
+    /// Deletes the source of a completed move.
+    Cleanup,
+}
+
+impl OperationKind {
+    /// The noun for messages.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Backup => "backup",
+            Self::Check => "repository check",
+            Self::Restore | Self::RestoreAs => "restore",
+            Self::Import => "import",
+            Self::Standby => "standby copy",
+            Self::Failover => "failover",
+            Self::Cleanup => "cleanup",
+        }
+    }
+
+    /// True if the node of the volume sends the files to [`Operation::node`].
+    #[must_use]
+    pub const fn is_transfer(self) -> bool {
+        matches!(self, Self::Move | Self::Standby)
+    }
+
+    /// True if the operation ends with another current copy.
+    #[must_use]
+    pub const fn switches_copy(self) -> bool {
+        matches!(self, Self::Move | Self::Restore | Self::Import | Self::Failover)
+    }
+}
+
+/// The step of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OperationPhase {
+    /// A node works, and the tasks run.
+    Copying,
+    /// The leader stops the tasks that mount the volume.
+    Stopping,
+    /// The tasks of a move have ended, and the node copies the last changes.
+    Finishing,
+}
+
+/// A running operation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Operation {
+    /// The same in all volumes of a group.
+    pub id: OperationId,
+    /// What it does.
+    pub kind: OperationKind,
+    /// Its step.
+    pub phase: OperationPhase,
+    /// The node with the other copy. For a backup and a check, the node of the volume.
+    pub node: NodeId,
+    /// Name of the other copy on that node. For a cleanup, the id in its mark. Empty for a backup and a
+    /// check.
+    pub copy: String,
+    /// For a restore: the id of the snapshot.
+    pub snapshot: String,
+    /// For [`OperationKind::RestoreAs`]: the name of the new volume.
+    pub new_volume: String,
+    /// The leader has started it, so an operation of a user may replace it.
+    pub is_scheduled: bool,
+    /// The user accepts that a task on a node that is down may still write to the old copy.
+    pub force: bool,
+    /// When it began.
+    pub started_at: Timestamp,
+    /// When the phase `Stopping` began; `None` before.
+    pub stopping_since: Option<Timestamp>,
+    /// The last report of the node, for the whole group.
+    pub progress: OperationProgress,
+}
+
+/// How far a node has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct OperationProgress {
+    /// Bytes of files that are done.
+    pub bytes: u64,
+    /// Bytes of all files; 0 while unknown.
+    pub total_bytes: u64,
+    /// Recent rate, in bytes per second.
+    pub rate: u64,
+    /// For a move: how long the last pass will take; zero while unknown.
+    pub expected_pause: Duration,
+}
+
+/// How an operation ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OperationOutcome {
+    /// The operation.
+    pub id: OperationId,
+    /// What it did.
+    pub kind: OperationKind,
+    /// When it ended.
+    pub ended_at: Timestamp,
+    /// Why it failed; empty after a success.
+    pub error: String,
+    /// What went wrong despite a success; mostly empty.
+    pub warning: String,
+    /// How long tasks were frozen, or stopped before the switch.
+    pub pause: Duration,
+}
+
+/// A backup of a volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupRecord {
+    /// Id of restic's snapshot.
+    pub snapshot: String,
+    /// The moment that it shows.
+    pub taken_at: Timestamp,
+    /// It has only the folder of `swarm.backup.path`.
+    pub is_partial: bool,
+}
+
+/// A consistent copy on another node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StandbyCopy {
+    /// Its node.
+    pub node: NodeId,
+    /// Its name on that node.
+    pub name: String,
+    /// Name of the copy before it, which the next round may overwrite; empty for none.
+    pub spare: String,
+    /// The moment that it shows. Equal for all volumes of a group.
+    pub taken_at: Timestamp,
+}
+
+/// The source of a completed move.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MovedCopy {
+    /// Its node.
+    pub node: NodeId,
+    /// The id in its mark.
+    pub copy: CopyId,
+    /// When the move ended.
+    pub moved_at: Timestamp,
+}
+
+/// The part of an operation that one node carries out.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VolumeJob {
+    /// The operation.
+    pub id: OperationId,
+    /// Its volumes, sorted by name. Each has the operation.
+    pub volumes: Vec<Volume>,
+    /// For a transfer: the other node.
+    pub peer: Option<NodeId>,
+    /// SHA-256 of each public key that `peer` may show. A former manager can sign any node id.
+    pub peer_keys: Vec<Vec<u8>>,
+    /// For the sender of a transfer: `HOST:PORT` of the other node.
+    pub peer_addr: String,
+    /// The node only accepts the transfer from `peer`.
+    pub is_receiver: bool,
+    /// Images that the node needs before the tasks stop.
+    pub images: Vec<ImagePull>,
+    /// For operations with restic: the repository of each volume.
+    pub repositories: Vec<BackupRepository>,
+}
+
+/// An image and the login for its registry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ImagePull {
+    /// Its reference.
+    pub image: String,
+    /// As `X-Registry-Auth`; empty for none.
+    pub registry_auth: Sensitive,
+}
+
+/// The restic repository of one volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupRepository {
+    /// Its address.
+    pub address: String,
+    /// Lines `KEY=VALUE`, with the password that managers derive for this volume.
+    pub env_file: Sensitive,
+}
+
+/// The successful end of a phase, as the node reports it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PhaseResult {
+    /// The phase.
+    pub phase: OperationPhase,
+    /// How long tasks were frozen.
+    pub pause: Duration,
+    /// Time since the moment that a backup or standby copy shows.
+    pub age: Duration,
+    /// For a backup: the id of each volume's snapshot, in the order of [`VolumeJob::volumes`].
+    pub snapshots: Vec<String>,
+    /// As [`OperationOutcome::warning`].
+    pub warning: String,
+}
+
+impl Volume {
+    /// The running operation.
+    #[must_use]
+    pub const fn operation(&self) -> Option<&Operation> {
+        self.activity.operation.as_ref()
+    }
+
+    /// The operation during which no task may be assigned with this volume. A restore into a volume
+    /// without data blocks from its start, because a task would start empty.
+    #[must_use]
+    pub fn blocking_operation(&self) -> Option<&Operation> {
+        let blocks = |it: &&Operation| it.phase != OperationPhase::Copying || !self.copy.has_data();
+        self.operation().filter(|it| it.kind.switches_copy()).filter(blocks)
+    }
+
+    /// Why the volume accepts no other change now, for the user; `None` without an operation.
+    #[must_use]
+    pub fn busy_reason(&self) -> Option<String> {
+        let (name, kind) = (self.name(), self.operation()?.kind.as_str());
+        Some(format!(
+            "volume {name} is busy: its {kind} is in progress; wait for it, or run `swarm volume \
+             cancel {name}`"
+        ))
+    }
+}
+
+/// The name of the copy that an operation makes on a node, such as `pg.standby-4fz0c1qx`.
+#[must_use]
+pub fn copy_name(volume: &str, kind: OperationKind, id: OperationId) -> String {
+    let role = if kind == OperationKind::Standby { "standby" } else { "incoming" };
+    // A name has at most 255 characters.
+    let stem: String = volume.chars().take(230).collect();
+    let id: String = id.as_str().chars().take(8).collect();
+    format!("{stem}.{role}-{id}")
+}

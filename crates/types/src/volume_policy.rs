@@ -1,0 +1,232 @@
+//! The labels of a volume that are options of Swarm. Compose files can set labels, and have no other
+//! field for this.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
+use crate::schedule::{Overlap, Schedule};
+use crate::text::{parse_bytes, parse_duration};
+
+/// Label with the cron line of a volume's backups.
+pub const BACKUP_SCHEDULE_LABEL: &str = "swarm.backup.schedule";
+/// Label with the time zone of that line.
+pub const BACKUP_TIME_ZONE_LABEL: &str = "swarm.backup.timezone";
+/// Label with the [`Retention`].
+pub const BACKUP_KEEP_LABEL: &str = "swarm.backup.keep";
+/// Label with a shell command that runs in a task before each backup.
+pub const BACKUP_BEFORE_LABEL: &str = "swarm.backup.before";
+/// Label with the service in whose task that command runs.
+pub const BACKUP_SERVICE_LABEL: &str = "swarm.backup.service";
+/// Label with the only folder of the volume that is saved.
+pub const BACKUP_PATH_LABEL: &str = "swarm.backup.path";
+/// Label with the interval of standby copies.
+pub const STANDBY_LABEL: &str = "swarm.volume.standby";
+/// Label with the longest time for which tasks are frozen.
+pub const MAX_PAUSE_LABEL: &str = "swarm.volume.max-pause";
+/// Label with the maximum rate of copies, in bytes per second.
+pub const RATE_LIMIT_LABEL: &str = "swarm.volume.rate-limit";
+/// The limit of a freeze without [`MAX_PAUSE_LABEL`].
+pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// The options of a volume, apart from its scope.
+#[derive(Clone, Debug, Default)]
+pub struct VolumePolicy {
+    /// When backups start.
+    pub schedule: Option<Schedule>,
+    /// Which backups stay.
+    pub retention: Retention,
+    /// See [`BACKUP_BEFORE_LABEL`].
+    pub before: Option<String>,
+    /// See [`BACKUP_SERVICE_LABEL`].
+    pub service: Option<String>,
+    /// See [`BACKUP_PATH_LABEL`]. Relative to the volume, and without `..`.
+    pub path: Option<String>,
+    /// See [`STANDBY_LABEL`].
+    pub standby: Option<Duration>,
+    /// See [`MAX_PAUSE_LABEL`].
+    pub max_pause: Option<Duration>,
+    /// See [`RATE_LIMIT_LABEL`].
+    pub rate_limit: Option<u64>,
+}
+
+/// Which backups stay. The rules are those of `restic forget --keep-*`; zero means unused. Without
+/// any rule, all backups stay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retention {
+    /// All backups of this time before the newest one.
+    pub within: Duration,
+    /// The newest backups.
+    pub last: u32,
+    /// The last backup of that many hours.
+    pub hourly: u32,
+    /// The last backup of that many days.
+    pub daily: u32,
+    /// The last backup of that many weeks.
+    pub weekly: u32,
+    /// The last backup of that many months.
+    pub monthly: u32,
+    /// The last backup of that many years.
+    pub yearly: u32,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { within: Duration::from_secs(48 * 3600), daily: 7, weekly: 4, ..Self::ALL }
+    }
+}
+
+impl Retention {
+    /// No backup is deleted.
+    pub const ALL: Self = Self {
+        within: Duration::ZERO,
+        last: 0,
+        hourly: 0,
+        daily: 0,
+        weekly: 0,
+        monthly: 0,
+        yearly: 0,
+    };
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut rules = Self::ALL;
+        for rule in text.split(',').filter(|_| text != "all") {
+            let (name, value) = rule.trim().split_once('=')?;
+            let count = match name {
+                "within" => {
+                    rules.within = duration(value, Duration::from_secs(3600))?;
+                    continue;
+                }
+                "last" => &mut rules.last,
+                "hourly" => &mut rules.hourly,
+                "daily" => &mut rules.daily,
+                "weekly" => &mut rules.weekly,
+                "monthly" => &mut rules.monthly,
+                "yearly" => &mut rules.yearly,
+                _ => return None,
+            };
+            *count = value.parse().ok().filter(|count| *count > 0)?;
+        }
+        Some(rules)
+    }
+}
+
+impl VolumePolicy {
+    /// Reads the options in the labels of a volume.
+    ///
+    /// # Errors
+    ///
+    /// A message for the user that names the invalid or unknown label.
+    pub fn of(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+        let mut options = Self::default();
+        for (key, value) in labels.iter().filter(|(key, _)| is_volume_option(key)) {
+            let wrong = |expected: &str| format!("label {key} must be {expected}, not {value:?}");
+            let text =
+                |what| Some(value.clone()).filter(|it| !it.is_empty()).ok_or_else(|| wrong(what));
+            match key.as_str() {
+                SCOPE_LABEL => {
+                    VolumeScope::parse(value).ok_or_else(|| wrong("single or per-node"))?;
+                }
+                BACKUP_SCHEDULE_LABEL => {
+                    let zone = labels.get(BACKUP_TIME_ZONE_LABEL).map(String::as_str);
+                    let schedule = Schedule::new(value, zone, Overlap::Skip);
+                    options.schedule = Some(schedule.map_err(|why| format!("label {key}: {why}"))?);
+                }
+                BACKUP_TIME_ZONE_LABEL => require(labels, key, BACKUP_SCHEDULE_LABEL)?,
+                BACKUP_KEEP_LABEL => {
+                    let expected = "all, or rules such as within=48h,daily=7,weekly=4 (also last, \
+                                    hourly, monthly and yearly)";
+                    options.retention = Retention::parse(value).ok_or_else(|| wrong(expected))?;
+                }
+                BACKUP_BEFORE_LABEL => options.before = Some(text("a command")?),
+                BACKUP_SERVICE_LABEL => {
+                    require(labels, key, BACKUP_BEFORE_LABEL)?;
+                    options.service = Some(text("the name of a service")?);
+                }
+                BACKUP_PATH_LABEL => {
+                    let expected = "a folder relative to the top of the volume, such as dumps";
+                    options.path = Some(relative_path(value).ok_or_else(|| wrong(expected))?);
+                }
+                STANDBY_LABEL => {
+                    let interval = duration(value, Duration::from_secs(1));
+                    options.standby =
+                        Some(interval.ok_or_else(|| wrong("1s or more, such as 5m"))?);
+                }
+                MAX_PAUSE_LABEL => {
+                    let limit = duration(value, Duration::from_millis(1));
+                    options.max_pause =
+                        Some(limit.ok_or_else(|| wrong("a duration, such as 10s"))?);
+                }
+                RATE_LIMIT_LABEL => {
+                    let rate = parse_bytes(value).ok().and_then(|it| u64::try_from(it).ok());
+                    let expected = "bytes per second, at least 1k, such as 50m";
+                    options.rate_limit =
+                        Some(rate.filter(|it| *it >= 1024).ok_or_else(|| wrong(expected))?);
+                }
+                _ => {
+                    return Err(format!(
+                        "unknown volume label {key:?}: `swarm volume update --help` lists the labels"
+                    ));
+                }
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn require(labels: &BTreeMap<String, String>, key: &str, other: &str) -> Result<(), String> {
+    let missing = || format!("label {key} needs the label {other}");
+    labels.get(other).map(drop).ok_or_else(missing)
+}
+
+fn duration(text: &str, min: Duration) -> Option<Duration> {
+    parse_duration(text).ok().filter(|duration| *duration >= min)
+}
+
+fn relative_path(text: &str) -> Option<String> {
+    let path = text.trim_end_matches('/');
+    path.split('/').all(|part| !matches!(part, "" | "." | "..")).then(|| path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(key: &str, value: &str) -> Result<VolumePolicy, String> {
+        VolumePolicy::of(&[(key.to_owned(), value.to_owned())].into())
+    }
+
+    #[test]
+    fn invalid_and_unknown_labels_are_refused_by_name() {
+        for (key, valid, invalid) in [
+            (SCOPE_LABEL, &["single", "per-node"][..], &["global"][..]),
+            (BACKUP_SCHEDULE_LABEL, &["@daily", "0 3 * * *"], &["", "daily", "61 * * * *"]),
+            (BACKUP_TIME_ZONE_LABEL, &[], &["Europe/Berlin"]),
+            (BACKUP_KEEP_LABEL, &["all", "last=1, yearly=2"], &["", "7", "daily=0", "within=5m"]),
+            (BACKUP_BEFORE_LABEL, &["pg_dump"], &[""]),
+            (BACKUP_SERVICE_LABEL, &[], &["db"]),
+            (BACKUP_PATH_LABEL, &["dumps", "a/b/"], &["", ".", "/data/dumps", "a/../../b"]),
+            (STANDBY_LABEL, &["5m"], &["", "0s", "true"]),
+            (MAX_PAUSE_LABEL, &["500ms"], &["0s", "2"]),
+            (RATE_LIMIT_LABEL, &["50m"], &["0", "fast"]),
+            ("swarm.backup.shedule", &[], &["@daily"]),
+            ("team", &["shop"], &[]),
+        ] {
+            for value in valid {
+                assert!(read(key, value).is_ok(), "{key}={value}");
+            }
+            for value in invalid {
+                assert!(read(key, value).unwrap_err().contains(key), "{key}={value}");
+            }
+        }
+    }
+
+    #[test]
+    fn keep_label_replaces_all_default_rules() {
+        let retention = |value| read(BACKUP_KEEP_LABEL, value).unwrap().retention;
+
+        assert_eq!(retention("within=48h,daily=7,weekly=4"), Retention::default());
+        assert_eq!(retention("monthly=3"), Retention { monthly: 3, ..Retention::ALL });
+        assert_eq!(retention("all"), Retention::ALL);
+    }
+}
