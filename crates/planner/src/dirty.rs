@@ -8,7 +8,8 @@ use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{
-    Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId, TaskState, Timestamp,
+    Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId, TaskState,
+    Timestamp, VolumeId,
 };
 
 use crate::comparison::Comparison;
@@ -58,6 +59,10 @@ pub struct Dirty {
     // lower case.
     awaited: BTreeMap<String, BTreeSet<ServiceId>>,
     wakes: BTreeMap<ServiceId, Timestamp>,
+    // Volumes whose operation may go on or start.
+    volumes: BTreeSet<VolumeId>,
+    all_volumes: bool,
+    volume_wakes: BTreeMap<VolumeId, Timestamp>,
     pub(crate) comparison: Comparison,
     node_set: Option<NodeSet>,
     failures: Failures,
@@ -89,6 +94,8 @@ pub(crate) struct Work {
     pub(crate) awaited: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Whether to compare the numbers of tasks on the nodes.
     pub(crate) balance: bool,
+    /// Volumes whose operation may go on or start.
+    pub(crate) volumes: BTreeSet<VolumeId>,
 }
 
 impl Dirty {
@@ -105,6 +112,7 @@ impl Dirty {
             Scope::Node(node) => {
                 self.nodes.insert(node);
                 self.capacity_changed = true;
+                self.all_volumes = true;
             }
         }
     }
@@ -220,6 +228,7 @@ impl Dirty {
             ObjectId::Task(task) => _ = self.tasks.insert(task),
             ObjectId::Network(network) => _ = self.networks.insert(network),
             ObjectId::Node(node) => _ = self.unaddressed.insert(node),
+            ObjectId::Volume(volume) => _ = self.volumes.insert(volume),
             _ => {}
         }
     }
@@ -237,6 +246,9 @@ impl Dirty {
             || !self.networks.is_empty()
             || !self.unaddressed.is_empty()
             || self.wakes.values().any(|at| *at <= now)
+            || self.all_volumes
+            || !self.volumes.is_empty()
+            || self.volume_wakes.values().any(|at| *at <= now)
             || self.comparison.due_at().is_some_and(|at| at <= now)
     }
 
@@ -245,10 +257,14 @@ impl Dirty {
             Object::Service(service) => {
                 self.services.insert(service.id);
                 // The requirements of a service also count for those that share its volumes.
-                self.capacity_changed |=
-                    Mounter::of_service(service).volume_mounts().next().is_some();
+                let has_volumes = Mounter::of_service(service).volume_mounts().next().is_some();
+                self.capacity_changed |= has_volumes;
+                self.all_volumes |= has_volumes;
             }
-            Object::Volume(_) => self.capacity_changed = true,
+            Object::Volume(volume) => {
+                self.volumes.insert(volume.id);
+                self.capacity_changed = true;
+            }
             Object::Task(task) => {
                 self.task(task);
                 self.capacity_changed |= task.may_run();
@@ -262,6 +278,7 @@ impl Dirty {
 
     fn task(&mut self, task: &Task) {
         self.failures.note(task);
+        self.volumes.extend(task.volumes.iter().filter_map(|it| Some(it.copy.as_ref()?.volume)));
         let left = task.service().filter(|service| !self.gone.contains(service));
         match (left, task.node) {
             (Some(service), Some(node)) if task.template.global => {
@@ -302,8 +319,16 @@ impl Dirty {
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
-        self.capacity_changed |=
-            old.volumes != new.volumes || old.unreported_since != new.unreported_since;
+        if old.unreported_since != new.unreported_since {
+            (self.capacity_changed, self.all_volumes) = (true, true);
+        }
+        if old.volumes != new.volumes {
+            self.capacity_changed = true;
+            for (node, other) in [(old, new), (new, old)] {
+                let changed = node.volumes.iter().filter(|it| other.volume(&it.name) != Some(it));
+                self.volumes.extend(changed.filter_map(|it| Some(it.mark?.volume)));
+            }
+        }
     }
 
     /// Removes the marked objects and the services whose delay has ended, and returns them.
@@ -320,7 +345,15 @@ impl Dirty {
             short: BTreeSet::new(),
             awaited: BTreeMap::new(),
             balance: false,
+            volumes: std::mem::take(&mut self.volumes),
         };
+        if std::mem::take(&mut self.all_volumes) || self.all {
+            work.volumes.extend(view.volumes().map(|volume| volume.id));
+        }
+        self.volume_wakes.retain(|volume, at| {
+            work.volumes.extend((*at <= now).then_some(*volume));
+            !work.volumes.contains(volume)
+        });
         if self.all {
             let is_on = view.cluster().is_some_and(|cluster| cluster.spec.rebalance > 0);
             self.comparison.set(is_on, now);
@@ -385,9 +418,15 @@ impl Dirty {
         }
     }
 
+    /// Stores the times at which volumes must be planned again.
+    pub(crate) fn wake_volumes(&mut self, wakes: Vec<(VolumeId, Timestamp)>) {
+        self.volume_wakes.extend(wakes);
+    }
+
     /// The earliest time at which something must be planned again.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
-        self.wakes.values().copied().chain(self.comparison.due_at()).min()
+        let wakes = self.wakes.values().chain(self.volume_wakes.values());
+        wakes.copied().chain(self.comparison.due_at()).min()
     }
 
     /// The node set for the snapshot, and the number of tasks that were counted to build it.

@@ -7,7 +7,7 @@
 //!
 //! [`round`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
-//! are, in this order: allocate for networks and nodes; evict; reap, allocate and orchestrate each
+//! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
 //! service, including updates; schedule. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
@@ -38,6 +38,8 @@ pub use plan::{MAX_CHANGES, Plan, Why};
 pub use round::{plan, round};
 pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
 pub use volumes::{
-    Removal, VolumeReview, VolumeState, VolumeStatus, image_volumes, release_volume,
-    review_volumes, scope_change, volume_statuses,
+    JobReport, NO_REPOSITORY, OperationRequest, Removal, VolumeDecision, VolumeReview, VolumeState,
+    VolumeStatus, adopted_copies, cancel_operation, image_volumes, missing_repository,
+    moved_copies, release_volume, report_job, review_volumes, scope_change, start_operation,
+    update_labels, volume_jobs, volume_statuses,
 };

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, Expect, Expected, Group, IdSource, Node, NodeId, ObjectId, Reason, Service,
-    ServiceId, Task, TaskId, TaskState, Template, Timestamp, VolumeId,
+    AssignTask, Change, Expect, Expected, Group, IdSource, Node, NodeId, ObjectId, OperationId,
+    Reason, Service, ServiceId, Task, TaskId, TaskState, Template, Timestamp, VolumeId,
 };
 
 use crate::allocate::Given;
@@ -166,6 +166,11 @@ impl<'a> PlanBuilder<'a> {
 
     /// Draws the id of a new volume.
     pub(crate) fn volume_id(&mut self) -> VolumeId {
+        self.ids.draw()
+    }
+
+    /// Draws the id of a new operation on volumes.
+    pub(crate) fn operation_id(&mut self) -> OperationId {
         self.ids.draw()
     }
 

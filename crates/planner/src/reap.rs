@@ -72,6 +72,10 @@ fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<Timestamp> {
     if due > builder.now {
         return Some(due);
     }
+    // An operation on a volume stops the task in this plan. That change marks the task again.
+    if builder.touched(task.id) {
+        return None;
+    }
     let end = Change::EndTask {
         task: task.id,
         state: TaskState::Orphaned,

@@ -10,7 +10,7 @@ use crate::dirty::Work;
 use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
-use crate::{Dirty, Plan, Scope, allocate, evict, orchestrate, reap, schedule};
+use crate::{Dirty, Plan, Scope, allocate, evict, orchestrate, reap, schedule, volumes};
 
 /// Plans a part of the cluster from a snapshot alone.
 ///
@@ -36,6 +36,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     let mut rest = Work::default();
     allocate_networks(&mut builder, &work, &mut rest);
     let evicting = evict(&mut builder, &mut work);
+    dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));
     let slots = complete(view, &mut work);
     for task in &work.loose {
         if !builder.fits(|builder| plan_loose(builder, *task)) {

@@ -121,7 +121,8 @@ pub(super) fn was_cancelled(task: &Task) -> bool {
 }
 
 fn is_restarted(task: &Task) -> bool {
-    task.desired == TaskState::Shutdown && task.desired_reason == Some(Reason::Restarted)
+    task.desired == TaskState::Shutdown
+        && matches!(task.desired_reason, Some(Reason::Restarted | Reason::VolumeOperation))
 }
 
 /// When a task started, or could have started. The window does not include the restart delay and

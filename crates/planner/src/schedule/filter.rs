@@ -90,7 +90,8 @@ impl Filter {
         }
     }
 
-    fn explain(self, nodes: u64) -> String {
+    /// The reason for the user, for that many nodes.
+    pub(crate) fn explain(self, nodes: u64) -> String {
         let nodes_text = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
         match self {
             Self::Volume => format!("volumes not available on {nodes_text}"),

@@ -34,6 +34,7 @@ pub(crate) use failures::Failures;
 pub use filter::Filter;
 pub(crate) use in_place::{has_capacity, waits};
 pub(crate) use node_info::NodeSet;
+pub(crate) use volumes::{best_node_for, group_refusal};
 
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::placement::may_have_volumes;

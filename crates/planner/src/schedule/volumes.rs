@@ -1,9 +1,11 @@
 //! Places a task that has tracked volumes. Such tasks are placed one by one, because each slot may
 //! have other volumes.
 
-use swarm_types::{Change, Expect, Expected, Node, ObjectId, Reason};
+use swarm_state::Snapshot;
+use swarm_types::{Change, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, Template};
 
 use super::filter::{Filter, first_refusal};
+use super::node_info::{NodeSet, Use};
 use super::requirements::Requirements;
 use super::{ASSIGNED, Charges, Failures, confirm, given, spread};
 use crate::plan_builder::{PendingTask, PlanBuilder};
@@ -92,4 +94,40 @@ fn place_with_data(
         }
     }
     false
+}
+
+/// The first of these services for whose tasks the node has no room, and the reason; `None` if it can run
+/// that many tasks of each. The tasks stay counted in `node_set`.
+pub(crate) fn group_refusal<'s>(
+    view: &Snapshot,
+    node_set: &mut NodeSet,
+    services: &[(&'s Service, u64)],
+    node: &Node,
+) -> Option<(&'s Service, Filter)> {
+    let info = node_set.info_mut(node.id);
+    for &(service, tasks) in services {
+        let template = Template::of(service.id, service.meta.spec_version, &service.spec);
+        let requirements = Requirements::of(&template, view);
+        for _ in 0..tasks.max(1) {
+            if let Some(filter) = first_refusal(&requirements, node, info) {
+                return Some((service, filter));
+            }
+            info.add_task(Use { template: &template, generic: &[], bound: &[], wanted: true });
+        }
+    }
+    None
+}
+
+/// The candidate with the fewest tasks that can run these services.
+pub(crate) fn best_node_for(
+    view: &Snapshot,
+    services: &[(&Service, u64)],
+    is_candidate: impl Fn(&Node) -> bool,
+) -> Option<NodeId> {
+    let mut node_set = NodeSet::of(view);
+    let mut nodes: Vec<_> =
+        view.nodes().filter(|it| it.takes_tasks() && is_candidate(it)).collect();
+    nodes.sort_by_key(|node| node_set.info(node.id).wanted);
+    let best = nodes.iter().find(|it| group_refusal(view, &mut node_set, services, it).is_none());
+    best.map(|node| node.id)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Node, NodeId, Service, Volume};
 
@@ -28,6 +29,10 @@ pub enum VolumeState {
     Lost,
     /// A user must choose the copy that has the data.
     Conflict,
+    /// A move is in progress.
+    Moving,
+    /// A restore, an import or a failover is in progress.
+    Restoring,
 }
 
 /// A volume with the facts that follow from the rest of the state.
@@ -69,12 +74,17 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         let copies: Vec<NodeId> = holders(view, volume.name()).map(|node| node.id).collect();
         let located = locate(view, volume, |_| true);
         let found = located.as_ref().ok().copied().flatten();
+        let kind = volume.operation().map(|operation| operation.kind);
         let (state, problem) = match (
             located,
             found.and_then(|it| {
                 unavailable(view, volume, it).or_else(|| excluded(volume, it, users))
             }),
         ) {
+            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, String::new()),
+            _ if kind.is_some_and(OperationKind::switches_copy) => {
+                (VolumeState::Restoring, String::new())
+            }
             (Err(fault), _) | (_, Some(fault)) => (fault.state, fault.message),
             (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
                 (VolumeState::New, String::new())
@@ -102,8 +112,25 @@ pub(crate) fn locate<'v>(
     match view.volume_node(volume) {
         Some(node) => bound(view, volume, node).map(Some),
         None if volume.copy == CurrentCopy::Empty => Ok(None),
-        None => discover(view, volume.name(), Some(volume), suitable),
+        None => match discover(view, volume.name(), Some(volume), suitable)? {
+            None => check_restores(volume).map(|()| None),
+            found => Ok(found),
+        },
     }
+}
+
+/// A user who restores a volume without data expects data, so a failure must not lead to an empty start.
+fn check_restores(volume: &Volume) -> Result<(), Fault> {
+    let mut outcomes = volume.activity.outcomes.iter().rev();
+    let failed = outcomes.find(|it| it.kind.switches_copy()).filter(|it| !it.error.is_empty());
+    let Some(failed) = failed else { return Ok(()) };
+    let (name, kind) = (volume.name(), failed.kind.as_str());
+    let message = format!(
+        "volume {name} has no data, because its {kind} failed: {}; run `swarm volume {kind} {name}` \
+         again, or start empty with `swarm volume reset {name}`",
+        failed.error
+    );
+    Err(Fault { state: VolumeState::Lost, message })
 }
 
 /// Finds the data of a volume that existed before a service named it.
@@ -244,6 +271,12 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
         ([node], _) => {
             format!("use its copy on {0} with `swarm volume adopt {name} {0}`", hostname(node))
         }
+        _ if volume.activity.standby.is_some() => {
+            format!("use its standby copy with `swarm volume failover {name}`")
+        }
+        _ if volume.activity.last_backup.is_some() => {
+            format!("restore its backup with `swarm volume restore {name} --node NODE`")
+        }
         ([], []) => format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),
         _ => format!(
             "give up its latest writes and use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
@@ -263,6 +296,11 @@ pub(crate) fn hostname(node: &Node) -> &str {
     let is_taken = node.status.hostname_taken && node.status.state == NodeState::Ready;
     let is_usable = !node.description.hostname.is_empty() && !is_taken;
     if is_usable { &node.description.hostname } else { node.id.as_str() }
+}
+
+/// As [`hostname`]; the id of a removed node.
+pub(crate) fn node_name(view: &Snapshot, id: NodeId) -> String {
+    view.node(&id).map_or(id.as_str(), |node| hostname(node)).to_owned()
 }
 
 fn hostnames(nodes: Vec<&Node>) -> String {

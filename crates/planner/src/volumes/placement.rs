@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{CurrentCopy, GROUP_LABEL, SCOPE_LABEL, VolumeScope};
+use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
     Change, IdSource, Meta, Node, NodeId, Service, Task, Template, Timestamp, Volume, VolumeId,
 };
 
+use super::labels::options;
 use super::locate::{discover, holders, hostname, locate, unavailable};
 use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, services_by_volume};
 use crate::schedule::constraint::{self, Constraints};
@@ -147,6 +149,13 @@ fn pinned(
 ) -> Result<Option<VolumeRule>, String> {
     let mut found: Option<(&Volume, &Node)> = None;
     for volume in volumes {
+        if let Some(operation) = volume.blocking_operation() {
+            return Err(format!(
+                "waits for the {} of volume {}",
+                operation.kind.as_str(),
+                volume.name()
+            ));
+        }
         let node = match new.get(volume.name()) {
             Some(node) => view.node(node).map(AsRef::as_ref),
             None => locate(view, volume, &suitable).map_err(|fault| fault.message)?,
@@ -171,7 +180,7 @@ pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) ->
     let [(first, at), (second, other)] = [first, second].map(|(name, node)| (name, hostname(node)));
     format!(
         "volume {first} is on {at} and volume {second} is on {other}, but one node must have both: \
-         copy the files of {second} to {at}, and run `swarm volume adopt {second} {at}`"
+         run `swarm volume move {second} {at}`"
     )
 }
 
@@ -304,6 +313,10 @@ pub(crate) fn new_volume(
 ) -> Volume {
     let users = services_by_volume(view, slot).remove(&mount.name).unwrap_or_default();
     let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
+    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
+    let of_others =
+        all_mounts.filter(|it| it.name == mount.name).flat_map(|it| options(&it.labels));
+    let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
     let scope = match initial_scope(view, mount, users, slot) {
         // No spec names the volume of an image.
         _ if mounter.is_global && mount.is_anonymous => VolumeScope::PerNode,
@@ -313,7 +326,6 @@ pub(crate) fn new_volume(
     let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
     let holder = discover(view, &mount.name, None, suitable).ok().flatten();
     let node = holder.filter(|_| scope == VolumeScope::Single).map(|node| node.id);
-    let mut labels = mount.labels.clone();
     labels.remove(SCOPE_LABEL);
     Volume {
         id,
@@ -327,6 +339,7 @@ pub(crate) fn new_volume(
         removed_hostname: String::new(),
         generation: 1,
         copy: node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(mount.name.clone())),
+        activity: VolumeActivity::default(),
     }
 }
 

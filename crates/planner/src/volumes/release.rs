@@ -1,5 +1,7 @@
 //! Decides whether a volume may be removed.
 
+use std::sync::Arc;
+
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::{Change, Node, Service, Volume};
@@ -34,6 +36,15 @@ pub fn release_volume(
             "volume {name} may belong to a service that the restored cluster does not know: start \
              its former nodes, or remove them with `swarm node rm`"
         ));
+    }
+    let is_used = |volume: &&Arc<Volume>| {
+        volume.operation().is_some_and(|it| {
+            (it.node, &it.copy) == (node.id, name)
+                || volume.is_current_copy(node.id, name, copy.mark)
+        })
+    };
+    if let Some(reason) = view.volumes().find(is_used).and_then(|it| it.busy_reason()) {
+        return Err(reason);
     }
     let adopter = view.volumes().find(|it| {
         it.node == Some(node.id)

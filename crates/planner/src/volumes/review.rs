@@ -8,6 +8,7 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
+use super::labels::{check_scope, follow_spec, missing_repository};
 use super::locate::{discover, hostname, locate};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, services_by_volume,
@@ -45,8 +46,9 @@ pub fn review_volumes(
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
+    let scopes = scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope));
     Ok(VolumeReview {
-        changes: scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope)).collect(),
+        changes: scopes.chain(follow_spec(view, id, old, new)?).collect(),
         warnings: found.warnings.into_iter().filter(|it| !known.warnings.contains(it)).collect(),
     })
 }
@@ -133,6 +135,8 @@ impl Findings {
                         mount.name
                     ));
                 }
+                findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
+                findings.warnings.extend(missing_repository(view, &mount.name, &mount.labels));
                 match scope {
                     VolumeScope::Single => findings.single(&mounter, spec, mount, node, slot),
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
@@ -193,10 +197,9 @@ impl Findings {
         if let Some(node) = node.filter(|it| !constraint::met(&spec.task.placement.constraints, it))
         {
             self.errors.push(format!(
-                "the constraints exclude {}, which has the data of volume {name}: to move the \
-                 volume, scale its services to 0, copy its files into a volume {name} on the other \
-                 node, and run `swarm volume adopt {name} NODE`; to start empty, run `swarm volume \
-                 reset {name}`",
+                "the constraints exclude {}, which has the data of volume {name}: allow both \
+                 nodes, run `swarm volume move {name} NODE`, and then set these constraints; to \
+                 start empty, run `swarm volume reset {name}`",
                 hostname(node)
             ));
         }

@@ -357,6 +357,8 @@ impl World {
             data_path_keys: Vec::new(),
             key_clock: 0,
             unlock_key: Sensitive::default(),
+            backup_key: None,
+            backup_status: None,
             removed_nodes: Vec::new(),
         };
         self.change(Change::CreateCluster(Box::new(cluster)));

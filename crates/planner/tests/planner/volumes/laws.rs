@@ -1,12 +1,16 @@
-//! Random histories of services that share volumes.
+//! Random histories of services that share volumes, and of operations on these volumes.
 
 use std::time::Duration;
 
 use proptest::prelude::*;
-use swarm_planner::Scope;
+use swarm_planner::{Dirty, Scope, volume_jobs};
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::ServiceMode;
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
 use swarm_types::{Change, ServiceId, TaskState};
 
+use super::operations::{HOUR, WEEK};
 use super::{Rig, compose_rules};
 
 const NODES: usize = 3;
@@ -39,6 +43,56 @@ fn happen(rig: &mut Rig, event: u8, number: usize) {
     }
 }
 
+/// As [`happen`], with the events of operations.
+fn operate(rig: &mut Rig, event: u8, number: usize) {
+    use OperationKind::{Backup, Failover, Move, Restore};
+    let view = rig.world.view();
+    let names: Vec<_> = view.volumes_with_prefix("").map(|it| it.name()).collect();
+    let (name, node) = (names[number % names.len()], number / 7 % NODES);
+    match event {
+        ..19 => happen(rig, event, number),
+        19..=23 => {
+            let kind = [Move, Move, Backup, Restore, Failover][usize::from(event - 19)];
+            _ = rig.start(kind, name, Some(node), |it| it.force = !number.is_multiple_of(4));
+        }
+        24 => _ = rig.cancel(name),
+        25 => _ = rig.label(name, STANDBY_LABEL, "30s"),
+        26 => _ = rig.label(name, BACKUP_SCHEDULE_LABEL, "0 * * * *"),
+        27..=30 => _ = rig.work(),
+        // The daemon restarts before its report, or the report is late.
+        31 => {
+            for job in volume_jobs(&view, rig.nodes[node]) {
+                rig.perform(rig.nodes[node], &job);
+            }
+        }
+        32 => rig.repeat_report(number),
+        33 => {
+            rig.world.dirty = Dirty::default();
+            rig.world.dirty.mark(Scope::All);
+        }
+        34 => rig.world.pass([HOUR, WEEK][number % 2]),
+        35 => rig.write(),
+        36 => rig.up(node),
+        _ => check_marks(rig),
+    }
+}
+
+/// A full pass finds nothing more than the marks, except for a volume that polls its busy group.
+fn check_marks(rig: &mut Rig) {
+    rig.run();
+    let full = rig.world.plan(Scope::All).groups;
+    if !full.is_empty() {
+        assert!(
+            full.iter()
+                .flat_map(|it| &it.changes)
+                .all(|it| matches!(it, Change::SetVolumeActivity(..))),
+            "{full:?}"
+        );
+        rig.world.pass(Duration::from_secs(5));
+        assert!(rig.world.settle() > 0, "no mark for {full:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
@@ -68,5 +122,50 @@ proptest! {
             // Two services can take their volumes to different nodes before a third one links them.
             prop_assert!(task.status.err.contains("one node must have both"), "{task:?}");
         }
+    }
+
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    /// The simulated agents check at each start that the copy has all writes and no second writer.
+    #[test]
+    fn operations_end_and_lose_no_write(
+        events in prop::collection::vec((0..40u8, 0..420usize), 0..120),
+    ) {
+        let mut rig = Rig::with_repository(NODES);
+        for kind in [1, 3] {
+            happen(&mut rig, 0, kind);
+        }
+        rig.run();
+        for (event, number) in events {
+            operate(&mut rig, event, number);
+        }
+        for node in 0..NODES {
+            rig.up(node);
+            rig.world.set_availability(rig.nodes[node], Availability::Active);
+        }
+        for _ in 0..8 {
+            rig.world.pass(Duration::from_secs(40));
+            rig.finish();
+        }
+
+        let view = rig.world.view();
+        for volume in view.volumes() {
+            prop_assert_eq!(volume.operation(), None);
+            rig.check_writes(volume.name());
+        }
+        for task in view.tasks().filter(|it| it.wanted() && it.status.state != TaskState::Running) {
+            // A restore can take one volume of a group to another node, or fail on a new volume.
+            let reasons = ["one node must have both", "has no data, because its restore failed"];
+            let error = &task.status.err;
+            prop_assert!(reasons.iter().any(|it| error.contains(it)), "{:?}", task.status);
+        }
+        for service in view.services() {
+            let is_stopped = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+            prop_assert_eq!(rig.world.wanted(service.id).is_empty(), is_stopped);
+        }
+        check_marks(&mut rig);
     }
 }

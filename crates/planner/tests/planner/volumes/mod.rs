@@ -1,24 +1,29 @@
 //! Volumes, with simulated disks and agents that check their copies as the real ones do.
 
+mod agents;
+mod backups;
+mod copies;
+mod labels;
 mod laws;
+mod moves;
+mod operations;
 mod placement;
 mod removal;
+mod restores;
 mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_planner::{VolumeStatus, volume_statuses};
-use swarm_types::object::node::NodeState;
-use swarm_types::object::volume::{
-    COMPOSE_RULES, CopyMark, CurrentCopy, RULES_LABEL, ReportedVolume, SCOPE_LABEL,
-};
+use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL, ReportedVolume, SCOPE_LABEL};
 use swarm_types::spec::mount::{Mount, VolumeOptions};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Change, IdSource, NodeId, ServiceId, Task, TaskState, VolumeId};
+use swarm_types::{Change, IdSource, NodeId, ServiceId, TaskState, VolumeId};
 
 use crate::world::World;
+use agents::Files;
 
 /// A cluster whose nodes are called `n0`, `n1` and so on.
 struct Rig {
@@ -28,6 +33,7 @@ struct Rig {
     ids: IdSource,
     /// The nodes on which tasks have started with each volume.
     starts: BTreeMap<String, BTreeSet<NodeId>>,
+    files: Files,
 }
 
 impl Rig {
@@ -35,13 +41,15 @@ impl Rig {
         let mut world = World::new(0);
         let nodes = (0..count).map(|_| world.node()).collect();
         let (disks, ids, starts) = (BTreeMap::new(), IdSource::seeded(3), BTreeMap::new());
-        let mut rig = Self { world, nodes, disks, ids, starts };
+        let mut rig = Self { world, nodes, disks, ids, starts, files: Files::default() };
         (0..count).for_each(|number| rig.up(number));
         rig
     }
 
     fn up(&mut self, number: usize) {
-        self.world.up_as(self.nodes[number], |it| it.hostname = format!("n{number}"));
+        self.world.up_as(self.nodes[number], |it| {
+            (it.hostname, it.peer_port) = (format!("n{number}"), 2377);
+        });
         self.report(self.nodes[number]);
     }
 
@@ -109,69 +117,6 @@ impl Rig {
             }
         }
         panic!("not at rest");
-    }
-
-    /// Takes one step of a task, as its agent would. Returns false if there is none.
-    fn step(&mut self, task: &Task) -> bool {
-        let view = self.world.view();
-        let node = task.node.and_then(|node| view.node(&node));
-        let Some(node) = node.filter(|it| it.status.state == NodeState::Ready) else {
-            return false;
-        };
-        let goal = match task.desired {
-            TaskState::Complete => TaskState::Running,
-            desired => desired.min(TaskState::Shutdown),
-        };
-        if !task.may_run() || task.status.state >= goal {
-            return false;
-        }
-        if goal < TaskState::Shutdown {
-            let before = self.disks[&node.id].clone();
-            let is_ready = self.provide(node.id, task);
-            let is_changed = before != self.disks[&node.id];
-            self.report(node.id);
-            match is_ready {
-                None => return is_changed,
-                Some(true) => {}
-                Some(false) => {
-                    self.world.report(task.id, TaskState::Rejected);
-                    return true;
-                }
-            }
-        }
-        for volume in task.volumes.iter().filter(|_| goal == TaskState::Running) {
-            self.starts.entry(volume.mount.name.clone()).or_default().insert(node.id);
-        }
-        self.world.report(task.id, goal);
-        true
-    }
-
-    /// Whether the node has the copies of a task; `None` until the managers have recorded them.
-    fn provide(&mut self, node: NodeId, task: &Task) -> Option<bool> {
-        let (disk, mut is_recorded) = (self.disks.entry(node).or_default(), true);
-        for volume in &task.volumes {
-            let name = &volume.mount.name;
-            let mark = disk.get(name).and_then(|it| it.mark);
-            let Some(required) = &volume.copy else {
-                disk.entry(name.clone()).or_insert_with(|| plain(name));
-                continue;
-            };
-            let is_current = mark.is_some_and(|mark| required.accepts(&mark));
-            match &required.copy {
-                CurrentCopy::Recorded { .. } if is_current => continue,
-                CurrentCopy::Recorded { .. } => return Some(false),
-                _ if is_current => {}
-                CurrentCopy::Adopted(source) if !disk.contains_key(source) => return Some(false),
-                _ => {
-                    let (volume, generation) = (required.volume, required.generation);
-                    let mark =
-                        Some(CopyMark { volume, generation, id: self.ids.draw(), revision: 1 });
-                    disk.insert(name.clone(), ReportedVolume { mark, ..plain(name) });
-                }
-            }
-            is_recorded = false;
-        }
-        is_recorded.then_some(true)
     }
 
     /// The numbers of the nodes with the running tasks of a service, by slot.

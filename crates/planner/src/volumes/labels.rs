@@ -1,0 +1,105 @@
+//! Changes the labels of volumes, for a user or for a new spec. No task restarts for that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
+use swarm_types::{Change, ServiceId, Volume};
+
+use super::mounts::Mounter;
+use super::operations::{NO_REPOSITORY, VolumeDecision};
+
+type Labels = BTreeMap<String, String>;
+
+/// Sets and removes labels of a volume.
+///
+/// # Errors
+///
+/// A message for the user if the resulting labels are invalid.
+pub fn update_labels(
+    view: &Snapshot,
+    volume: &Volume,
+    set: &Labels,
+    remove: &[String],
+) -> Result<VolumeDecision, String> {
+    let (name, mut labels) = (volume.name(), volume.annotations.labels.clone());
+    if set.keys().chain(remove).any(|key| key == SCOPE_LABEL) {
+        return Err(format!("label {SCOPE_LABEL} cannot be changed here: use --scope"));
+    }
+    for key in remove {
+        labels.remove(key).ok_or_else(|| format!("volume {name} has no label {key}"))?;
+    }
+    labels.extend(set.clone());
+    VolumePolicy::of(&labels)?;
+    check_scope(name, volume.scope, set)?;
+    let warnings = Vec::from_iter(missing_repository(view, name, set));
+    let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
+    decision.expect_unchanged(volume);
+    decision.changes.push(Change::SetVolumeLabels(volume.id, labels));
+    Ok(decision)
+}
+
+/// The changes for the options that differ between two specs of a service. An option that stays the
+/// same does not undo `swarm volume update`.
+pub(super) fn follow_spec(
+    view: &Snapshot,
+    id: ServiceId,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<Vec<Change>, String> {
+    let has_options = |spec: &ServiceSpec| {
+        let mut mounts = Mounter::of_spec(id, spec).volume_mounts();
+        mounts.any(|it| it.volume.as_ref().is_some_and(|it| !options(&it.labels).is_empty()))
+    };
+    let mut changes = Vec::new();
+    for volume in view.volumes().filter(|_| has_options(new) || old.is_some_and(has_options)) {
+        let of = |spec: &ServiceSpec| {
+            let mounts = Mounter::of_spec(id, spec).of_spec_in(volume.slot).into_iter();
+            let mounts: Vec<_> = mounts.filter(|mount| mount.name == volume.name()).collect();
+            let all = mounts.iter().flat_map(|mount| options(&mount.labels));
+            (!mounts.is_empty()).then(|| Labels::from_iter(all))
+        };
+        let Some(after) = of(new) else { continue };
+        let (before, mut labels) =
+            (old.and_then(of).unwrap_or_default(), volume.annotations.labels.clone());
+        for key in BTreeSet::from_iter(before.keys().chain(after.keys())) {
+            match after.get(key) {
+                value if value == before.get(key) => {}
+                Some(value) => drop(labels.insert(key.clone(), value.clone())),
+                None => drop(labels.remove(key)),
+            }
+        }
+        if labels != volume.annotations.labels {
+            VolumePolicy::of(&labels).map_err(|why| format!("volume {}: {why}", volume.name()))?;
+            changes.push(Change::SetVolumeLabels(volume.id, labels));
+        }
+    }
+    Ok(changes)
+}
+
+/// The labels that are options, apart from the scope, which is a field of the volume.
+pub(super) fn options(labels: &Labels) -> Labels {
+    let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
+    options.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// Backups and standby copies need one current copy.
+pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Result<(), String> {
+    match options(labels).keys().next().filter(|_| scope == VolumeScope::PerNode) {
+        Some(key) => Err(format!(
+            "label {key} needs the scope single, but volume {name} has a copy on each node: remove \
+             the label, or give the volume the label {SCOPE_LABEL}=single"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A warning if the labels ask for backups that cannot start.
+#[must_use]
+pub fn missing_repository(view: &Snapshot, name: &str, labels: &Labels) -> Option<String> {
+    let is_missing = view.cluster().is_none_or(|cluster| cluster.spec.backup.is_none());
+    (is_missing && labels.contains_key(BACKUP_SCHEDULE_LABEL))
+        .then(|| format!("volume {name} gets no backups yet, because {NO_REPOSITORY}"))
+}

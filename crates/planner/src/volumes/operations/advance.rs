@@ -1,0 +1,129 @@
+//! The leader's part in a running operation: it stops the tasks, and notices lost nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
+use swarm_types::{Change, Reason, Task, TaskState, Volume};
+
+use super::{Running, Step, VolumeDecision};
+use crate::orchestrate::fenced_at;
+use crate::plan_builder::{PlanBuilder, decided_task};
+use crate::volumes::locate::{locate, node_name};
+
+/// How long tasks may take to end, in addition to their grace period. Running jobs get this time too.
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
+    if let Some(error) = fault(builder.view, running) {
+        return Step::Decide(running.fail(&error, builder.now));
+    }
+    match running.operation.phase {
+        OperationPhase::Stopping => stop_tasks(builder, running),
+        OperationPhase::Copying | OperationPhase::Finishing => Step::Wait(None),
+    }
+}
+
+/// Why the operation cannot go on; `None` if it can.
+pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<String> {
+    let operation = running.operation;
+    let mut nodes = running.worker().into_iter().chain([operation.node]);
+    if let Some(node) = nodes.find(|node| view.is_down(*node)) {
+        return Some(format!("node {} is down", node_name(view, node)));
+    }
+    let needs_source = operation.kind.is_transfer()
+        || matches!(operation.kind, OperationKind::Backup | OperationKind::Cleanup);
+    let mut volumes = running.volumes.iter().filter(|_| needs_source);
+    volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.message))
+}
+
+fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
+    let (view, now, operation) = (builder.view, builder.now, running.operation);
+    let is_move = operation.kind == OperationKind::Move;
+    // A move completes its copies only after the tasks have ended.
+    if let Some(error) = running.missing_copy(view).filter(|_| !is_move) {
+        return Step::Decide(running.fail(&error, now));
+    }
+    let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
+    let timeout = stop_timeout(view, &tasks);
+    let deadline = operation.stopping_since.unwrap_or(now).after(timeout);
+    let (unreachable, reachable): (Vec<&Task>, Vec<&Task>) =
+        tasks.iter().partition(|task| !is_move && is_unreachable(view, task));
+    let mut safe_at = now;
+    for task in unreachable.iter().filter(|_| !operation.force) {
+        match fenced_at(builder, task) {
+            Some(at) => safe_at = safe_at.max(at),
+            None => return Step::Decide(running.fail(&needs_force(view, task), now)),
+        }
+    }
+    // Wait for running jobs first: a migration must not be interrupted, and needs its database.
+    let job = reachable.iter().find(|task| task.job_iteration.is_some());
+    let awaited = job.or(reachable.first()).or(unreachable.first().filter(|_| safe_at > now));
+    if let Some(task) = awaited.filter(|_| now >= deadline) {
+        let error = format!("task {} has not ended within {} s", task.name(), timeout.as_secs());
+        return Step::Decide(running.fail(&error, now));
+    }
+    if job.is_none() && tasks.iter().any(|task| task.wanted()) {
+        return Step::Decide(stop(running, &tasks));
+    }
+    match awaited {
+        Some(_) if safe_at > now => Step::Wait(Some(safe_at.min(deadline))),
+        Some(_) => Step::Wait(Some(deadline)),
+        None if is_move => Step::Decide(running.enter(OperationPhase::Finishing, now)),
+        None => Step::Decide(running.switch(view, now)),
+    }
+}
+
+/// How long the tasks may take to end. A node that does not answer stops a task only after its lease.
+fn stop_timeout(view: &Snapshot, tasks: &[&Task]) -> Duration {
+    let needed = tasks.iter().filter_map(|task| {
+        let container = task.spec().container()?;
+        let lease = is_unreachable(view, task).then_some(container.stop_after_disconnect);
+        Some(container.stop_grace_period.saturating_add(lease.unwrap_or_default()))
+    });
+    STOP_TIMEOUT.saturating_add(needed.max().unwrap_or_default())
+}
+
+fn stop(running: &Running<'_>, tasks: &[&Task]) -> VolumeDecision {
+    let mut decision = VolumeDecision::default();
+    decision.expect_unchanged(running.first);
+    for task in tasks.iter().filter(|task| task.wanted()) {
+        let (desired, reason) = (TaskState::Shutdown, Reason::VolumeOperation);
+        decision.expect.push(decided_task(task));
+        decision.changes.push(Change::SetDesired { task: task.id, desired, reason });
+    }
+    decision
+}
+
+/// The tasks that mount any of the volumes and may run, each once. Leaves out the stopped tasks on a
+/// lost node that a failover or a restore has given up, because they write to an older copy.
+pub(super) fn tasks_of<'v>(
+    view: &'v Snapshot,
+    volumes: impl Iterator<Item = &'v Volume>,
+) -> Vec<&'v Task> {
+    let is_given_up = |task: &Task, volume: &Volume| {
+        let is_elsewhere = volume.node.is_some() && task.node != volume.node;
+        is_elsewhere && !task.wanted() && is_unreachable(view, task)
+    };
+    let tasks = volumes.flat_map(|volume| {
+        view.tasks_mounting(volume.name()).filter(move |task| !is_given_up(task, volume))
+    });
+    BTreeMap::from_iter(tasks.map(|task| (task.id, task.as_ref()))).into_values().collect()
+}
+
+/// True if the node of the task cannot confirm its end.
+pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
+    let node = task.node.and_then(|node| view.node(&node));
+    node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))
+}
+
+pub(super) fn needs_force(view: &Snapshot, task: &Task) -> String {
+    format!(
+        "service {} may still write to the old copy on {}, which does not answer: make sure that the \
+         host is off, then add --force",
+        task.template.service_annotations.name,
+        task.node.map(|node| node_name(view, node)).unwrap_or_default()
+    )
+}

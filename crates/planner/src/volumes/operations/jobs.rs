@@ -1,0 +1,94 @@
+//! The work on volumes that the managers send to a node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_operation::{
+    ImagePull, OperationKind, OperationPhase, OperationProgress, VolumeJob,
+};
+use swarm_types::{Meta, NodeId, Volume};
+
+use super::Running;
+use super::advance::fault;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::locate::locate;
+
+/// The jobs of a node, without their repositories. Reads all volumes.
+#[must_use]
+pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
+    let operations = view.volumes().filter_map(|volume| {
+        let operation = volume.operation()?;
+        (volume.node == Some(node) || operation.node == node).then_some(operation.id)
+    });
+    let operations = BTreeSet::from_iter(operations).into_iter();
+    operations.filter_map(|id| job(view, &Running::find(view, id)?, node)).collect()
+}
+
+fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob> {
+    let (operation, worker) = (running.operation, running.worker()?);
+    let is_transfer = operation.kind.is_transfer();
+    let is_receiver = is_transfer && operation.node == node;
+    let has_work = is_transfer || operation.phase == OperationPhase::Copying;
+    if !has_work || !is_receiver && worker != node || fault(view, running).is_some() {
+        return None;
+    }
+    let peer = is_transfer.then_some(if is_receiver { worker } else { operation.node });
+    let peer_node = peer.and_then(|id| view.node(&id));
+    let peer_addr = peer_node.filter(|_| !is_receiver).and_then(|node| node.peer_addr());
+    let peer_keys = peer_node.into_iter().flat_map(|it| [&it.key_fingerprint, &it.manager_key]);
+    let needs_images = operation.node == node && operation.kind != OperationKind::RestoreAs;
+    let needs_images = needs_images && (is_transfer || operation.kind.switches_copy());
+    Some(VolumeJob {
+        id: operation.id,
+        volumes: running.volumes.iter().map(|(volume, _)| for_node(volume)).collect(),
+        peer,
+        peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
+        peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
+        is_receiver,
+        images: if needs_images { images(view, running.first) } else { Vec::new() },
+        repositories: Vec::new(),
+    })
+}
+
+/// Leaves out what changes with each report, so that the job is not sent again for it.
+fn for_node(volume: &Volume) -> Volume {
+    let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
+    volume.activity.outcomes.clear();
+    volume.activity.operation.iter_mut().for_each(|it| it.progress = OperationProgress::default());
+    volume
+}
+
+fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
+    let services = VolumeGroup::of(view, volume).services.into_iter();
+    let specs =
+        services.filter(|(_, tasks)| *tasks > 0).filter_map(|(it, _)| it.spec.task.container());
+    let images = BTreeMap::from_iter(specs.map(|it| (&it.image, &it.pull.registry_auth)));
+    let pull = |(image, auth): (&String, _)| ImagePull {
+        image: image.clone(),
+        registry_auth: Clone::clone(auth),
+    };
+    images.into_iter().map(pull).collect()
+}
+
+/// The volumes whose new copy the node must rename and mark, so that the managers can record it
+/// without a task. Reads all volumes.
+#[must_use]
+pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
+    let is_adopted =
+        |it: &Volume| it.node == Some(node) && matches!(it.copy, CurrentCopy::Adopted(_));
+    let volumes = view.volumes().filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
+    volumes.map(|volume| for_node(volume)).collect()
+}
+
+/// The volumes that have moved away from the node, while their old copy there still has their name. A
+/// container could otherwise write to a copy that is deleted after 7 days. Reads all volumes.
+#[must_use]
+pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
+    let has_name = |volume: &Volume| {
+        let mut moved = volume.activity.moved_from.iter().filter(|it| it.node == node);
+        let mark = || view.node(&node)?.volume(volume.name())?.mark;
+        moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
+    };
+    view.volumes().filter(|volume| has_name(volume)).map(|volume| for_node(volume)).collect()
+}

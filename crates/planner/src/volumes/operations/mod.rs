@@ -1,0 +1,211 @@
+//! Drives the operations on volumes: moves, backups, restores, standby copies and failovers.
+//!
+//! ```text
+//! move               Copying -> Stopping -> Finishing -> switch
+//! restore            Copying -> Stopping -> switch
+//! import, failover              Stopping -> switch
+//! all others         Copying -> end
+//! ```
+//!
+//! [`start`] checks a request, and [`timer`] finds the operations that are due. [`jobs`] tells each node
+//! its part, and [`report`] handles its answer. [`advance`] stops tasks, and ends an operation that has
+//! lost a node. The switch makes the new copies of a group current in one write. Every failure before
+//! it leaves the current copies as they are.
+
+mod advance;
+mod jobs;
+mod report;
+mod start;
+mod timer;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_operation::{
+    MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
+};
+use swarm_types::{
+    Change, Expect, Expected, NodeId, ObjectId, OperationId, Reason, Timestamp, Volume, VolumeId,
+};
+
+pub use jobs::{adopted_copies, moved_copies, volume_jobs};
+pub use report::{JobReport, report_job};
+pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
+
+use super::locate::node_name;
+use crate::plan_builder::PlanBuilder;
+
+/// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
+const MAX_MOVED: usize = 16;
+
+/// Changes of volumes that must be committed together.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VolumeDecision {
+    /// The versions on which the decision is based.
+    pub expect: Vec<Expect>,
+    /// The changes, in order.
+    pub changes: Vec<Change>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+impl VolumeDecision {
+    pub(crate) fn expect_unchanged(&mut self, volume: &Volume) {
+        let (object, meta) = (ObjectId::Volume(volume.id), &volume.meta);
+        let versions =
+            [Expected::Decided(meta.decided_version), Expected::SpecVersion(meta.spec_version)];
+        self.expect.extend(versions.map(|what| Expect { object, what }));
+    }
+
+    fn set(&mut self, volume: &Volume, activity: VolumeActivity) {
+        self.expect_unchanged(volume);
+        self.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+    }
+}
+
+/// A running operation with its volumes.
+struct Running<'v> {
+    /// As the first volume has it. The volumes differ only in [`Operation::copy`].
+    operation: &'v Operation,
+    /// Not empty, and sorted by name.
+    volumes: Vec<(&'v Volume, &'v Operation)>,
+    first: &'v Volume,
+}
+
+impl<'v> Running<'v> {
+    fn find(view: &'v Snapshot, id: OperationId) -> Option<Self> {
+        let all =
+            view.volumes_with_prefix("").filter_map(|it| Some((it.as_ref(), it.operation()?)));
+        let volumes: Vec<_> = all.filter(|(_, operation)| operation.id == id).collect();
+        let &(first, operation) = volumes.first()?;
+        Some(Self { operation, volumes, first })
+    }
+
+    /// The node that does the work and reports it.
+    fn worker(&self) -> Option<NodeId> {
+        if self.operation.kind.is_transfer() { self.first.node } else { Some(self.operation.node) }
+    }
+
+    fn enter(&self, phase: OperationPhase, now: Timestamp) -> VolumeDecision {
+        let mut decision = VolumeDecision::default();
+        for &(volume, operation) in &self.volumes {
+            let stopping_since = operation.stopping_since.or(Some(now));
+            let operation = Some(Operation { phase, stopping_since, ..operation.clone() });
+            decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+        }
+        decision
+    }
+
+    fn fail(&self, error: &str, now: Timestamp) -> VolumeDecision {
+        let mut decision = VolumeDecision::default();
+        let outcome = OperationOutcome { error: error.to_owned(), ..self.success(now) };
+        self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
+        decision
+    }
+
+    fn success(&self, now: Timestamp) -> OperationOutcome {
+        let Operation { id, kind, stopping_since, .. } = *self.operation;
+        let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
+        let (error, warning) = Default::default();
+        OperationOutcome { id, kind, ended_at: now, error, warning, pause }
+    }
+
+    /// Why the node of the new copies does not report all of them; `None` if it does.
+    fn missing_copy(&self, view: &Snapshot) -> Option<String> {
+        let node = view.node(&self.operation.node);
+        let mut copies = self.volumes.iter().map(|(_, operation)| &operation.copy);
+        let copy = copies.find(|copy| node.is_none_or(|node| node.volume(copy).is_none()))?;
+        Some(format!("node {} does not have the copy {copy}", node_name(view, self.operation.node)))
+    }
+
+    /// Makes the new copies current.
+    fn switch(&self, view: &Snapshot, now: Timestamp) -> VolumeDecision {
+        if let Some(error) = self.missing_copy(view) {
+            return self.fail(&error, now);
+        }
+        let (mut decision, outcome) = (VolumeDecision::default(), self.success(now));
+        for &(volume, operation) in &self.volumes {
+            let (node, name) = (operation.node, operation.copy.clone());
+            let mut activity = ended(volume, &outcome);
+            decision.set(volume, activity.clone());
+            // This also forgets the standby copy and the sources of moves.
+            decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
+            let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { continue };
+            if let Some(source) = volume.node.filter(|_| operation.kind == OperationKind::Move) {
+                // The data is the same after a move, so the standby copy stays valid.
+                activity.standby.take_if(|standby| standby.node == node);
+                activity.moved_from.push(MovedCopy { node: source, copy, moved_at: now });
+                activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
+                decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+            }
+        }
+        decision
+    }
+}
+
+/// The activity of a volume after its operation has ended with that outcome.
+fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
+    let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
+    activity.outcomes.retain(|it| it.kind != outcome.kind);
+    activity.outcomes.push(outcome.clone());
+    activity
+}
+
+/// Ends the operation of a volume and its group.
+///
+/// # Errors
+///
+/// A message for the user if the volume has no operation.
+pub fn cancel_operation(
+    view: &Snapshot,
+    volume: &Volume,
+    now: Timestamp,
+) -> Result<VolumeDecision, String> {
+    let running = volume.operation().and_then(|operation| Running::find(view, operation.id));
+    let idle = || format!("volume {} has no operation in progress", volume.name());
+    Ok(running.ok_or_else(idle)?.fail("a user cancelled it", now))
+}
+
+/// Advances the operations of these volumes, and starts those that are due. Returns when each volume
+/// must be planned again.
+pub(crate) fn plan(
+    builder: &mut PlanBuilder<'_>,
+    ids: &BTreeSet<VolumeId>,
+) -> Vec<(VolumeId, Timestamp)> {
+    let (view, now) = (builder.view, builder.now);
+    let (mut planned, mut wakes) = (BTreeSet::new(), Vec::new());
+    for volume in ids.iter().filter_map(|id| view.volume(id)) {
+        if planned.contains(&ObjectId::Volume(volume.id)) {
+            continue;
+        }
+        builder.examined += 1;
+        let step = match volume.operation().and_then(|it| Running::find(view, it.id)) {
+            Some(running) => advance::step(builder, &running),
+            None => timer::step(builder, volume),
+        };
+        match step {
+            Step::Wait(until) => wakes.extend(until.map(|at| (volume.id, at))),
+            // Volumes of a group decide on the same objects, and the state accepts only the first.
+            Step::Decide(it) if it.expect.iter().any(|it| planned.contains(&it.object)) => {
+                wakes.push((volume.id, now));
+            }
+            Step::Decide(VolumeDecision { expect, changes, .. }) => {
+                planned.extend(expect.iter().map(|it| it.object));
+                let about = ObjectId::Volume(volume.id);
+                if builder.decide(Reason::VolumeOperation, about, expect, changes).is_none() {
+                    wakes.push((volume.id, now));
+                }
+            }
+        }
+    }
+    wakes
+}
+
+/// The next step for a volume.
+enum Step {
+    Decide(VolumeDecision),
+    /// Nothing to do before an event, or before that time.
+    Wait(Option<Timestamp>),
+}

@@ -1,0 +1,156 @@
+//! Handles the report of a node on its job.
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_operation::{
+    BackupRecord, OperationKind, OperationOutcome, OperationPhase, OperationProgress, PhaseResult,
+    StandbyCopy, VolumeActivity,
+};
+use swarm_types::spec::Annotations;
+use swarm_types::volume_policy::BACKUP_PATH_LABEL;
+use swarm_types::{Change, IdSource, Meta, NodeId, OperationId, Timestamp, Volume};
+
+use super::advance::fault;
+use super::start::check_target;
+use super::{Running, VolumeDecision, ended};
+use crate::volumes::group::VolumeGroup;
+
+/// What a node says about its job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobReport {
+    /// The job goes on.
+    Progress(OperationProgress),
+    /// A phase has succeeded.
+    Done(PhaseResult),
+    /// The job has failed, for that reason.
+    Failed(String),
+}
+
+/// The changes for a report. There are none if the operation or the phase has ended, or if the job
+/// belongs to another node.
+#[must_use]
+pub fn report_job(
+    view: &Snapshot,
+    (node, id): (NodeId, OperationId),
+    report: &JobReport,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> VolumeDecision {
+    let running = Running::find(view, id).filter(|running| running.worker() == Some(node));
+    let Some(running) = running else { return VolumeDecision::default() };
+    let phase = running.operation.phase;
+    match report {
+        JobReport::Progress(progress) => {
+            let volumes = running.volumes.iter();
+            let changes = volumes.map(|(it, _)| Change::ReportVolumeProgress(it.id, id, *progress));
+            VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
+        }
+        JobReport::Failed(error) => running.fail(error, now),
+        // Only the leader ends the phase `Stopping`.
+        JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
+            VolumeDecision::default()
+        }
+        JobReport::Done(result) => {
+            done(view, &running, result, ids, now).unwrap_or_else(|error| running.fail(&error, now))
+        }
+    }
+}
+
+fn done(
+    view: &Snapshot,
+    running: &Running<'_>,
+    result: &PhaseResult,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<VolumeDecision, String> {
+    fault(view, running).map_or(Ok(()), Err)?;
+    let kind = running.operation.kind;
+    match kind {
+        OperationKind::Move => check_move(view, running)?,
+        OperationKind::Restore | OperationKind::RestoreAs | OperationKind::Standby => {
+            running.missing_copy(view).map_or(Ok(()), Err)?;
+        }
+        OperationKind::Backup if result.snapshots.len() != running.volumes.len() => {
+            return Err("the node has not saved all volumes".to_owned());
+        }
+        _ => {}
+    }
+    match result.phase {
+        OperationPhase::Finishing => Ok(running.switch(view, now)),
+        _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, now)),
+        _ => {
+            let mut decision = record(running, result, now);
+            if kind == OperationKind::RestoreAs {
+                decision.changes.push(restored_volume(view, running, ids)?);
+            }
+            Ok(decision)
+        }
+    }
+}
+
+/// Services may have changed since the move began.
+fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
+    let group = VolumeGroup::of(view, running.first);
+    let arrives = |volume: &Volume| {
+        volume.node == Some(running.operation.node)
+            || running.volumes.iter().any(|(it, _)| it.id == volume.id)
+    };
+    if let Some(new) = group.volumes.iter().find(|volume| !arrives(volume)) {
+        return Err(format!("a service now also mounts volume {}: move again", new.name()));
+    }
+    check_target(view, &group, running.operation.node)
+}
+
+/// Ends an operation that leaves the current copies as they are.
+fn record(running: &Running<'_>, result: &PhaseResult, now: Timestamp) -> VolumeDecision {
+    let (pause, warning) = (result.pause, result.warning.clone());
+    let outcome = OperationOutcome { pause, warning, ..running.success(now) };
+    let started_at = running.operation.started_at;
+    let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
+    let (mut decision, mut snapshots) = (VolumeDecision::default(), result.snapshots.iter());
+    for &(volume, operation) in &running.volumes {
+        let (mut activity, node) = (ended(volume, &outcome), operation.node);
+        match operation.kind {
+            OperationKind::Backup => {
+                let snapshot = snapshots.next().cloned().unwrap_or_default();
+                let is_partial = volume.annotations.labels.contains_key(BACKUP_PATH_LABEL);
+                activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
+            }
+            OperationKind::Standby => {
+                let previous = activity.standby.take().filter(|it| it.node == node);
+                let (name, spare) = (operation.copy.clone(), previous.map(|it| it.name));
+                let spare = spare.unwrap_or_default();
+                activity.standby = Some(StandbyCopy { node, name, spare, taken_at });
+            }
+            OperationKind::Cleanup => {
+                activity.moved_from.retain(|it| it.copy.as_str() != operation.copy);
+            }
+            _ => {}
+        }
+        decision.set(volume, activity);
+    }
+    decision
+}
+
+fn restored_volume(
+    view: &Snapshot,
+    running: &Running<'_>,
+    ids: &mut IdSource,
+) -> Result<Change, String> {
+    let (operation, name) = (running.operation, running.operation.new_volume.clone());
+    if view.volume_by_name(&name).is_some() {
+        return Err(format!("volume {name} exists now: the restored copy is {}", operation.copy));
+    }
+    Ok(Change::CreateVolume(Box::new(Volume {
+        id: ids.draw(),
+        meta: Meta::default(),
+        annotations: Annotations { name, ..Annotations::default() },
+        anonymous_path: String::new(),
+        node: Some(operation.node),
+        removed_hostname: String::new(),
+        generation: 1,
+        copy: CurrentCopy::Adopted(operation.copy.clone()),
+        activity: VolumeActivity::default(),
+        ..running.first.clone()
+    })))
+}

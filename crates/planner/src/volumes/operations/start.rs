@@ -1,0 +1,380 @@
+//! Checks a request for an operation, and starts it.
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, OperationProgress, VolumeActivity, copy_name,
+};
+use swarm_types::spec::Annotations;
+use swarm_types::text::human_duration;
+use swarm_types::volume_policy::BACKUP_PATH_LABEL;
+use swarm_types::{Change, IdSource, Meta, Node, NodeId, OperationId, Timestamp, Volume};
+
+use super::advance::{is_unreachable, needs_force, tasks_of};
+use super::{Running, VolumeDecision};
+use crate::schedule::{NodeSet, best_node_for, group_refusal};
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::locate::{holders, hostname, locate, node_name};
+
+/// What a user asks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OperationRequest {
+    /// Id of the new operation.
+    pub id: OperationId,
+    /// What it does.
+    pub kind: OperationKind,
+    /// Name of the volume. A restore and an import create an unknown one.
+    pub volume: String,
+    /// The node of the new copy. Without it, a move chooses one, and a restore takes the volume's.
+    pub node: Option<NodeId>,
+    /// As [`Operation::snapshot`].
+    pub snapshot: String,
+    /// As [`Operation::new_volume`].
+    pub new_volume: String,
+    /// For an import: the name of the unpacked copy on `node`.
+    pub copy: String,
+    /// As [`Operation::force`].
+    pub force: bool,
+    /// For a restore: also restore the other volumes of the group, from the same backup.
+    pub with_group: bool,
+}
+
+impl OperationRequest {
+    /// A request without options.
+    #[must_use]
+    pub fn new(id: OperationId, kind: OperationKind, volume: &str) -> Self {
+        let (snapshot, new_volume, copy) = Default::default();
+        let volume = volume.to_owned();
+        Self {
+            id,
+            kind,
+            volume,
+            node: None,
+            snapshot,
+            new_volume,
+            copy,
+            force: false,
+            with_group: false,
+        }
+    }
+
+    pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: Timestamp) -> Operation {
+        use OperationKind::{Backup, Check, Cleanup, Failover, Import};
+        let is_copied = matches!(self.kind, Import | Failover);
+        let copy = match self.kind {
+            Backup | Check | Cleanup | Import => self.copy.clone(),
+            Failover => volume.activity.standby.iter().map(|it| it.name.as_str()).collect(),
+            _ => copy_name(volume.name(), self.kind, self.id),
+        };
+        Operation {
+            id: self.id,
+            kind: self.kind,
+            phase: if is_copied { OperationPhase::Stopping } else { OperationPhase::Copying },
+            node,
+            copy,
+            snapshot: self.snapshot.clone(),
+            new_volume: self.new_volume.clone(),
+            is_scheduled: false,
+            force: self.force,
+            started_at: now,
+            stopping_since: is_copied.then_some(now),
+            progress: OperationProgress::default(),
+        }
+    }
+}
+
+/// Starts the operation of a user. It replaces operations that the leader has started.
+///
+/// # Errors
+///
+/// A message for the user that says why the operation cannot start.
+pub fn start_operation(
+    view: &Snapshot,
+    request: &OperationRequest,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<VolumeDecision, String> {
+    let Some(volume) = view.volume_by_name(&request.volume) else {
+        return start_on_new_volume(view, request, ids, now);
+    };
+    let Checked { volumes, node, warnings } = check(view, volume, request, now)?;
+    let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
+    for volume in &volumes {
+        let Some(running) = volume.operation().and_then(|it| Running::find(view, it.id)) else {
+            continue;
+        };
+        if !running.operation.is_scheduled {
+            return Err(volume.busy_reason().unwrap_or_default());
+        }
+        // Without an outcome, the replaced operation is due again afterwards.
+        for (other, _) in running.volumes {
+            decision.set(other, VolumeActivity { operation: None, ..other.activity.clone() });
+        }
+    }
+    for volume in volumes {
+        let operation = Some(request.operation(volume, node, now));
+        decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+    }
+    Ok(decision)
+}
+
+fn start_on_new_volume(
+    view: &Snapshot,
+    request: &OperationRequest,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<VolumeDecision, String> {
+    use OperationKind::{Import, Restore, RestoreAs};
+    let name = &request.volume;
+    if !matches!(request.kind, Import | Restore | RestoreAs) {
+        return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
+    }
+    check_free_name(view, name)?;
+    let mut volume = Volume {
+        id: ids.draw(),
+        meta: Meta::default(),
+        annotations: Annotations { name: name.clone(), ..Annotations::default() },
+        stack: String::new(),
+        scope: VolumeScope::Single,
+        slot: 1,
+        anonymous_path: String::new(),
+        node: None,
+        removed_hostname: String::new(),
+        generation: 1,
+        copy: CurrentCopy::Initial,
+        activity: VolumeActivity::default(),
+    };
+    let Checked { node, warnings, .. } = check(view, &volume, request, now)?;
+    volume.activity.operation = Some(request.operation(&volume, node, now));
+    let changes = vec![Change::CreateVolume(Box::new(volume))];
+    Ok(VolumeDecision { expect: Vec::new(), changes, warnings })
+}
+
+/// A request that can start.
+pub(super) struct Checked<'v> {
+    pub(super) volumes: Vec<&'v Volume>,
+    /// As [`Operation::node`].
+    pub(super) node: NodeId,
+    warnings: Vec<String>,
+}
+
+/// Checks everything except other operations.
+pub(super) fn check<'v>(
+    view: &'v Snapshot,
+    volume: &'v Volume,
+    request: &OperationRequest,
+    now: Timestamp,
+) -> Result<Checked<'v>, String> {
+    use OperationKind::{
+        Backup, Check, Cleanup, Failover, Import, Move, Restore, RestoreAs, Standby,
+    };
+    let (name, kind) = (volume.name(), request.kind);
+    if volume.scope == VolumeScope::PerNode {
+        return Err(format!(
+            "volume {name} has a copy on each node: run `swarm volume update --scope single {name}` \
+             first"
+        ));
+    }
+    let has_repository = view.cluster().is_some_and(|it| it.spec.backup.is_some());
+    if matches!(kind, Backup | Check | Restore | RestoreAs) && !has_repository {
+        return Err(NO_REPOSITORY.to_owned());
+    }
+    let (mut group, mut warnings) = (VolumeGroup::of(view, volume), Vec::new());
+    if kind == Move && request.node.is_some() {
+        // A restore or an adoption on another node can split a group, and a move joins it again.
+        group.volumes.retain(|it| it.id == volume.id || it.node != request.node);
+    }
+    let node = match kind {
+        Move | Standby => target(view, volume, &group, request)?,
+        Backup => source(view, &group)?.id,
+        Failover => standby_node(view, volume, &group, now, &mut warnings)?,
+        Check | Cleanup | Restore | RestoreAs | Import => {
+            let node = request.node.or_else(|| view.volume_node(volume));
+            let node = node.ok_or_else(|| format!("volume {name} is on no node: add --node"))?;
+            let has_choice = !matches!(kind, Check | Cleanup);
+            let hint = if has_choice { ": choose another one with --node" } else { "" };
+            ready(view, node).map_err(|why| why + hint)?.id
+        }
+    };
+    if kind == RestoreAs {
+        check_free_name(view, &request.new_volume)?;
+    }
+    let takes_part = |it: &&Volume| match kind {
+        Move | Standby | Backup | Failover => true,
+        // A backup of one folder cannot replace its volume.
+        Restore if request.with_group && !it.annotations.labels.contains_key(BACKUP_PATH_LABEL) => {
+            true
+        }
+        _ => it.id == volume.id,
+    };
+    let (volumes, others): (Vec<_>, Vec<_>) = group.volumes.iter().copied().partition(takes_part);
+    if matches!(kind, Restore | Import | Failover) {
+        warnings.extend(check_old_writers(view, &volumes, request)?);
+        if volume.node != Some(node) {
+            warnings.extend(check_target(view, &group, node).err());
+        }
+    }
+    if kind == Import || kind == Restore && request.with_group {
+        warnings.extend(others.iter().map(|other| {
+            format!(
+                "volume {} shares services with {name}, and keeps its present data",
+                other.name()
+            )
+        }));
+    }
+    Ok(Checked { volumes, node, warnings })
+}
+
+/// The refusal of a backup or a restore in a cluster without a repository.
+pub const NO_REPOSITORY: &str = "the cluster has no backup repository: run `swarm update \
+                                 --backup-repository ADDRESS --backup-secret SECRET`";
+
+fn check_free_name(view: &Snapshot, name: &str) -> Result<(), String> {
+    if !is_volume_name(name) {
+        return Err(format!(
+            "invalid volume name {name:?}: use 2 to 255 letters, digits, _ . and -"
+        ));
+    }
+    let holder = holders(view, name).next().map(|node| format!(" on {}", hostname(node)));
+    match holder.or_else(|| view.volume_by_name(name).map(|_| String::new())) {
+        Some(place) => Err(format!("volume {name} exists{place}: remove it, or use another name")),
+        None => Ok(()),
+    }
+}
+
+fn ready(view: &Snapshot, id: NodeId) -> Result<&Node, String> {
+    let node = view.node(&id).filter(|node| node.status.state == NodeState::Ready);
+    node.map(AsRef::as_ref).ok_or_else(|| format!("node {} is not ready", node_name(view, id)))
+}
+
+/// The node that has the current copies of the whole group.
+fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, String> {
+    let mut nodes = Vec::new();
+    for volume in &group.volumes {
+        let node = locate(view, volume, |_| true).map_err(|fault| fault.message)?;
+        match (node, &volume.copy) {
+            (Some(node), CurrentCopy::Recorded { .. }) => nodes.push(node.id),
+            (_, CurrentCopy::Adopted(_)) => {
+                return Err(format!("volume {} has a new copy: try again shortly", volume.name()));
+            }
+            _ => return Err(format!("volume {} has no data yet", volume.name())),
+        }
+    }
+    nodes.dedup();
+    let [node] = nodes[..] else {
+        return Err(format!("these volumes are on different nodes: {}", group.names()));
+    };
+    ready(view, node).map_err(|why| format!("cannot read volume {}: {why}", group.names()))
+}
+
+/// The node to which a move or a standby copy goes.
+fn target(
+    view: &Snapshot,
+    volume: &Volume,
+    group: &VolumeGroup<'_>,
+    request: &OperationRequest,
+) -> Result<NodeId, String> {
+    let source = source(view, group)?;
+    if request.node == Some(source.id) {
+        return Err(format!("volume {} is already on {}", volume.name(), hostname(source)));
+    }
+    if let Some(node) = request.node {
+        return check_target(view, group, node).map(|()| node);
+    }
+    let standby = volume.activity.standby.as_ref().map(|standby| standby.node);
+    let stays = |node: &NodeId| {
+        request.kind == OperationKind::Standby && check_target(view, group, *node).is_ok()
+    };
+    let is_candidate = |node: &Node| node.id != source.id && node.peer_addr().is_some();
+    let best = || best_node_for(view, &group.services, is_candidate);
+    standby.filter(stays).or_else(best).ok_or_else(|| {
+        format!(
+            "no other node can run the services of volume {}: add a node, or relax their \
+             constraints",
+            group.names()
+        )
+    })
+}
+
+/// Checks that a node can receive the volumes and run their services.
+pub(super) fn check_target(
+    view: &Snapshot,
+    group: &VolumeGroup<'_>,
+    id: NodeId,
+) -> Result<(), String> {
+    let node = ready(view, id)?;
+    let host = hostname(node);
+    if !node.takes_tasks() {
+        return Err(format!(
+            "node {host} takes no tasks: run `swarm node update --availability active {host}`"
+        ));
+    }
+    if node.peer_addr().is_none() {
+        return Err(format!("node {host} has no port for peers: `swarm doctor` says why"));
+    }
+    match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {
+        Some((service, filter)) => Err(format!(
+            "node {host} cannot run service {} ({}): change the service, or choose another node",
+            service.spec.annotations.name,
+            filter.explain(1)
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The node that has one moment of the whole group.
+fn standby_node(
+    view: &Snapshot,
+    volume: &Volume,
+    group: &VolumeGroup<'_>,
+    now: Timestamp,
+    warnings: &mut Vec<String>,
+) -> Result<NodeId, String> {
+    let name = volume.name();
+    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
+        format!(
+            "volume {name} has no standby copy: restore a backup with `swarm volume restore {name} \
+             --node NODE`"
+        )
+    })?;
+    let node =
+        ready(view, standby.node).map_err(|why| format!("{why}, which has the standby copy"))?;
+    for other in &group.volumes {
+        let copy = other.activity.standby.as_ref();
+        let copy = copy.filter(|it| (it.node, it.taken_at) == (node.id, standby.taken_at));
+        if copy.is_none_or(|it| node.volume(&it.name).is_none()) {
+            return Err(format!(
+                "node {0} lacks the standby copy of volume {1}: `swarm volume ls --node {0}` lists \
+                 its copies, and `swarm volume adopt --copy COPY {1} {0}` uses one",
+                hostname(node),
+                other.name()
+            ));
+        }
+    }
+    warnings.push(format!(
+        "the standby copy on {} was taken {} ago: later writes are only in the old copy",
+        hostname(node),
+        human_duration(now.since(standby.taken_at)).to_lowercase()
+    ));
+    Ok(node.id)
+}
+
+/// Returns a warning if the user accepts a task that may still write.
+fn check_old_writers(
+    view: &Snapshot,
+    volumes: &[&Volume],
+    request: &OperationRequest,
+) -> Result<Option<String>, String> {
+    let mut tasks = tasks_of(view, volumes.iter().copied()).into_iter();
+    let has_lease = |it: &swarm_types::Task| {
+        it.spec().container().is_some_and(|it| !it.stop_after_disconnect.is_zero())
+    };
+    match tasks.find(|task| is_unreachable(view, task) && (request.force || !has_lease(task))) {
+        Some(task) if request.force => {
+            Ok(Some(format!("task {} may still write to the old copy", task.name())))
+        }
+        Some(task) => Err(needs_force(view, task)),
+        None => Ok(None),
+    }
+}

@@ -1,0 +1,213 @@
+//! Starts the operations that are due: backups, standby copies, checks of repositories, and the
+//! removal of the source of a move. Also names those that have failed or are overdue.
+//!
+//! All times follow from the state, so a new leader neither repeats nor skips a run.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::{CurrentCopy, VolumeScope};
+use swarm_types::object::volume_operation::{
+    MovedCopy, Operation, OperationKind, OperationOutcome, VolumeActivity,
+};
+use swarm_types::text::human_duration;
+use swarm_types::volume_policy::VolumePolicy;
+use swarm_types::{Timestamp, Volume};
+
+use super::start::{OperationRequest, check};
+use super::{Step, VolumeDecision, ended};
+use crate::plan_builder::PlanBuilder;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::locate::{VolumeStatus, locate};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Minimum time after a failed standby copy, because each attempt may freeze the tasks.
+const STANDBY_RETRY: Duration = Duration::from_secs(30);
+/// Time until the next attempt while another volume of the group is busy.
+const BUSY_RETRY: Duration = Duration::from_secs(5);
+
+/// The next step for a volume without an operation.
+pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
+    let (view, now) = (builder.view, builder.now);
+    let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
+    let due = due_times(volume).into_iter().filter(|_| is_recorded);
+    let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
+    let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
+    // A restored cluster may share the repositories with its original, until a user removes the old nodes.
+    let is_restored = || view.nodes().any(|node| node.unreported_since != 0);
+    if due.is_empty() || !is_readable(view, volume) || is_restored() {
+        return wait;
+    }
+    // Without a service the data does not change, and new backups would only expire old ones.
+    let group = VolumeGroup::of(view, volume);
+    let is_mounted = !group.services.is_empty();
+    let is_needed = |kind: &OperationKind| is_mounted || *kind == OperationKind::Cleanup;
+    let Some(kind) = due.into_iter().map(|(kind, _)| kind).find(is_needed) else { return wait };
+    let is_of_group = matches!(kind, OperationKind::Backup | OperationKind::Standby);
+    if is_of_group && group.volumes.iter().any(|other| goes_first(view, other, kind, now)) {
+        return Step::Wait(Some(now.after(BUSY_RETRY)));
+    }
+    let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
+    let mut decision = VolumeDecision::default();
+    if let Some(moved) =
+        volume.activity.moved_from.first().filter(|_| kind == OperationKind::Cleanup)
+    {
+        if !exists(view, volume, moved) {
+            let mut activity = volume.activity.clone();
+            activity.moved_from.remove(0);
+            decision.set(volume, activity);
+            return Step::Decide(decision);
+        }
+        (request.node, request.copy) = (Some(moved.node), moved.copy.to_string());
+    }
+    match check(view, volume, &request, now) {
+        Ok(checked) if checked.volumes.iter().any(|it| it.operation().is_some()) => {
+            return Step::Wait(Some(now.after(BUSY_RETRY)));
+        }
+        Ok(checked) => checked.volumes.into_iter().for_each(|volume| {
+            let operation = request.operation(volume, checked.node, now);
+            let operation = Some(Operation { is_scheduled: true, ..operation });
+            decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+        }),
+        Err(error) => {
+            let (id, warning, pause) = (request.id, String::new(), Duration::ZERO);
+            let outcome = OperationOutcome { id, kind, ended_at: now, error, warning, pause };
+            decision.set(volume, ended(volume, &outcome));
+        }
+    }
+    Step::Decide(decision)
+}
+
+/// True if an operation of that kind on the group must wait for this volume: its node is about to
+/// adopt a copy, or back-to-back standby rounds would starve an operation that is due.
+fn goes_first(view: &Snapshot, volume: &Volume, kind: OperationKind, now: Timestamp) -> bool {
+    let is_due = |(other, at): &(OperationKind, Timestamp)| *other != kind && *at <= now;
+    let is_adopted = matches!(volume.copy, CurrentCopy::Adopted(_));
+    let is_starved = kind == OperationKind::Standby && due_times(volume).iter().any(is_due);
+    (is_adopted || is_starved) && is_readable(view, volume)
+}
+
+fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
+    let node = locate(view, volume, |_| true).ok().flatten();
+    node.is_some_and(|node| node.status.state == NodeState::Ready)
+}
+
+fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
+    let mut reported = view.node(&moved.node).into_iter().flat_map(|node| &node.volumes);
+    reported.any(|it| it.mark.is_some_and(|mark| (mark.volume, mark.id) == (volume.id, moved.copy)))
+}
+
+/// When each operation is due next. Frequent standby copies come last, so that they delay no other.
+fn due_times(volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
+    use OperationKind::{Backup, Check, Cleanup, Standby};
+    let (activity, policy) = (&volume.activity, policy(volume));
+    let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
+    let backup = match (failed_at(Backup), &policy.schedule) {
+        (Some(at), Some(schedule)) => schedule.next(at).map(|next| next.min(at.after(HOUR))),
+        _ => backup_due_at(volume),
+    };
+    let check = activity.last_backup.as_ref().map(|_| match activity.outcome(Check) {
+        Some(last) if last.error.is_empty() => last.ended_at.after(WEEK),
+        Some(last) => last.ended_at.after(24 * HOUR),
+        None => volume.meta.created_at.after(WEEK),
+    });
+    let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(WEEK));
+    let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
+    let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
+        (Some(at), _) => at.after(interval.max(STANDBY_RETRY)),
+        (None, Some(standby)) => standby.taken_at.after(interval),
+        (None, None) => Timestamp::default(),
+    });
+    let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
+    all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+}
+
+/// The first time of the volume's schedule after its last backup; `None` without a schedule.
+fn backup_due_at(volume: &Volume) -> Option<Timestamp> {
+    let last = volume.activity.last_backup.as_ref().map(|backup| backup.taken_at);
+    policy(volume).schedule?.next(last.unwrap_or(volume.meta.created_at))
+}
+
+/// When the backup was due, if that is more than an hour ago.
+fn overdue_since(volume: &Volume, now: Timestamp) -> Option<Timestamp> {
+    backup_due_at(volume).filter(|due| now.since(*due) > HOUR)
+}
+
+impl VolumeStatus {
+    /// True for a `single` volume with data that a service mounts. Only such a volume gets scheduled
+    /// backups and standby copies.
+    fn is_used(&self) -> bool {
+        let volume = &self.volume;
+        volume.scope == VolumeScope::Single && volume.copy.has_data() && !self.services.is_empty()
+    }
+
+    /// True if the volume is in use, and has neither a backup nor a schedule.
+    #[must_use]
+    pub fn lacks_backup(&self) -> bool {
+        let volume = &self.volume;
+        self.is_used() && volume.activity.last_backup.is_none() && backup_due_at(volume).is_none()
+    }
+
+    /// True if the volume is in use, and its last backup has failed.
+    #[must_use]
+    pub fn has_failed_backup(&self) -> bool {
+        self.is_used() && failure(&self.volume, OperationKind::Backup).is_some()
+    }
+
+    /// True if the volume is in use, and its scheduled backup is more than an hour late.
+    #[must_use]
+    pub fn has_overdue_backup(&self, now: Timestamp) -> bool {
+        self.is_used() && overdue_since(&self.volume, now).is_some()
+    }
+
+    /// The failed and overdue backups and standby copies of a volume in use, for the user.
+    #[must_use]
+    pub fn faults(&self, now: Timestamp) -> Vec<String> {
+        if self.is_used() { volume_faults(&self.volume, now) } else { Vec::new() }
+    }
+}
+
+fn volume_faults(volume: &Volume, now: Timestamp) -> Vec<String> {
+    use OperationKind::{Backup, Check, Cleanup, Standby};
+    let (name, interval) = (volume.name(), policy(volume).standby);
+    let ago = |at| human_duration(now.since(at)).to_lowercase();
+    let kinds = [Backup, Check, Cleanup].into_iter().chain(interval.map(|_| Standby));
+    let failed = kinds.filter_map(|kind| failure(volume, kind)).map(|it| {
+        let (kind, ago) = (it.kind.as_str(), ago(it.ended_at));
+        format!("the {kind} of volume {name} failed {ago} ago: {}", it.error)
+    });
+    let mut faults: Vec<String> = failed.collect();
+    let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
+    faults.extend(
+        warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning)),
+    );
+    if let Some(due) = overdue_since(volume, now) {
+        let ago = ago(due);
+        faults.push(format!(
+            "the backup of volume {name} is overdue: it was due {ago} ago; run `swarm volume backup \
+             {name}`"
+        ));
+    }
+    let max_age = interval.map(|it| it.saturating_mul(3).saturating_add(HOUR / 12));
+    let taken_at = volume.activity.standby.as_ref().map(|standby| standby.taken_at);
+    if let Some((taken_at, _)) = taken_at.zip(max_age).filter(|(at, max)| now.since(*at) > *max) {
+        faults.push(format!(
+            "the standby copy of volume {name} is overdue: it was taken {} ago; `swarm volume \
+             inspect {name}` shows the last attempt",
+            ago(taken_at)
+        ));
+    }
+    faults
+}
+
+fn failure(volume: &Volume, kind: OperationKind) -> Option<&OperationOutcome> {
+    volume.activity.outcome(kind).filter(|outcome| !outcome.error.is_empty())
+}
+
+/// The managers store only valid labels. They apply to a `single` volume with data.
+fn policy(volume: &Volume) -> VolumePolicy {
+    let applies = volume.scope == VolumeScope::Single && volume.copy.has_data();
+    VolumePolicy::of(&volume.annotations.labels).ok().filter(|_| applies).unwrap_or_default()
+}

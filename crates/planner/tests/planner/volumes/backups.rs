@@ -1,0 +1,272 @@
+//! The leader starts backups, checks and standby copies when they are due.
+
+use swarm_planner::{JobReport, NO_REPOSITORY, Scope};
+use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
+use swarm_types::object::volume_operation::OperationPhase::Copying;
+use swarm_types::object::volume_operation::{Operation, PhaseResult};
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
+use swarm_types::{Change, ServiceId};
+
+use super::Rig;
+use super::agents::done;
+use super::operations::{HOUR, SECOND, WEEK, assert_has};
+
+/// A database with `pg` and `wal` at midnight. `pg` has a backup each day at 03:00.
+fn scheduled() -> (Rig, ServiceId) {
+    let (mut rig, db) = Rig::with_database(&["pg", "wal"]);
+    // The clock begins at 01:46:40.
+    rig.label("pg", BACKUP_SCHEDULE_LABEL, "0 3 * * *").expect("it is valid");
+    rig.wait(80_000 * SECOND);
+    rig.finish();
+    (rig, db)
+}
+
+#[test]
+fn scheduled_backup_saves_the_group_once_at_its_time() {
+    let (mut rig, db) = scheduled();
+    let task = rig.world.wanted_in(db, 1).id;
+    assert_eq!(rig.world.step().wake_at, Some(rig.world.now.after(3 * HOUR)));
+    rig.wait(3 * HOUR - SECOND);
+    assert_eq!(rig.kind("pg"), None);
+
+    rig.wait(SECOND);
+    assert_eq!(rig.kind("wal"), Some(Backup));
+    rig.finish();
+
+    let saved = ["pg", "wal"].map(|name| rig.activity(name).last_backup.expect("it is saved"));
+    assert_eq!(saved.clone().map(|it| it.snapshot), ["snapshot-0", "snapshot-1"]);
+    assert_eq!(saved.map(|it| it.taken_at), [rig.world.now; 2]);
+    assert_eq!(rig.world.plan(Scope::All).groups, []);
+    assert_eq!(rig.world.wanted_in(db, 1).id, task);
+}
+
+#[test]
+fn failed_backup_is_named_and_repeated_after_an_hour() {
+    for (error, report) in [
+        ("wrong password", JobReport::Failed("wrong password".into())),
+        ("has not saved all volumes", done(Copying, 1)),
+    ] {
+        let (mut rig, _) = scheduled();
+        rig.wait(3 * HOUR);
+
+        rig.send(rig.nodes[0], rig.operation("pg").id, &report);
+        rig.wait(HOUR - SECOND);
+
+        assert!(rig.status("pg").has_failed_backup() && rig.kind("pg").is_none());
+        assert_has(&rig.status("pg").faults(rig.world.now)[0], error);
+        rig.wait(SECOND);
+        rig.finish();
+        assert_eq!(rig.status("pg").faults(rig.world.now), [""; 0]);
+    }
+}
+
+#[test]
+fn missed_backup_is_overdue_and_starts_when_the_volume_is_readable_again() {
+    type Event = fn(&mut Rig);
+    let cases: [(Event, Event); 3] = [
+        (|rig| rig.world.down(rig.nodes[0]), |rig| rig.up(0)),
+        (
+            |rig| {
+                let disk = rig.disks[&rig.nodes[0]].clone();
+                rig.edit_disk(0, |disk| disk.clear());
+                rig.disks.insert(rig.nodes[0], disk);
+            },
+            |rig| rig.report(rig.nodes[0]),
+        ),
+        (
+            |rig| {
+                rig.world.state.forget_sessions().expect("the nodes do not conflict");
+                rig.world.dirty.mark(Scope::All);
+                (0..2).for_each(|node| rig.up(node));
+                rig.world.up(rig.nodes[2]);
+            },
+            |rig| rig.report(rig.nodes[2]),
+        ),
+    ];
+    for (number, (fault, repair)) in cases.into_iter().enumerate() {
+        let (mut rig, _) = scheduled();
+        fault(&mut rig);
+        rig.wait(4 * HOUR);
+        assert!(!rig.status("pg").has_overdue_backup(rig.world.now));
+        rig.wait(SECOND);
+        assert!(rig.status("pg").has_overdue_backup(rig.world.now) && rig.kind("pg").is_none());
+
+        repair(&mut rig);
+        rig.run();
+
+        assert_eq!(rig.kind("pg"), Some(Backup), "{number}");
+    }
+}
+
+#[test]
+fn volume_without_a_service_gets_no_scheduled_backup() {
+    let (mut rig, db) = scheduled();
+    rig.world.change(Change::RemoveService(db));
+
+    rig.wait(WEEK);
+
+    assert_eq!((rig.kind("pg"), rig.status("pg").faults(rig.world.now)), (None, vec![]));
+    rig.service("db", 0, &["pg"], |_| {});
+    rig.run();
+    assert_eq!(rig.kind("pg"), Some(Backup));
+}
+
+#[test]
+fn backup_without_a_repository_is_refused_or_fails() {
+    let mut rig = Rig::new(1);
+    rig.database();
+    assert!(rig.status("pg").lacks_backup());
+
+    let warnings = rig.label("pg", BACKUP_SCHEDULE_LABEL, "0 * * * *").expect("it is valid");
+    rig.wait(HOUR);
+
+    assert_has(&warnings[0], NO_REPOSITORY);
+    assert_eq!(rig.error("pg", Backup), NO_REPOSITORY);
+    assert_eq!(rig.start(Backup, "pg", None, |_| {}), Err(NO_REPOSITORY.to_owned()));
+}
+
+#[test]
+fn repository_is_checked_weekly_and_a_day_after_a_failure() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+
+    for (interval, report) in [
+        (WEEK, done(Copying, 0)),
+        (WEEK, JobReport::Failed("damaged".into())),
+        (24 * HOUR, done(Copying, 0)),
+    ] {
+        rig.wait(interval - SECOND);
+        assert_eq!(rig.kind("pg"), None);
+        rig.wait(SECOND);
+        assert_eq!(rig.kind("pg"), Some(Check));
+        rig.send(rig.nodes[0], rig.operation("pg").id, &report);
+    }
+}
+
+#[test]
+fn operation_of_a_user_replaces_a_scheduled_one_which_runs_afterwards() {
+    let (mut rig, db) = scheduled();
+    rig.wait(3 * HOUR);
+    let replaced = rig.operation("pg").id;
+
+    rig.begin(Move, "wal", Some(2));
+    rig.send(rig.nodes[0], replaced, &done(Copying, 2));
+    assert_eq!(rig.kind("pg"), Some(Move));
+    rig.finish();
+    rig.wait(5 * SECOND);
+    rig.finish();
+
+    assert_eq!((rig.nodes_of(db), rig.error("pg", Backup)), (vec![2], String::new()));
+    assert_eq!(
+        rig.activity("pg")
+            .last_backup
+            .map(|it| it.taken_at >= rig.activity("pg").moved_from[0].moved_at),
+        Some(true)
+    );
+}
+
+#[test]
+fn standby_copy_stays_on_its_node_and_keeps_the_previous_copy_as_spare() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.label("pg", STANDBY_LABEL, "5m").expect("it is valid");
+    rig.finish();
+    let first = rig.activity("pg").standby.expect("the first round starts at once");
+    let node = rig.number(first.node);
+    rig.service("load", 2, &[], |spec| super::constrain(spec, node));
+    rig.wait(299 * SECOND);
+    assert_eq!(rig.kind("pg"), None);
+
+    rig.wait(SECOND);
+    rig.finish();
+    let second = rig.activity("pg").standby.expect("it has one");
+    rig.wait(300 * SECOND);
+    rig.send(rig.nodes[0], rig.operation("pg").id, &done(Copying, 0));
+
+    assert_eq!((second.node, &second.spare), (first.node, &first.name));
+    assert_has(&rig.error("pg", Standby), "does not have the copy");
+    assert_eq!(rig.activity("pg").standby, Some(second));
+}
+
+#[test]
+fn slow_standby_rounds_do_not_starve_the_backup_of_another_volume_of_the_group() {
+    for (replicated, saved) in [("pg", "wal"), ("wal", "pg")] {
+        let (mut rig, _) = Rig::with_database(&["pg", "wal"]);
+        rig.label(replicated, STANDBY_LABEL, "1m").expect("it is valid");
+        rig.label(saved, BACKUP_SCHEDULE_LABEL, "0 * * * *").expect("it is valid");
+        rig.run();
+
+        // The next round is due as soon as this one ends.
+        let job = swarm_planner::volume_jobs(&rig.world.view(), rig.nodes[0]).remove(0);
+        let Some(JobReport::Done(mut result)) = rig.perform(rig.nodes[0], &job) else {
+            panic!("no result")
+        };
+        rig.wait(HOUR);
+        result.age = HOUR;
+        rig.send(rig.nodes[0], job.id, &JobReport::Done(result));
+        rig.run();
+
+        assert_eq!(rig.kind(saved), Some(Backup), "{saved}");
+    }
+}
+
+#[test]
+fn backup_waits_until_the_node_has_adopted_all_copies_of_the_group() {
+    let (mut rig, db) = scheduled();
+    rig.world.scale(db, 0);
+    rig.run();
+    let (volume, node) = (rig.id("wal"), rig.nodes[0]);
+    rig.world.change(Change::AdoptVolume { volume, node, name: "wal".to_owned() });
+
+    rig.wait(3 * HOUR);
+    rig.work();
+    rig.wait(5 * SECOND);
+
+    assert_eq!((rig.kind("pg"), rig.status("pg").has_failed_backup()), (Some(Backup), false));
+}
+
+#[test]
+fn backup_records_the_moment_that_it_shows() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.begin(Backup, "pg", None);
+    let Operation { id, started_at, .. } = rig.operation("pg");
+    let JobReport::Done(result) = done(Copying, 1) else { panic!("no result") };
+    rig.wait(60 * SECOND);
+
+    rig.send(rig.nodes[0], id, &JobReport::Done(PhaseResult { age: 50 * SECOND, ..result }));
+
+    let taken_at = rig.activity("pg").last_backup.map(|it| it.taken_at);
+    assert_eq!(taken_at, Some(started_at.after(10 * SECOND)));
+}
+
+#[test]
+fn failed_standby_round_is_repeated_after_its_interval_and_at_least_30_seconds() {
+    for (interval, seconds) in [("1s", 30), ("5m", 300)] {
+        let (mut rig, _) = Rig::with_database(&["pg"]);
+        rig.label("pg", STANDBY_LABEL, interval).expect("it is valid");
+        rig.run();
+
+        rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Failed("too slow".into()));
+
+        assert_eq!(rig.world.step().wake_at, Some(rig.world.now.after(seconds * SECOND)));
+    }
+}
+
+#[test]
+fn restored_cluster_starts_no_backup_until_its_old_nodes_are_accounted_for() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.label("pg", "swarm.backup.schedule", "@hourly").expect("it is valid");
+    rig.world.state.forget_sessions().expect("the nodes do not conflict");
+    rig.world.dirty.mark(swarm_planner::Scope::All);
+    (0..2).for_each(|node| rig.up(node));
+    let (volume, node) = (rig.id("pg"), rig.nodes[0]);
+    rig.world.change(swarm_types::Change::AdoptVolume { volume, node, name: "pg".to_owned() });
+    rig.finish();
+
+    rig.wait(2 * HOUR);
+    assert_eq!(rig.kind("pg"), None);
+    rig.up(2);
+    rig.run();
+
+    assert_eq!(rig.kind("pg"), Some(Backup));
+}

@@ -1,0 +1,125 @@
+//! The commands of a user for operations on volumes.
+
+use std::time::Duration;
+
+use swarm_planner::{
+    OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
+};
+use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
+use swarm_types::{Group, LEVEL, ServiceId};
+
+use super::Rig;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+impl Rig {
+    pub(super) fn with_repository(count: usize) -> Self {
+        let mut rig = Self::new(count);
+        let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
+        let spec = ClusterSpec { backup, task_history_limit: 2, ..ClusterSpec::default() };
+        rig.world.found_as(spec, LEVEL);
+        rig
+    }
+
+    /// Three nodes and a repository. The service `db` runs on n0 with these volumes.
+    pub(super) fn with_database(volumes: &[&str]) -> (Self, ServiceId) {
+        let mut rig = Self::with_repository(3);
+        volumes.iter().for_each(|name| rig.create_on(0, name));
+        let db = rig.service("db", 1, volumes, |_| {});
+        rig.finish();
+        (rig, db)
+    }
+
+    /// As [`Self::run`], and the nodes also do their jobs.
+    pub(super) fn finish(&mut self) {
+        for _ in 0..50 {
+            self.run();
+            if !self.work() {
+                return;
+            }
+        }
+        panic!("the jobs do not end");
+    }
+
+    /// Lets time pass, and runs the planner and the tasks.
+    pub(super) fn wait(&mut self, time: Duration) {
+        self.world.pass(time);
+        self.run();
+    }
+
+    /// Returns the warnings of the decision.
+    pub(super) fn commit(&mut self, decision: VolumeDecision) -> Vec<String> {
+        let VolumeDecision { expect, changes, warnings } = decision;
+        if !changes.is_empty() {
+            let group = Group { request: self.ids.draw(), expect, changes };
+            self.world.apply(vec![group]).results.remove(0).expect("the state accepts it");
+        }
+        warnings
+    }
+
+    pub(super) fn start(
+        &mut self,
+        kind: OperationKind,
+        name: &str,
+        node: Option<usize>,
+        edit: impl FnOnce(&mut OperationRequest),
+    ) -> Result<Vec<String>, String> {
+        let mut request = OperationRequest::new(self.ids.draw(), kind, name);
+        request.node = node.map(|number| self.nodes[number]);
+        edit(&mut request);
+        let decision =
+            start_operation(&self.world.view(), &request, &mut self.ids, self.world.now)?;
+        Ok(self.commit(decision))
+    }
+
+    /// Starts an operation without options, which must be accepted.
+    #[track_caller]
+    pub(super) fn begin(&mut self, kind: OperationKind, name: &str, node: Option<usize>) {
+        self.start(kind, name, node, |_| {}).expect("it is accepted");
+    }
+
+    pub(super) fn cancel(&mut self, name: &str) -> Result<Vec<String>, String> {
+        let decision =
+            cancel_operation(&self.world.view(), &self.status(name).volume, self.world.now)?;
+        Ok(self.commit(decision))
+    }
+
+    pub(super) fn label(
+        &mut self,
+        name: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<Vec<String>, String> {
+        let labels = [(key.to_owned(), value.to_owned())].into();
+        let decision = update_labels(&self.world.view(), &self.status(name).volume, &labels, &[])?;
+        Ok(self.commit(decision))
+    }
+
+    pub(super) fn activity(&self, name: &str) -> VolumeActivity {
+        self.status(name).volume.activity.clone()
+    }
+
+    #[track_caller]
+    pub(super) fn operation(&self, name: &str) -> Operation {
+        self.activity(name).operation.expect("an operation runs")
+    }
+
+    /// The kind of the running operation.
+    pub(super) fn kind(&self, name: &str) -> Option<OperationKind> {
+        self.activity(name).operation.map(|it| it.kind)
+    }
+
+    /// The error of the last operation of that kind; empty after a success.
+    #[track_caller]
+    pub(super) fn error(&self, name: &str, kind: OperationKind) -> String {
+        self.activity(name).outcome(kind).expect("it has ended").error.clone()
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{text:?} lacks {part:?}");
+}

@@ -1,0 +1,256 @@
+//! Restores, imports and failovers replace the current copy, and keep the old one.
+
+use swarm_planner::VolumeState;
+use swarm_types::object::volume_operation::OperationKind::{
+    self, Backup, Failover, Import, Move, Restore, RestoreAs, Standby,
+};
+use swarm_types::object::volume_operation::OperationPhase;
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::volume_policy::STANDBY_LABEL;
+use swarm_types::{Change, ServiceId};
+
+use super::Rig;
+use super::operations::{HOUR, SECOND, assert_has};
+
+const KINDS: [OperationKind; 3] = [Restore, Import, Failover];
+
+/// A database on n0 with a backup, and with a standby copy and an archive on n1. All three have the
+/// returned writes, and the current copy has one more.
+fn saved(lease_seconds: u32) -> (Rig, ServiceId, Vec<u64>) {
+    let mut rig = Rig::with_repository(2);
+    rig.create_on(0, "pg");
+    let db = rig.service("db", 1, &["pg"], |spec| {
+        let TaskRuntime::Container(container) = &mut spec.task.runtime else { return };
+        container.stop_after_disconnect = lease_seconds * SECOND;
+    });
+    rig.finish();
+    rig.label("pg", STANDBY_LABEL, "24h").expect("it is valid");
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+    let writes = rig.writes(rig.nodes[0], "pg");
+    rig.publish(rig.nodes[1], "archive", rig.id("pg"), writes.clone());
+    rig.write();
+    (rig, db, writes)
+}
+
+/// Asks for a new copy on n1.
+fn replace(rig: &mut Rig, kind: OperationKind, force: bool) -> Result<Vec<String>, String> {
+    rig.start(kind, "pg", Some(1), |it| (it.copy, it.force) = ("archive".into(), force))
+}
+
+#[test]
+fn new_copy_has_the_saved_writes_and_the_old_copy_stays() {
+    for kind in KINDS {
+        let (mut rig, db, writes) = saved(0);
+
+        replace(&mut rig, kind, false).expect("the old node confirms the end");
+        assert_eq!(rig.status("pg").state, VolumeState::Restoring);
+        rig.finish();
+
+        let found = rig.writes(rig.nodes[1], "pg");
+        assert_eq!(
+            (rig.nodes_of(db), &found[..found.len() - 1]),
+            (vec![1], &writes[..]),
+            "{kind:?}"
+        );
+        assert_eq!(rig.writes(rig.nodes[0], "pg").len(), writes.len() + 2);
+        assert_eq!(rig.activity("pg").moved_from, []);
+    }
+}
+
+#[test]
+fn replacement_of_a_copy_on_a_lost_node_needs_force() {
+    for kind in KINDS {
+        let (mut rig, db, _) = saved(0);
+        rig.world.down(rig.nodes[0]);
+        rig.run();
+
+        assert_has(&replace(&mut rig, kind, false).expect_err("it may write"), "add --force");
+        let warnings = replace(&mut rig, kind, true).expect("it is forced");
+        rig.finish();
+
+        assert_has(&warnings.concat(), "may still write to the old copy");
+        assert_eq!(rig.nodes_of(db), [1], "{kind:?}");
+        rig.up(0);
+        rig.finish();
+        assert_eq!(rig.nodes_of(db), [1], "{kind:?}");
+    }
+}
+
+#[test]
+fn replacement_of_a_copy_on_a_lost_node_waits_for_the_lease() {
+    for kind in KINDS {
+        for lease in [20, 1800] {
+            let (mut rig, db, _) = saved(lease);
+            rig.world.down(rig.nodes[0]);
+
+            replace(&mut rig, kind, false).expect("the task has a lease");
+            rig.finish();
+            rig.wait(lease * SECOND);
+            assert_eq!(rig.kind("pg"), Some(kind), "{lease}");
+            rig.wait(60 * SECOND);
+            rig.finish();
+
+            assert_eq!(rig.nodes_of(db), [1], "{kind:?} {lease}");
+        }
+    }
+}
+
+#[test]
+fn restore_fails_without_force_if_the_old_node_is_lost_meanwhile() {
+    let (mut rig, _, _) = saved(0);
+    replace(&mut rig, Restore, false).expect("it is accepted");
+
+    rig.world.down(rig.nodes[0]);
+    rig.finish();
+
+    assert_has(&rig.error("pg", Restore), "add --force");
+    assert_eq!(rig.status("pg").node, Some(rig.nodes[0]));
+}
+
+#[test]
+fn task_on_the_node_that_a_failover_gave_up_blocks_no_later_operation() {
+    for (kind, node) in [(Move, 2), (Restore, 1)] {
+        let (mut rig, db, _) = saved(0);
+        rig.world.down(rig.nodes[0]);
+        replace(&mut rig, Failover, true).expect("it is forced");
+        rig.finish();
+        rig.nodes.push(rig.world.node());
+        rig.up(2);
+
+        rig.begin(kind, "pg", Some(node));
+        rig.finish();
+
+        assert_eq!((rig.nodes_of(db), rig.error("pg", kind)), (vec![node], String::new()));
+    }
+}
+
+#[test]
+fn missing_new_copy_stops_no_task() {
+    for kind in [Import, Failover] {
+        let (mut rig, db, _) = saved(0);
+        let task = rig.world.wanted_in(db, 1).id;
+        replace(&mut rig, kind, false).expect("it is accepted");
+
+        rig.edit_disk(1, |disk| disk.clear());
+        rig.run();
+
+        assert_has(&rig.error("pg", kind), "node n1 does not have the copy");
+        assert_eq!(rig.world.wanted_in(db, 1).id, task, "{kind:?}");
+        assert_has(
+            &replace(&mut rig, Failover, false).expect_err("gone"),
+            "lacks the standby copy",
+        );
+    }
+}
+
+#[test]
+fn restore_as_creates_a_volume_and_leaves_the_service_running() {
+    let (mut rig, db, writes) = saved(0);
+    let task = rig.world.wanted_in(db, 1).id;
+    let mut restore_as =
+        |name: &str| rig.start(RestoreAs, "pg", Some(1), |it| it.new_volume = name.into());
+
+    assert_has(&restore_as("archive").expect_err("it is taken"), "volume archive exists on n1");
+    assert_has(&restore_as("../x").expect_err("it is a path"), "invalid volume name");
+    restore_as("copy").expect("the name is free");
+    rig.finish();
+
+    assert_eq!(rig.writes(rig.nodes[1], "copy"), writes);
+    assert_eq!(
+        (rig.status("copy").state, rig.world.wanted_in(db, 1).id),
+        (VolumeState::Ready, task)
+    );
+}
+
+#[test]
+fn service_waits_for_the_restore_of_an_unknown_volume() {
+    let mut rig = Rig::with_repository(2);
+    rig.store_backup("pg", &[0]);
+    assert_has(&rig.start(Restore, "pg", None, |_| {}).expect_err("no node"), "add --node");
+    rig.begin(Restore, "pg", Some(1));
+    let db = rig.service("db", 1, &["pg"], |_| {});
+    rig.run();
+    assert_eq!(rig.reason(db), "waits for the restore of volume pg");
+
+    rig.finish();
+
+    assert_eq!((rig.nodes_of(db), rig.writes(rig.nodes[1], "pg")), (vec![1], vec![0, 1]));
+}
+
+#[test]
+fn failed_restore_of_an_unknown_volume_leads_to_no_empty_start() {
+    type Sequel = fn(&mut Rig);
+    let sequels: [Sequel; 2] = [
+        |rig| rig.world.change(Change::ResetVolume(rig.id("pg"))),
+        |rig| {
+            rig.store_backup("pg", &[0]);
+            rig.begin(Restore, "pg", Some(1));
+        },
+    ];
+    for kind in [Restore, Import] {
+        for sequel in sequels {
+            let mut rig = Rig::with_repository(2);
+            replace(&mut rig, kind, false).expect("it is accepted");
+            let db = rig.service("db", 1, &["pg"], |_| {});
+
+            rig.finish();
+            rig.wait(HOUR);
+
+            assert_has(&rig.reason(db), "`swarm volume reset pg`");
+            sequel(&mut rig);
+            rig.finish();
+            assert_eq!(rig.nodes_of(db).len(), 1);
+        }
+    }
+}
+
+#[test]
+fn failover_refuses_standby_copies_of_different_moments() {
+    let mut rig = Rig::with_repository(2);
+    for name in ["pg", "wal"] {
+        rig.create_on(0, name);
+        rig.service(name, 1, &[name], |_| {});
+        rig.finish();
+        rig.begin(Standby, name, None);
+        rig.finish();
+        rig.wait(SECOND);
+    }
+    rig.service("both", 1, &["pg", "wal"], |_| {});
+
+    let refusal = replace(&mut rig, Failover, false).expect_err("the moments differ");
+
+    assert_has(&refusal, "lacks the standby copy of volume wal");
+}
+
+#[test]
+fn move_back_awaits_the_old_task_on_a_node_that_has_returned() {
+    let (mut rig, db, _) = saved(0);
+    let old = rig.world.wanted_in(db, 1).id;
+    rig.world.down(rig.nodes[0]);
+    replace(&mut rig, Failover, true).expect("it is forced");
+    rig.finish();
+    rig.world.scale(db, 0);
+    rig.finish();
+    rig.up(0);
+
+    rig.begin(Move, "pg", Some(0));
+    rig.work();
+    rig.world.settle();
+
+    assert!(rig.world.task(old).may_run());
+    assert_eq!(rig.operation("pg").phase, OperationPhase::Stopping);
+}
+
+#[test]
+fn forced_restore_completes_in_the_round_that_orphans_the_old_task() {
+    let (mut rig, db, _) = saved(0);
+    rig.world.down(rig.nodes[0]);
+    replace(&mut rig, Restore, true).expect("it is forced");
+    rig.work();
+
+    rig.wait(25 * HOUR);
+    rig.finish();
+
+    assert_eq!(rig.nodes_of(db), [1]);
+}
