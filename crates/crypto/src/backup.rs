@@ -16,6 +16,8 @@
 use std::io::{self, Read, Write};
 
 use argon2::{Algorithm, Argon2, Params, Version};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use rand::RngExt;
 use rand::rand_core::UnwrapErr;
 use rand::rngs::SysRng;
@@ -32,6 +34,8 @@ const CHECK_LEN: usize = 32;
 pub const CHUNK_LIMIT: usize = 16 << 20;
 /// Shortest passphrase that a backup is encrypted with.
 pub const SHORTEST_PASSPHRASE: usize = 12;
+/// Name of the backup in a snapshot of the backup repository.
+pub const FILE_IN_REPOSITORY: &str = "swarm.backup";
 /// The last chunk has the number of chunks in its header. All other chunks have this value there.
 const MORE: u32 = u32::MAX;
 
@@ -65,6 +69,13 @@ pub enum BackupError {
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+/// Draws a passphrase with 256 random bits, as one line of text.
+#[must_use]
+pub fn generate_passphrase() -> Sensitive {
+    let encoded = zeroize::Zeroizing::new(BASE64.encode(Key::generate().expose()));
+    Sensitive::new([b"SWMBAK-1-", encoded.as_bytes()].concat())
 }
 
 /// Derives the key of one file.

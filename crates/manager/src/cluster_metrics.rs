@@ -1,11 +1,13 @@
-//! Metrics of services, nodes and managers, from the replica of this manager.
+//! Metrics of services, nodes, volumes and managers, from the replica of this manager.
 
 use std::collections::BTreeMap;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
+use swarm_planner::{VolumeStatus, volume_statuses};
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
-use swarm_types::{Node, Service};
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::{Node, Service, Timestamp};
 
 use crate::Core;
 use crate::control::task_counts::TaskCounts;
@@ -46,7 +48,7 @@ pub fn metric_family<const N: usize>(
     family
 }
 
-/// Services and nodes are left out while this manager has no contact with a leader that has a quorum:
+/// Services, nodes and volumes are left out while this manager has no contact with a leader that has a quorum:
 /// its replica may be old, and other managers report the present state.
 pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
     let (snapshot, is_fit) = (core.raft.snapshot(), core.is_fit());
@@ -60,8 +62,10 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         ),
     ];
     if is_fit {
+        families.extend(cluster_backup(&snapshot, core.raft.now()).into_iter().flatten());
         families.extend(nodes(&snapshot));
         families.extend(services(&snapshot));
+        families.extend(volumes(&snapshot, core.raft.now()));
     }
     families
 }
@@ -91,6 +95,26 @@ fn tasks(snapshot: &Snapshot) -> MetricFamily {
     }
     let samples = states.into_iter().map(|(state, count)| ([state.to_owned()], number(count)));
     gauge("swarm_tasks", "Tasks of the cluster by observed state.", ["state"], samples)
+}
+
+/// `None` without a backup repository.
+fn cluster_backup(snapshot: &Snapshot, now: swarm_types::Timestamp) -> Option<[MetricFamily; 2]> {
+    let backup = crate::leader::cluster_backup::schedule::view(snapshot, now)?;
+    let seconds = number(backup.taken_at_ns.unsigned_abs() / 1_000_000_000);
+    Some([
+        gauge(
+            "swarm_cluster_backup_timestamp_seconds",
+            "Time of the newest backup of the cluster; 0 before the first.",
+            [],
+            [([], seconds)],
+        ),
+        gauge(
+            "swarm_cluster_backup_healthy",
+            "0 while the backup of the cluster has failed, is overdue or is paused.",
+            [],
+            [([], flag(backup.faults.is_empty()))],
+        ),
+    ])
 }
 
 fn nodes(snapshot: &Snapshot) -> [MetricFamily; 2] {
@@ -152,6 +176,46 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {
     ]
 }
 
+fn volumes(snapshot: &Snapshot, now: Timestamp) -> Vec<MetricFamily> {
+    let mut statuses = volume_statuses(snapshot);
+    statuses.retain(|it| it.volume.scope == VolumeScope::Single);
+    let family = |name: &str, help: &str, value: &dyn Fn(&VolumeStatus) -> Option<f64>| {
+        let labels = |it: &VolumeStatus| [it.volume.stack.clone(), it.volume.name().to_owned()];
+        let samples = statuses.iter().filter_map(|it| Some((labels(it), value(it)?)));
+        gauge(name, help, ["stack", "volume"], samples)
+    };
+    let seconds = |at: Timestamp| at.since(Timestamp(0)).as_secs_f64();
+    let without_backup = statuses.iter().filter(|it| it.lacks_backup()).count();
+    let mut families = vec![
+        family(
+            "swarm_volume_backup_timestamp_seconds",
+            "The moment that the last backup shows.",
+            &|it| Some(seconds(it.volume.activity.last_backup.as_ref()?.taken_at)),
+        ),
+        family("swarm_volume_backup_failed", "1 if the last backup has failed.", &|it| {
+            Some(flag(it.has_failed_backup()))
+        }),
+        family(
+            "swarm_volume_backup_overdue",
+            "1 if a scheduled backup is more than an hour late.",
+            &|it| Some(flag(it.has_overdue_backup(now))),
+        ),
+        family(
+            "swarm_volume_standby_timestamp_seconds",
+            "The moment that the standby copy shows.",
+            &|it| Some(seconds(it.volume.activity.standby.as_ref()?.taken_at)),
+        ),
+        gauge(
+            "swarm_volumes_without_backup",
+            "Volumes of services that have neither a backup nor a schedule.",
+            [],
+            [([], number(without_backup as u64))],
+        ),
+    ];
+    families.retain(|family| !family.get_metric().is_empty());
+    families
+}
+
 #[cfg(test)]
 mod tests {
     use prometheus::TextEncoder;
@@ -178,6 +242,7 @@ mod tests {
 
         for line in [
             "swarm_raft_quorum 1\n",
+            "swarm_volumes_without_backup 0\n",
             "swarm_nodes{state=\"down\"} 1\n",
             "swarm_nodes{state=\"disconnected\"} 0\n",
             &format!("swarm_node_up{{node=\"host \\\"b\\\"\",node_id=\"{id}\"}} 0\n"),

@@ -103,6 +103,11 @@ fn later(mut status: Status, retry_after: Duration) -> Status {
     status
 }
 
+/// A request that no state would accept.
+pub(crate) fn invalid(error: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use swarm_types::IdSource;

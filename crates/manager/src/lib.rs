@@ -9,6 +9,7 @@
 
 mod access;
 mod audit;
+mod backup_repository;
 mod ca;
 mod call_limits;
 mod clock;
@@ -56,6 +57,7 @@ use access::Access;
 /// The audit log, for changes that a node makes without a manager.
 pub use audit::{Audit, for_user, local_caller};
 /// The certificate authority, for the manager's own node.
+pub use backup_repository::{backup_root, volume_repository};
 pub use ca::{Authority, sign as sign_certificate};
 /// A metric for the page of a node.
 pub use cluster_metrics::metric_family;
@@ -178,6 +180,7 @@ impl Manager {
         loops.spawn(leader::role_manager::run(core.clone()));
         loops.spawn(leader::root_rotation::run(core.clone()));
         loops.spawn(leader::network_keys::run(core.clone()));
+        loops.spawn(leader::cluster_backup::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));
         loops.spawn(port::serve(

@@ -95,6 +95,7 @@ pub fn channel_to(
 /// Returns a channel for the service `Peers` of `node` at `addr` (`host:port`).
 ///
 /// It connects as [`channel`] does, but accepts only a certificate of that node, with either role.
+/// `keys` has the SHA-256 of each public key that the node may show.
 ///
 /// # Errors
 ///
@@ -103,10 +104,15 @@ pub fn channel_to_node(
     addr: &str,
     credentials: &Credentials,
     node: NodeId,
+    keys: Vec<Vec<u8>>,
 ) -> Result<Channel, InvalidAddress> {
-    let accept = move |server: &Peer| match server.certificate.map(|it| it.identity.node) {
-        Some(found) if found == node => Ok(()),
-        Some(found) => Err(format!("node {found} answers in place of node {node}")),
+    let accept = move |server: &Peer| match server
+        .certificate
+        .map(|it| (it.identity.node, it.fingerprint))
+    {
+        Some((found, key)) if found == node && keys.iter().any(|it| *it == key.0) => Ok(()),
+        Some((found, _)) if found == node => Err(format!("node {node} shows an unknown key")),
+        Some((found, _)) => Err(format!("node {found} answers in place of node {node}")),
         None => Err("the server has no certificate".to_owned()),
     };
     let (endpoint, connector) = prepared(addr, credentials, PEER_NAME, Some(Arc::new(accept)))?;

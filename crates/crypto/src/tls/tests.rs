@@ -64,6 +64,7 @@ impl Service<Request<Body>> for WhoAmI {
 
 struct Running {
     addr: SocketAddr,
+    credentials: Credentials,
     shutdown: CancellationToken,
     server: JoinHandle<()>,
 }
@@ -78,7 +79,7 @@ async fn start(credentials: &Credentials) -> Running {
     let server = tokio::spawn(async move {
         router.serve_with_incoming_shutdown(incoming, stop).await.unwrap();
     });
-    Running { addr, shutdown, server }
+    Running { addr, credentials: credentials.clone(), shutdown, server }
 }
 
 impl Running {

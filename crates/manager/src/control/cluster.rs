@@ -13,7 +13,8 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::{Control, invalid, root_rotation};
+use super::{Control, backup, invalid, root_rotation};
+use crate::leader::cluster_backup::schedule;
 
 /// How long to wait until a new unlock key also encrypts the keys on disk.
 const DISK_DEADLINE: Duration = Duration::from_secs(5);
@@ -25,7 +26,7 @@ impl Control {
     ) -> Result<v1::GetClusterResponse, Status> {
         let view = self.view(request.stale).await?;
         Ok(v1::GetClusterResponse {
-            cluster: Some(cluster_view(cluster(&view.snapshot)?)),
+            cluster: Some(cluster_view(&view.snapshot, self.core.raft.now())?),
             applied_index: view.index(),
             age_ms: view.age_ms,
         })
@@ -39,6 +40,9 @@ impl Control {
         let spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
+        let warnings = backup::check_settings(&snapshot, spec.backup.as_ref()).await?;
+        // That check takes seconds. `spec_version` refuses the update if the settings have changed.
+        let snapshot = self.core.raft.snapshot();
         let old = cluster(&snapshot)?;
         let root_ca = root_rotation::requested(old, &spec.ca, Timestamp::now())?;
         let spec = served(&old.spec, (*spec).clone())?;
@@ -52,19 +56,21 @@ impl Control {
             (false, false) => Some(Sensitive::default()),
             (true, false) | (false, true) => None,
         };
-        if unlock_key.is_some() || root_ca.is_some() {
+        if unlock_key.is_some() || root_ca.is_some() || spec.backup != old.spec.backup {
             // The settings and the unlock key must change together. Otherwise managers could be
             // locked with a key that no user knows.
             let what = Expected::Decided(old.meta.decided_version);
             expect.push(Expect { object, what });
             let unlock_key = unlock_key.unwrap_or_else(|| old.unlock_key.clone());
             let root_ca = root_ca.unwrap_or_else(|| old.root_ca.clone());
-            let next = Cluster { spec, unlock_key, root_ca, ..old.clone() };
+            let mut next = Cluster { spec, unlock_key, root_ca, ..old.clone() };
+            backup::apply_settings(&mut next, old.spec.backup.as_ref());
             changes.push(Change::SetCluster(Box::new(next)));
         }
         self.change_all(request, expect, changes).await?;
         let snapshot = self.core.raft.snapshot();
-        Ok(v1::UpdateClusterResponse { cluster: Some(cluster_view(cluster(&snapshot)?)) })
+        let cluster = Some(cluster_view(&snapshot, self.core.raft.now())?);
+        Ok(v1::UpdateClusterResponse { cluster, warnings })
     }
 
     pub(crate) async fn unlock_key(&self) -> Result<v1::UnlockKeyResponse, Status> {
@@ -119,9 +125,10 @@ pub(super) fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
 }
 
 /// The cluster without its secrets.
-fn cluster_view(cluster: &Cluster) -> v1::ClusterView {
-    let tls = wanted_tls_info(&cluster.root_ca).ok();
-    v1::ClusterView { tls: tls.as_ref().map(Into::into), ..cluster.into() }
+fn cluster_view(snapshot: &Snapshot, now: Timestamp) -> Result<v1::ClusterView, Status> {
+    let cluster = cluster(snapshot)?;
+    let tls = wanted_tls_info(&cluster.root_ca).ok().as_ref().map(Into::into);
+    Ok(v1::ClusterView { tls, backup: schedule::view(snapshot, now), ..cluster.into() })
 }
 
 /// The new settings without any key. Fails if they contain unsupported ones. Docker's settings for

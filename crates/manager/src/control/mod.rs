@@ -4,6 +4,7 @@
 //! Reads are answered from a snapshot. Names, references and versions are checked when the change
 //! is applied, because all replicas must agree on them.
 
+mod backup;
 mod cluster;
 mod config;
 mod credentials;
@@ -26,6 +27,7 @@ pub(crate) mod task_counts;
 mod token;
 mod versions;
 mod volume;
+mod volume_operation;
 mod watch;
 
 use std::fmt::Display;
@@ -41,7 +43,8 @@ use tonic::{Request, Response, Status};
 use crate::Core;
 use crate::access::{self, Access, Caller};
 use crate::audit::Audit;
-use crate::{errors, origin};
+use crate::errors::{self, invalid};
+use crate::origin;
 
 /// How long a change may take before the manager reports its outcome as unknown.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(20);
@@ -168,10 +171,6 @@ fn object_id<T: FromStr>(bytes: &[u8]) -> Result<T, Status> {
 }
 
 type Answer<T> = Result<Response<T>, Status>;
-
-fn invalid(error: impl Display) -> Status {
-    Status::invalid_argument(error.to_string())
-}
 
 #[cfg(test)]
 mod tests;

@@ -102,6 +102,7 @@ impl Control {
         name.clone_into(&mut spec.annotations.name);
         spec.annotations.labels.remove(VERSION_OF_LABEL);
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
+        super::backup::check_rotation(&snapshot, &spec).await?;
         let has_data =
             |it: &Secret| it.spec.data == spec.data && it.spec.templating == spec.templating;
         let all = snapshot.secrets().filter(|it| !it.internal).map(|it| Version {

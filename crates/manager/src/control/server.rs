@@ -242,6 +242,33 @@ impl v1::control_server::Control for Control {
         .await
     }
 
+    async fn get_backup_key(
+        &self,
+        request: Request<v1::GetBackupKeyRequest>,
+    ) -> Answer<v1::BackupKeyResponse> {
+        let caller = self.caller(&request);
+        let audit = Audit::reading("GetBackupKey", &caller, &Ok("backup key"));
+        audit
+            .end(async {
+                caller?;
+                self.backup_key().await
+            })
+            .await
+    }
+
+    async fn rotate_backup_key(
+        &self,
+        request: Request<v1::RotateBackupKeyRequest>,
+    ) -> Answer<v1::BackupKeyResponse> {
+        self.audited(
+            "RotateBackupKey",
+            request,
+            |it| (request_id(&it.request_id), Ok("backup key")),
+            |id, _, _| self.rotate_backup_key(id),
+        )
+        .await
+    }
+
     async fn get_join_token(
         &self,
         request: Request<v1::GetJoinTokenRequest>,
@@ -463,6 +490,45 @@ impl v1::control_server::Control for Control {
             request,
             |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
             |id, volume, _| self.forget_volume(id, volume),
+        )
+        .await
+    }
+
+    async fn update_volume_labels(
+        &self,
+        request: Request<v1::UpdateVolumeLabelsRequest>,
+    ) -> Answer<v1::ChangeVolumeResponse> {
+        self.audited(
+            "UpdateVolumeLabels",
+            request,
+            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
+            |id, volume, request| self.update_labels(id, volume, request),
+        )
+        .await
+    }
+
+    async fn start_volume_operation(
+        &self,
+        request: Request<v1::StartVolumeOperationRequest>,
+    ) -> Answer<v1::StartVolumeOperationResponse> {
+        self.audited(
+            "StartVolumeOperation",
+            request,
+            |it| (request_id(&it.request_id), Ok(it.volume.escape_debug().to_string())),
+            |id, _, request| self.start_operation(id, request),
+        )
+        .await
+    }
+
+    async fn cancel_volume_operation(
+        &self,
+        request: Request<v1::CancelVolumeOperationRequest>,
+    ) -> Answer<v1::ChangeVolumeResponse> {
+        self.audited(
+            "CancelVolumeOperation",
+            request,
+            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
+            |id, volume, _| self.cancel_operation(id, volume),
         )
         .await
     }

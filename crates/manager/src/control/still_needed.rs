@@ -34,6 +34,14 @@ impl Control {
 ///
 /// A task uses the object, or an unfinished update may roll back to it.
 fn check_removal(snapshot: &Snapshot, object: ObjectId, name: &str) -> Result<Vec<String>, Status> {
+    let backup = snapshot.cluster().and_then(|cluster| cluster.spec.backup.as_ref());
+    let secret = backup.and_then(|backup| snapshot.secret_by_name(&backup.secret));
+    if secret.is_some_and(|secret| object == ObjectId::Secret(secret.id)) {
+        return Err(Status::failed_precondition(format!(
+            "{name} is in use by the cluster's backups: first choose another one with `swarm update \
+             --backup-secret`"
+        )));
+    }
     if snapshot.services().any(|service| names(&service.spec.task, object)) {
         // A present spec names the object. The state rejects the removal, with the names of these
         // services.

@@ -1,11 +1,13 @@
 //! Volumes: list, change the scope, adopt, reset, remove. Also what the removal or the drain of a
 //! node means for its volumes.
 
-use swarm_planner::{VolumeState, VolumeStatus, scope_change, volume_statuses};
+use swarm_planner::{VolumeState, VolumeStatus, missing_repository, scope_change, volume_statuses};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_types::object::volume::VolumeScope;
-use swarm_types::{Change, Node, NodeId, Reason, RequestId, Task, TaskState, Volume, VolumeId};
+use swarm_types::object::volume::{VolumeScope, is_volume_option};
+use swarm_types::{
+    Change, Node, NodeId, Reason, RequestId, Task, TaskState, Timestamp, Volume, VolumeId,
+};
 use tonic::Status;
 
 use super::{Control, invalid};
@@ -16,8 +18,9 @@ impl Control {
         request: v1::ListVolumesRequest,
     ) -> Result<v1::ListVolumesResponse, Status> {
         let view = self.view(request.stale).await?;
+        let now = self.core.raft.now();
         let statuses = volume_statuses(&view.snapshot).into_iter();
-        let volumes = statuses.map(|status| listed(&view.snapshot, status)).collect();
+        let volumes = statuses.map(|status| listed(&view.snapshot, status, now)).collect();
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
     }
 
@@ -37,6 +40,14 @@ impl Control {
             {
                 return Err(format!(
                     "volume {} needs a copy on each node: the global service {service} mounts it",
+                    volume.name()
+                ));
+            }
+            let option = volume.annotations.labels.keys().find(|key| is_volume_option(key));
+            if let Some(key) = option.filter(|_| scope == VolumeScope::PerNode) {
+                return Err(format!(
+                    "label {key} needs the scope single: run `swarm volume update --label-rm {key} \
+                     {}` first",
                     volume.name()
                 ));
             }
@@ -122,8 +133,14 @@ fn status(snapshot: &Snapshot, id: VolumeId) -> Option<VolumeStatus> {
     volume_statuses(snapshot).into_iter().find(|status| status.volume.id == id)
 }
 
-fn listed(snapshot: &Snapshot, status: VolumeStatus) -> v1::ListedVolume {
+fn listed(snapshot: &Snapshot, status: VolumeStatus, now: Timestamp) -> v1::ListedVolume {
     use v1::listed_volume::State;
+    let (mut faults, lacks_backup) = (status.faults(now), status.lacks_backup());
+    faults.extend(missing_repository(
+        snapshot,
+        status.volume.name(),
+        &status.volume.annotations.labels,
+    ));
     let VolumeStatus { volume, state, node, problem, services, copies } = status;
     let state = match state {
         VolumeState::New => State::New,
@@ -131,8 +148,12 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus) -> v1::ListedVolume {
         VolumeState::Unavailable => State::Unavailable,
         VolumeState::Lost => State::Lost,
         VolumeState::Conflict => State::Conflict,
+        VolumeState::Moving => State::Moving,
+        VolumeState::Restoring => State::Restoring,
     };
     v1::ListedVolume {
+        faults,
+        lacks_backup,
         volume: Some(volume.as_ref().into()),
         state: state.into(),
         node: node.map(field::put_id),
@@ -251,7 +272,8 @@ pub(super) fn check_removal(
     }
     if !force {
         return Err(Status::failed_precondition(format!(
-            "node {host} has the only copy of these volumes: {names}; --force removes the node and \
+            "node {host} has the only copy of these volumes: {names}; move them with `swarm node \
+             update --availability drain --move-volumes {host}`; --force removes the node and \
              deletes no data, but the volumes are then lost to the cluster, and their tasks wait"
         )));
     }
@@ -266,7 +288,8 @@ pub(super) fn drain_warnings(snapshot: &Snapshot, node: &Node) -> Vec<String> {
     let host = &node.description.hostname;
     let warning = |status: VolumeStatus| {
         format!(
-            "volume {} is on {host}, so the tasks of {} stop, and wait until the node is active again",
+            "volume {} is on {host}, so the tasks of {} stop, and wait until the node is active again; \
+             --move-volumes moves the volume first",
             status.volume.name(),
             status.services.join(", ")
         )

@@ -20,7 +20,7 @@ use tonic::Status;
 use super::networks::{NetworkChanges, SentNetworks, needed};
 use super::payloads::SentPayloads;
 use super::sessions::{ChangeQueue, ChangeSet, Session};
-use super::{IN_FLIGHT, closed};
+use super::{IN_FLIGHT, closed, volume_jobs};
 use crate::Core;
 
 type Message = Result<v1::AssignmentsMessage, Status>;
@@ -79,6 +79,7 @@ async fn feed(core: &Core, live: &Session, queue: &ChangeQueue, sender: &mpsc::S
 pub struct Sent {
     tasks: BTreeMap<TaskId, u64>,
     payloads: SentPayloads,
+    volume_jobs: v1::VolumeJobs,
     messages: u64,
 }
 
@@ -95,7 +96,12 @@ impl Sent {
         let (changed, gone) = self.differences(snapshot, node, changes);
         self.note_payloads(snapshot, node, changes);
         let payloads = self.payloads.next(snapshot);
-        let has_no_dependencies = networks.is_empty() && payloads.is_empty();
+        let volume_jobs = (changes.all || changes.volumes)
+            .then(|| volume_jobs::of_node(snapshot, node))
+            .filter(|jobs| *jobs != self.volume_jobs)
+            .inspect(|jobs| self.volume_jobs.clone_from(jobs));
+        let has_no_dependencies =
+            networks.is_empty() && payloads.is_empty() && volume_jobs.is_none();
         if !first && changed.is_empty() && gone.is_empty() && has_no_dependencies {
             return None;
         }
@@ -127,6 +133,7 @@ impl Sent {
             results_in: self.messages.to_string(),
             templates: templates.into_templates(),
             updates: updates.map(|it| v1::AssignmentUpdate { update: Some(it) }).collect(),
+            volume_jobs,
         })
     }
 

@@ -2,7 +2,7 @@
 //! replica. Only new sessions and reports go through Raft.
 //!
 //! [`sessions`] holds the sessions of this manager and queues the changes for each. [`session`],
-//! [`assignments`], [`status`], [`images`], [`attach`], [`volumes`] and [`stop_notice`] are the calls.
+//! [`assignments`], [`status`], [`images`], [`attach`], [`volumes`], [`volume_jobs`] and [`stop_notice`] are the calls.
 //! [`session_check`] rejects outdated replicas and sessions, and [`session_rate_limit`] rejects
 //! nodes that reconnect too often.
 
@@ -21,6 +21,7 @@ mod session_rate_limit;
 pub(crate) mod sessions;
 mod status;
 mod stop_notice;
+mod volume_jobs;
 mod volumes;
 
 use std::sync::Arc;
@@ -192,6 +193,14 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<v1::ReleaseVolumeResponse>, Status> {
         let (node, snapshot) = self.caller(&request)?;
         self.release(node, &snapshot, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn report_volume_job(
+        &self,
+        request: Request<v1::ReportVolumeJobRequest>,
+    ) -> Result<Response<v1::ReportVolumeJobResponse>, Status> {
+        let (node, snapshot) = self.caller(&request)?;
+        self.record_job(node, &snapshot, request.into_inner()).await.map(Response::new)
     }
 
     async fn attach_network(

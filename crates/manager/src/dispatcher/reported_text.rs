@@ -15,6 +15,16 @@ const MAX_ITEMS: usize = 256;
 /// Maximum size of the root certificate in PEM, and of its subject and key, in bytes.
 const MAX_CERTIFICATE_BYTES: usize = 8 * 1024;
 
+/// Cleans a sentence for people.
+pub(super) fn clean_text(text: &mut String) {
+    clean(text, MAX_TEXT_CHARS);
+}
+
+/// Cleans a name or an id.
+pub(super) fn clean_name(name: &mut String) {
+    clean(name, MAX_NAME_CHARS);
+}
+
 /// Cleans the texts in the status of a task.
 pub(super) fn clean_status(status: &mut TaskStatus) {
     clean(&mut status.message, MAX_TEXT_CHARS);

@@ -14,7 +14,7 @@ use swarm_proto::{field, v1};
 use swarm_raft::WatchError;
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::NodeState;
-use swarm_types::{NetworkId, Node, NodeId, Object, SessionId, Task, TaskId};
+use swarm_types::{NetworkId, Node, NodeId, Object, SessionId, Task, TaskId, Volume};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -93,13 +93,15 @@ pub struct ChangeSet {
     pub tasks: BTreeSet<TaskId>,
     /// Compare the node's networks.
     pub networks: bool,
+    /// Compare the node's work on volumes.
+    pub volumes: bool,
 }
 
 impl ChangeSet {
     /// The order to compare everything.
     #[must_use]
     pub const fn all() -> Self {
-        Self { all: true, tasks: BTreeSet::new(), networks: true }
+        Self { all: true, tasks: BTreeSet::new(), networks: true, volumes: true }
     }
 
     /// Adds a task. Too many tasks are replaced by the order to compare all.
@@ -176,6 +178,10 @@ impl Session {
 
     fn mark_networks(&self) {
         lock(&self.queue).mark(|changes| changes.networks = true);
+    }
+
+    fn mark_volumes(&self) {
+        lock(&self.queue).mark(|changes| changes.volumes = true);
     }
 
     pub(super) fn mark(&self, task: TaskId) {
@@ -390,6 +396,11 @@ impl SessionRegistry {
                 | Event::Removed(Object::Task(task)) => self.task_changed(task),
                 Event::Updated { new: Object::Node(node), .. } => self.node_changed(node),
                 Event::Removed(Object::Node(node)) => self.node_removed(&node.id),
+                Event::Created(Object::Volume(volume)) => self.volume_changed(volume),
+                Event::Updated { old: Object::Volume(old), new: Object::Volume(new) } => {
+                    self.volume_changed(old);
+                    self.volume_changed(new);
+                }
                 Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
                     self.everything_changed();
                     if new.level > old.level {
@@ -404,6 +415,11 @@ impl SessionRegistry {
     fn task_changed(&self, task: &Task) {
         let live = task.node.and_then(|node| self.session(&node));
         live.into_iter().for_each(|live| live.mark(task.id));
+    }
+
+    fn volume_changed(&self, volume: &Volume) {
+        let nodes = volume.node.into_iter().chain(volume.operation().map(|it| it.node));
+        nodes.filter_map(|node| self.session(&node)).for_each(|live| live.mark_volumes());
     }
 
     fn node_removed(&self, node: &NodeId) {
@@ -428,6 +444,7 @@ impl SessionRegistry {
             live.about_changed.notify_one();
             // Its address on the ingress network may have changed.
             live.mark_networks();
+            live.mark_volumes();
         } else {
             self.drop_session(&live);
         }

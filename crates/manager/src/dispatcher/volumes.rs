@@ -8,11 +8,11 @@ use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
-use swarm_types::{Change, Group, IdSource, Node, NodeId, Refusal, TaskId};
+use swarm_types::{Change, Expect, Group, IdSource, Node, NodeId, Refusal, TaskId};
 use tonic::Status;
 
 use super::{Dispatcher, check_epoch};
-use crate::errors;
+use crate::errors::{self, invalid};
 
 /// How long a read or a commit may take.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -47,7 +47,13 @@ impl Dispatcher {
         // Every session begins with a report, and most nodes of a large cluster have no volumes.
         if !volumes.is_empty() || snapshot.node(&node).is_some_and(has_news) {
             let cost = 1 + volumes.len() / VOLUMES_PER_REPORT;
-            self.commit(node, cost, vec![Change::ReportVolumes { node, session, volumes }]).await?;
+            self.commit(
+                node,
+                cost,
+                Vec::new(),
+                vec![Change::ReportVolumes { node, session, volumes }],
+            )
+            .await?;
         }
         Ok(v1::ReportVolumesResponse { current })
     }
@@ -77,7 +83,7 @@ impl Dispatcher {
         let changes = changes.map_err(Status::failed_precondition)?;
         // A refusal means that the state has changed since it was read, so the node must ask again.
         let retry = |status: Status| Status::unavailable(status.message());
-        self.commit(node, changes.len(), changes).await.map_err(retry)?;
+        self.commit(node, changes.len(), Vec::new(), changes).await.map_err(retry)?;
         Ok(v1::ReportImageVolumesResponse {})
     }
 
@@ -99,14 +105,14 @@ impl Dispatcher {
             Err(refusal) => return Ok(v1::ReleaseVolumeResponse { refusal: Some(refusal) }),
         };
         if let Some(change) = change {
-            self.commit(node, 1, vec![change]).await?;
+            self.commit(node, 1, Vec::new(), vec![change]).await?;
             tracing::info!(%node, volume = copy.name, "a node deletes a volume");
         }
         Ok(v1::ReleaseVolumeResponse { refusal: None })
     }
 
     /// A linearizable read: an outdated replica may not know a service that needs a volume.
-    async fn current(&self) -> Result<Snapshot, Status> {
+    pub(super) async fn current(&self) -> Result<Snapshot, Status> {
         self.core
             .raft
             .read(Instant::now() + TIMEOUT)
@@ -115,12 +121,18 @@ impl Dispatcher {
     }
 
     /// Commits changes for a node. They count as `cost` reports for its rate limit.
-    async fn commit(&self, node: NodeId, cost: usize, changes: Vec<Change>) -> Result<(), Status> {
+    pub(super) async fn commit(
+        &self,
+        node: NodeId,
+        cost: usize,
+        expect: Vec<Expect>,
+        changes: Vec<Change>,
+    ) -> Result<(), Status> {
         if !self.core.sessions.admit_reports(node, cost) {
             let text = "this node reports too much: try again in some seconds";
             return Err(Status::resource_exhausted(text));
         }
-        let group = Group { request: IdSource::system().draw(), expect: Vec::new(), changes };
+        let group = Group { request: IdSource::system().draw(), expect, changes };
         match self.core.raft.propose(Lane::Status, group, Instant::now() + TIMEOUT).await {
             Ok(_) => Ok(()),
             Err(ProposeError::Refused(it @ Refusal::Superseded(_))) => {
@@ -135,8 +147,4 @@ impl Dispatcher {
 fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> {
     let volume: ReportedVolume = field::part(volume, "volume").map_err(invalid)?;
     if is_volume_name(&volume.name) { Ok(volume) } else { Err(invalid("invalid name of a volume")) }
-}
-
-fn invalid(error: impl std::fmt::Display) -> Status {
-    Status::invalid_argument(error.to_string())
 }

@@ -7,9 +7,11 @@
 //! - [`root_rotation`] ends a rotation of the root certificate.
 //! - [`network_keys`] renews the keys of encrypted networks.
 //! - [`cluster_level`] ends an upgrade.
+//! - [`cluster_backup`] saves the state in the backup repository.
 //!
 //! Followers run the [`heartbeat_forwarder`] instead.
 
+pub(crate) mod cluster_backup;
 pub(crate) mod cluster_level;
 pub(crate) mod control_loop;
 pub(crate) mod eviction_limiter;

@@ -77,6 +77,33 @@ impl Tasks for Fake {
         Err(Status::unimplemented("this node has no volumes"))
     }
 
+    type ExportVolumeStream = Messages<v1::ExportVolumeResponse>;
+
+    async fn export_volume(
+        &self,
+        _: Request<v1::ExportVolumeRequest>,
+    ) -> Result<Response<Self::ExportVolumeStream>, Status> {
+        Err(Status::unimplemented("this node has no volumes"))
+    }
+
+    type ImportVolumeStream = Messages<v1::ImportVolumeResponse>;
+
+    async fn import_volume(
+        &self,
+        _: Request<Streaming<v1::ImportVolumeRequest>>,
+    ) -> Result<Response<Self::ImportVolumeStream>, Status> {
+        Err(Status::unimplemented("this node has no volumes"))
+    }
+
+    type ListSnapshotsStream = Messages<v1::ListSnapshotsResponse>;
+
+    async fn list_snapshots(
+        &self,
+        _: Request<v1::ListSnapshotsRequest>,
+    ) -> Result<Response<Self::ListSnapshotsStream>, Status> {
+        Err(Status::unimplemented("this node has no volumes"))
+    }
+
     async fn check_node(
         &self,
         _: Request<v1::CheckNodeRequest>,

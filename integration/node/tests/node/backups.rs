@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
 
 use node_test::{Node, Ran, Row, until, wire};
@@ -239,43 +239,4 @@ fn a_restore_that_is_killed_can_be_repeated_and_a_full_disk_is_named() {
         });
         let _ = node.swarm(&["leave", "--force"]).ok();
     }
-}
-
-#[test]
-fn the_timer_keeps_the_last_seven_backups_and_foreign_files() {
-    let unit = |name: &str| {
-        let units = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/swarm/debian/units");
-        fs::read_to_string(Path::new(units).join(name)).unwrap()
-    };
-    assert!(unit("swarm-backup.timer").contains("Unit=swarm-backup@7.service"));
-    let service = unit("swarm-backup@.service");
-    let (_, script) = service.split_once("ExecStart=/bin/sh -ec '").unwrap();
-    let (script, _) = script.rsplit_once('\'').unwrap();
-    // Expand the line as systemd does.
-    let expansions = [("\\\n", " "), ("%i", "7"), ("%%", "%"), ("$$", "$"), (r"\\", r"\")];
-    let script = expansions.iter().fold(script.to_owned(), |it, (from, to)| it.replace(from, to));
-    let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().join("swarm");
-    fs::create_dir(&folder).unwrap();
-    let mut before: Vec<String> =
-        (1..=8).map(|day| format!("2001-01-0{day}T000000Z.backup")).collect();
-    before.push("0-by-hand.backup".to_owned());
-    before.sort();
-    for name in &before {
-        fs::write(folder.join(name), "").unwrap();
-    }
-    let files_after = |backup: &str| {
-        let script = format!("swarm() {{ {backup}; }}; {script}");
-        let _ = Command::new("sh").args(["-ec", &script]).current_dir(&dir).status().unwrap();
-        let files = fs::read_dir(&folder).unwrap();
-        let mut names: Vec<_> =
-            files.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
-        names.sort();
-        names
-    };
-
-    assert_eq!(files_after("false"), before, "a failed backup must remove no file");
-    let after = files_after("touch \"$4\"");
-
-    assert_eq!((after.len(), &after[0], &after[1..7]), (8, &before[0], &before[3..]), "{after:?}");
 }

@@ -14,7 +14,12 @@ async fn start_peers(credentials: &Credentials) -> Running {
         incoming.map(Ok::<_, Infallible>),
         shutdown.clone().cancelled_owned(),
     );
-    Running { addr, shutdown, server: tokio::spawn(async { served.await.unwrap() }) }
+    Running {
+        addr,
+        credentials: credentials.clone(),
+        shutdown,
+        server: tokio::spawn(async { served.await.unwrap() }),
+    }
 }
 
 fn id(seed: u64) -> NodeId {
@@ -22,7 +27,8 @@ fn id(seed: u64) -> NodeId {
 }
 
 async fn ask_node(server: &Running, client: &Credentials, node: NodeId) -> Result<String, String> {
-    ask(&channel_to_node(&server.addr.to_string(), client, node).unwrap()).await
+    let key = server.credentials.certificate().unwrap().fingerprint.0.into();
+    ask(&channel_to_node(&server.addr.to_string(), client, node, vec![key]).unwrap()).await
 }
 
 #[tokio::test]
@@ -41,13 +47,17 @@ async fn peer_channel_reaches_worker_and_manager_from_both_roles() {
 }
 
 #[tokio::test]
-async fn peer_channel_refuses_other_node() {
+async fn peer_channel_refuses_other_node_and_other_key() {
     let ca = root();
 
     for role in [WORKER, MANAGER] {
         let server = start_peers(&node(&ca, 1, role)).await;
         let refused = ask_node(&server, &node(&ca, 2, WORKER), id(3)).await.unwrap_err();
         assert!(refused.contains(&format!("in place of node {}", id(3))), "{refused}");
+        let (addr, keys) = (server.addr.to_string(), vec![vec![0; 32]]);
+        let forged =
+            ask(&channel_to_node(&addr, &node(&ca, 2, WORKER), id(1), keys).unwrap()).await;
+        assert!(forged.unwrap_err().contains("unknown key"));
         server.stop().await;
     }
 }

@@ -57,7 +57,7 @@ const CALLS: &[(&str, Call, &[&str])] = &[
     ("Tasks", Call::Exec, &["Exec"]),
     ("Tasks", Free, &["Logs", "Stats", "Usage", "List", "Signal", "FindImage"]),
     ("Tasks", Free, &["ListVolumes"]),
-    ("Tasks", VOLUMES, &["RemoveVolume"]),
+    ("Tasks", VOLUMES, &["RemoveVolume", "ExportVolume", "ImportVolume", "ListSnapshots"]),
     ("Tasks", CHECK, &["CheckNode"]),
     ("Tasks", IMAGES, &["LoadImages"]),
     ("Images", Free, &["List", "Pull", "Push", "Resolve", "Remove", "Inspect", "Save", "Login"]),
@@ -81,6 +81,7 @@ const CALLS: &[(&str, Call, &[&str])] = &[
     ("Control", CLUSTER, &["UpdateNode", "RemoveNode"]),
     ("Control", KEYS, &["UpdateCluster", "GetUnlockKey", "RotateUnlockKey"]),
     ("Control", KEYS, &["GetJoinToken", "RotateJoinToken"]),
+    ("Control", KEYS, &["GetBackupKey", "RotateBackupKey"]),
     ("Control", Free, &["CreateConfig", "ListConfigs", "GetConfig", "UpdateConfig"]),
     ("Control", Free, &["RemoveConfig", "ListSecrets", "GetSecret", "RemoveSecret"]),
     ("Control", Call::CreateSecret, &["CreateSecret"]),
@@ -90,6 +91,7 @@ const CALLS: &[(&str, Call, &[&str])] = &[
     ("Control", Free, &["CreateNetwork", "ListNetworks", "GetNetwork", "RemoveNetwork"]),
     ("Control", Free, &["ListVolumes"]),
     ("Control", VOLUMES, &["SetVolumeScope", "AdoptVolume", "ResetVolume", "RemoveVolume"]),
+    ("Control", VOLUMES, &["UpdateVolumeLabels", "StartVolumeOperation", "CancelVolumeOperation"]),
 ];
 
 /// How the call with this path in its request is checked. Unknown calls are refused to clients in containers.

@@ -11,6 +11,7 @@ use swarm_proto::v1::{attach_request, exec_request, write_files_request};
 use swarm_proto::{DecodeError, field, v1};
 use swarm_state::Snapshot;
 use swarm_types::defaults::{CONTAINED, CONTAINERS_LABEL};
+use swarm_types::object::volume::{SCOPE_LABEL, is_volume_option};
 use swarm_types::spec::container::{ContainerSpec, PullOptions};
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
@@ -233,6 +234,19 @@ impl Limiter {
                 let what = format!("secret {}, which was made on the host,", secret.name);
                 self.check(Wish::OfHost(&what))?;
             }
+        }
+        // These labels also apply to a volume from the host, and can run a command in its service.
+        let options = |it: &ContainerSpec| -> Vec<(String, String, String)> {
+            let labels =
+                it.mounts.iter().filter_map(|it| Some((&it.source, &it.volume.as_ref()?.labels)));
+            let labels = labels.flat_map(|(name, labels)| labels.iter().map(move |it| (name, it)));
+            let options =
+                labels.filter(|(_, (key, _))| is_volume_option(key) && *key != SCOPE_LABEL);
+            options.map(|(name, (key, value))| (name.clone(), key.clone(), value.clone())).collect()
+        };
+        let known = old.and_then(TaskSpec::container).map(options).unwrap_or_default();
+        if let Some((_, key, _)) = options(container).into_iter().find(|it| !known.contains(it)) {
+            self.check(Wish::OfHost(&format!("the volume label {key}")))?;
         }
         let old = old.and_then(TaskSpec::container).filter(|old| value(old) != Some(CONTAINED));
         let is_volume = |mount: &&Mount| mount.kind == MountKind::Volume;

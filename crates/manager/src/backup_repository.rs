@@ -1,0 +1,64 @@
+//! The backup repositories of the cluster.
+//!
+//! Only managers know the user's password. A node gets the derived password of one volume's
+//! repository, while it has a job for that volume.
+
+use std::time::Duration;
+
+use swarm_planner::NO_REPOSITORY;
+use swarm_state::Snapshot;
+use swarm_transfer::restic::Root;
+use swarm_types::Sensitive;
+use swarm_types::object::volume_operation::BackupRepository;
+use swarm_types::spec::cluster::BackupConfig;
+
+/// Shorter than the 30 s that a client waits for an answer.
+const PROBE_DEADLINE: Duration = Duration::from_secs(20);
+
+/// The user's address and credentials.
+///
+/// # Errors
+///
+/// A message for the user if the cluster has no repository, or if its secret is missing or invalid.
+pub fn backup_root(snapshot: &Snapshot) -> Result<Root, String> {
+    let config = snapshot.cluster().and_then(|cluster| cluster.spec.backup.as_ref());
+    root_of(snapshot, config.ok_or(NO_REPOSITORY)?)
+}
+
+/// As [`backup_root`], for settings that are not stored yet.
+pub(crate) fn root_of(snapshot: &Snapshot, config: &BackupConfig) -> Result<Root, String> {
+    let name = &config.secret;
+    let secret = snapshot.secret_by_name(name).filter(|secret| !secret.internal);
+    let secret = secret.ok_or_else(|| {
+        format!("backup secret {name} not found: create it with `swarm secret create {name} FILE`")
+    })?;
+    Root::parse(&config.repository, secret.spec.data.expose()).map_err(|error| error.to_string())
+}
+
+/// The repository of the volume with that name, as a node gets it.
+///
+/// # Errors
+///
+/// As [`backup_root`].
+pub fn volume_repository(snapshot: &Snapshot, volume: &str) -> Result<BackupRepository, String> {
+    let repository = backup_root(snapshot)?.volume(volume);
+    let env_file = Sensitive::new(repository.env_file());
+    Ok(BackupRepository { address: repository.address().to_owned(), env_file })
+}
+
+/// Opens the repository of the cluster without a write. Returns the number of its backups.
+///
+/// # Errors
+///
+/// A message for the user if the storage is missing or unreachable, or if the password is wrong.
+pub(crate) async fn probe(root: &Root) -> Result<usize, String> {
+    let repository = root.cluster();
+    match tokio::time::timeout(PROBE_DEADLINE, repository.snapshots()).await {
+        Ok(listed) => listed.map(|snapshots| snapshots.len()).map_err(|error| error.to_string()),
+        Err(_) => {
+            let address = repository.address().to_owned();
+            let message = format!("no answer within {} s", PROBE_DEADLINE.as_secs());
+            Err(swarm_transfer::Error::Unreachable { address, message }.to_string())
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Starts and cancels operations on volumes, and changes their labels. The planner decides.
+
+use swarm_planner::{
+    OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
+};
+use swarm_proto::{field, v1};
+use swarm_raft::ProposeError;
+use swarm_state::Snapshot;
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::{IdSource, Refusal, RequestId, Timestamp, Volume, VolumeId};
+use tonic::Status;
+
+use super::{Control, invalid};
+use crate::errors;
+
+/// How often a decision is made, if the leader keeps changing the volume at the same time.
+const ATTEMPTS: usize = 5;
+
+impl Control {
+    pub(super) async fn start_operation(
+        &self,
+        request: RequestId,
+        start: v1::StartVolumeOperationRequest,
+    ) -> Result<v1::StartVolumeOperationResponse, Status> {
+        use OperationKind::{Check, Cleanup, Standby};
+        let v1::StartVolumeOperationRequest {
+            volume,
+            snapshot,
+            new_volume,
+            copy,
+            force,
+            with_group,
+            ..
+        } = start;
+        let kind = field::word(start.kind, "kind").map_err(invalid)?;
+        if matches!(kind, Check | Cleanup | Standby) {
+            return Err(invalid(format!("only the leader starts a {}", kind.as_str())));
+        }
+        let node = start.node.map(|id| field::id(&id, "node")).transpose().map_err(invalid)?;
+        let id = request.created();
+        let wanted = OperationRequest {
+            id,
+            kind,
+            volume,
+            node,
+            snapshot,
+            new_volume,
+            copy,
+            force,
+            with_group,
+        };
+        let decide = |snapshot: &Snapshot, now| {
+            // A repeated request finds its operation.
+            let activity = snapshot.volume_by_name(&wanted.volume).map(|it| &it.activity);
+            let running = activity.and_then(|it| it.operation.as_ref()).map(|it| it.id);
+            let ended = activity.and_then(|it| it.outcome(kind)).map(|it| it.id);
+            if [running, ended].contains(&Some(id)) {
+                return Ok(VolumeDecision::default());
+            }
+            start_operation(snapshot, &wanted, &mut IdSource::system(), now)
+        };
+        let warnings = self.decide(request, decide).await?;
+        Ok(v1::StartVolumeOperationResponse { operation: field::put_id(id), warnings })
+    }
+
+    pub(super) async fn cancel_operation(
+        &self,
+        request: RequestId,
+        id: VolumeId,
+    ) -> Result<v1::ChangeVolumeResponse, Status> {
+        let decide = |view: &Snapshot, now| cancel_operation(view, found(view, id)?, now);
+        Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
+    }
+
+    pub(super) async fn update_labels(
+        &self,
+        request: RequestId,
+        id: VolumeId,
+        update: v1::UpdateVolumeLabelsRequest,
+    ) -> Result<v1::ChangeVolumeResponse, Status> {
+        let decide =
+            |view: &Snapshot, _| update_labels(view, found(view, id)?, &update.set, &update.remove);
+        Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
+    }
+
+    /// Commits a decision, and returns its warnings. A decision on an outdated version is made again,
+    /// under a new request id, because the state remembers the refusal.
+    async fn decide(
+        &self,
+        mut request: RequestId,
+        decide: impl Fn(&Snapshot, Timestamp) -> Result<VolumeDecision, String>,
+    ) -> Result<Vec<String>, Status> {
+        for _ in 0..ATTEMPTS {
+            let snapshot = self.view(false).await?.snapshot;
+            if snapshot.request(&request).is_some_and(|it| it.outcome.is_ok()) {
+                return Ok(Vec::new());
+            }
+            let decision = decide(&snapshot, self.core.raft.now());
+            let VolumeDecision { expect, changes, warnings } =
+                decision.map_err(Status::failed_precondition)?;
+            match self.propose(request, expect, changes).await? {
+                Ok(()) => return Ok(warnings),
+                Err(ProposeError::Refused(Refusal::Stale { .. })) => {
+                    request = IdSource::system().draw();
+                }
+                Err(error) => return Err(errors::not_proposed(&error)),
+            }
+        }
+        Err(Status::aborted("the volume keeps changing: try again"))
+    }
+}
+
+fn found(snapshot: &Snapshot, id: VolumeId) -> Result<&Volume, String> {
+    snapshot.volume(&id).map(AsRef::as_ref).ok_or_else(|| format!("volume {id} not found"))
+}

@@ -1,0 +1,80 @@
+//! Sends a node its work on volumes, and handles `ReportVolumeJob`.
+
+use swarm_planner::{JobReport, adopted_copies, moved_copies, report_job, volume_jobs};
+use swarm_proto::v1::report_volume_job_request::Report;
+use swarm_proto::{field, v1};
+use swarm_state::Snapshot;
+use swarm_types::object::volume_operation::{OperationKind, PhaseResult, VolumeJob};
+use swarm_types::{IdSource, NodeId, OperationId, Volume};
+use tonic::Status;
+
+use super::reported_text::{clean_name, clean_text};
+use super::{Dispatcher, check_epoch};
+use crate::backup_repository::volume_repository;
+use crate::errors::invalid;
+
+/// All work of a node on volumes.
+pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
+    let with_repositories = |job: VolumeJob| {
+        let volumes = job.volumes.iter().filter(|volume| uses_restic(volume));
+        let repositories = volumes.map(|volume| volume_repository(snapshot, volume.name()));
+        // Without them the node fails the job. The control API keeps the secret valid.
+        let repositories = repositories.collect::<Result<_, _>>().unwrap_or_default();
+        v1::VolumeJob::from(&VolumeJob { repositories, ..job })
+    };
+    v1::VolumeJobs {
+        jobs: volume_jobs(snapshot, node).into_iter().map(with_repositories).collect(),
+        adopted: adopted_copies(snapshot, node).iter().map(Into::into).collect(),
+        moved: moved_copies(snapshot, node).iter().map(Into::into).collect(),
+    }
+}
+
+fn uses_restic(volume: &Volume) -> bool {
+    use OperationKind::{Backup, Check, Restore, RestoreAs};
+    volume.operation().is_some_and(|it| matches!(it.kind, Backup | Check | Restore | RestoreAs))
+}
+
+impl Dispatcher {
+    pub(super) async fn record_job(
+        &self,
+        node: NodeId,
+        snapshot: &Snapshot,
+        request: v1::ReportVolumeJobRequest,
+    ) -> Result<v1::ReportVolumeJobResponse, Status> {
+        check_epoch(snapshot, request.epoch)?;
+        self.live(node, &request.session_id)?;
+        let id: OperationId = field::id(&request.operation, "operation").map_err(invalid)?;
+        let report = decode(request.report.ok_or_else(|| invalid("a report is missing"))?)?;
+        let snapshot = match report {
+            JobReport::Progress(_) => snapshot.clone(),
+            // The node has just reported its new copies, and its job may be newer than this replica.
+            JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
+        };
+        let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
+        let decision = report_job(&snapshot, (node, id), &report, ids, now);
+        if !decision.changes.is_empty() {
+            // A refusal means that the state has changed since it was read, so the node must repeat.
+            let retry = |status: Status| Status::unavailable(status.message());
+            self.commit(node, 1, decision.expect, decision.changes).await.map_err(retry)?;
+        }
+        Ok(v1::ReportVolumeJobResponse {})
+    }
+}
+
+fn decode(report: Report) -> Result<JobReport, Status> {
+    Ok(match report {
+        Report::Progress(progress) => JobReport::Progress(progress.try_into().map_err(invalid)?),
+        Report::Done(result) => {
+            let mut result: PhaseResult = result.try_into().map_err(invalid)?;
+            clean_text(&mut result.warning);
+            result.snapshots.iter_mut().for_each(clean_name);
+            JobReport::Done(result)
+        }
+        // An empty error would be recorded as a success.
+        Report::Failed(error) if error.is_empty() => return Err(invalid("an error is missing")),
+        Report::Failed(mut error) => {
+            clean_text(&mut error);
+            JobReport::Failed(error)
+        }
+    })
+}

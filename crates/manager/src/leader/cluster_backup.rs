@@ -1,0 +1,186 @@
+//! Saves the cluster's state in the backup repository, and checks that repository.
+//!
+//! [`schedule`] decides from the replicated state which job is due. This loop runs one job at a
+//! time and records the result. The file has the format of `swarm backup`, and the backup key seals
+//! it: the repository's credentials alone do not open it.
+
+pub(crate) mod schedule;
+
+use std::io::{self, BufWriter};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use swarm_crypto::backup::{BackupWriter, FILE_IN_REPOSITORY};
+use swarm_proto::records::RecordEncoder;
+use swarm_raft::{Lane, Leadership, WatchError};
+use swarm_state::Snapshot;
+use swarm_transfer::restic::{Keep, Repository};
+use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
+use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, ObjectId};
+use tempfile::{NamedTempFile, TempDir};
+use tokio::time::{sleep, timeout};
+
+use self::schedule::{Hashes, Job};
+use super::while_leading;
+use crate::{Core, backup_root};
+
+/// How long a read or a commit may take.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Pause after a failed read or commit.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Longest wait. Changes of services and other content are noticed only after it.
+const MAX_WAIT: Duration = Duration::from_secs(60);
+/// Bytes after which a chunk ends with the next record.
+const CHUNK: usize = 1 << 20;
+const KEEP: Keep = Keep {
+    within: Duration::from_secs(48 * 3600),
+    last: 0,
+    hourly: 0,
+    daily: 7,
+    weekly: 4,
+    monthly: 0,
+    yearly: 0,
+};
+
+/// Runs the jobs whenever this manager leads, until it stops.
+pub(crate) async fn run(core: Arc<Core>) {
+    while_leading(&core, |led| lead(&core, led)).await;
+}
+
+async fn lead(core: &Core, led: Leadership) {
+    loop {
+        let (snapshot, mut watch) = core.raft.watch();
+        let next = schedule::next_job(&snapshot).map(|(_, at)| at.since(core.raft.now()));
+        // A snapshot that is held keeps old versions of objects in memory.
+        drop(snapshot);
+        if next == Some(Duration::ZERO) {
+            drop(watch);
+            run_due_job(core, led).await;
+            continue;
+        }
+        let changed = async {
+            loop {
+                match watch.next().await {
+                    Ok(batch) if !batch.events.iter().any(|event| is_about(event.object())) => {}
+                    other => return other.map(drop),
+                }
+            }
+        };
+        let wait = next.unwrap_or(MAX_WAIT).min(MAX_WAIT);
+        if let Ok(Err(WatchError::Stopped(_))) = timeout(wait, changed).await {
+            return;
+        }
+    }
+}
+
+const fn is_about(object: ObjectId) -> bool {
+    matches!(object, ObjectId::Cluster(_) | ObjectId::Secret(_) | ObjectId::Node(_))
+}
+
+async fn run_due_job(core: &Core, led: Leadership) {
+    // A deposed leader must not save its old state as the newest backup.
+    let Ok(state) = core.raft.read(Instant::now() + DEADLINE).await else {
+        return sleep(PAUSE).await;
+    };
+    let due = schedule::next_job(&state).filter(|(_, at)| *at <= core.raft.now());
+    let (Some((job, _)), Some(cluster)) = (due, state.cluster()) else { return };
+    let (hashes, mut status) =
+        (Hashes::of(&state), cluster.backup_status.clone().unwrap_or_default());
+    let ended = |result: Result<(), String>| {
+        let error = result.err().unwrap_or_default();
+        if !error.is_empty() {
+            tracing::warn!(%error, "a job on the cluster's backup repository failed");
+        }
+        Some(Attempt { ended_at: core.raft.now(), error, keys_hash: hashes.keys })
+    };
+    match job {
+        Job::Backup => {
+            status.attempt = ended(back_up(core, &state, hashes, &mut status.last).await);
+            status.check = status.check.or_else(|| status.last.as_ref().and(ended(Ok(()))));
+        }
+        Job::Check => {
+            let failed = |error| format!("the check of the cluster's backups failed: {error}");
+            status.check = ended(check(&state).await.map_err(failed));
+        }
+    }
+    while let Some(group) = recording(&core.raft.snapshot(), cluster, &status) {
+        match core.raft.propose_as(led, Lane::Control, group, Instant::now() + DEADLINE).await {
+            Ok(_) => return,
+            Err(error) => tracing::debug!(%error, "the backup status is not recorded yet"),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Saves `state`, replaces `last`, and removes expired backups.
+async fn back_up(
+    core: &Core,
+    state: &Snapshot,
+    hashes: Hashes,
+    last: &mut Option<SavedBackup>,
+) -> Result<(), String> {
+    let taken_at = core.raft.now();
+    let failed = |error| format!("the backup of the cluster failed: {error}");
+    let repository = backup_root(state).map_err(failed)?.cluster();
+    let snapshot = save(&repository, state.clone()).await.map_err(failed)?;
+    tracing::info!(%snapshot, "saved a backup of the cluster");
+    let (content_hash, keys_hash) = (hashes.content, hashes.keys);
+    let previous = last.replace(SavedBackup { snapshot, taken_at, content_hash, keys_hash });
+    // Directly after a setup, a restore or a new key, the user may still need the older backups.
+    if previous.is_none_or(|previous| previous.keys_hash != keys_hash) {
+        return Ok(());
+    }
+    let forgotten = repository.forget(&KEEP, cache()?.path()).await;
+    forgotten.map_err(|error| format!("old backups of the cluster were not removed: {error}"))
+}
+
+/// Returns the id of restic's snapshot.
+async fn save(repository: &Repository, state: Snapshot) -> Result<String, String> {
+    let sealed = tokio::task::spawn_blocking(move || seal(&state)).await;
+    let file = sealed.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(no_temporary)?;
+    let saved = repository.save_file(FILE_IN_REPOSITORY, file.path()).await;
+    saved.map(|snapshot| snapshot.id).map_err(|error| error.to_string())
+}
+
+/// Writes the encrypted state to a temporary file. No record reaches the disk in clear.
+fn seal(state: &Snapshot) -> io::Result<NamedTempFile> {
+    let key = state.cluster().and_then(|cluster| cluster.backup_key.as_ref());
+    let key = key.ok_or_else(|| io::Error::other("the cluster has no backup key"))?;
+    let file = NamedTempFile::with_prefix("swarm-backup-")?;
+    let mut writer = BackupWriter::new(BufWriter::new(file), key)?;
+    let (mut encoder, mut chunk) = (RecordEncoder::at_level(state.level()), Vec::new());
+    for record in state.records() {
+        if chunk.len() >= CHUNK {
+            writer.chunk(&chunk)?;
+            chunk.clear();
+        }
+        encoder.push(&record, &mut chunk);
+    }
+    writer.chunk(&chunk)?;
+    writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)
+}
+
+async fn check(state: &Snapshot) -> Result<(), String> {
+    let repository = backup_root(state)?.cluster();
+    repository.check(cache()?.path()).await.map_err(|error| error.to_string())
+}
+
+fn cache() -> Result<TempDir, String> {
+    TempDir::with_prefix("swarm-restic-").map_err(no_temporary)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "an argument of `map_err`")]
+fn no_temporary(error: io::Error) -> String {
+    let folder = std::env::temp_dir();
+    format!("cannot write a temporary file: {error}; free space in {}", folder.display())
+}
+
+/// The change that stores `status`; `None` if the backup settings differ from those in `before`.
+fn recording(now: &Snapshot, before: &Cluster, status: &ClusterBackupStatus) -> Option<Arc<Group>> {
+    let cluster = now.cluster().filter(|cluster| cluster.spec.backup == before.spec.backup)?;
+    let what = Expected::Decided(cluster.meta.decided_version);
+    let expect = vec![Expect { object: ObjectId::Cluster(cluster.id), what }];
+    let next = Cluster { backup_status: Some(status.clone()), ..Cluster::clone(cluster) };
+    let changes = vec![Change::SetCluster(Box::new(next))];
+    Some(Arc::new(Group { request: IdSource::system().draw(), expect, changes }))
+}

@@ -1,0 +1,227 @@
+//! Decides when the cluster's backup and the check of its repository are due, and names faults.
+//!
+//! All times follow from the state, so a new leader neither repeats nor skips a job.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use swarm_proto::v1;
+use swarm_state::Snapshot;
+use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
+use swarm_types::text::human_duration;
+use swarm_types::{Cluster, Sensitive, Timestamp};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Minimum time between two attempts to back up, unless keys have changed.
+const MIN_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// Work on the repository.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Job {
+    Backup,
+    Check,
+}
+
+/// Hashes of the state. A build with another hash function only makes one backup early.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Hashes {
+    /// Without these values, nodes and users cannot use a restored cluster.
+    pub(super) keys: u64,
+    /// Specs that users write, and the places of volumes. Tasks and other status do not count.
+    pub(super) content: u64,
+}
+
+impl Hashes {
+    pub(super) fn of(state: &Snapshot) -> Self {
+        Self { keys: keys_hash(state), content: content_hash(state) }
+    }
+}
+
+fn keys_hash(state: &Snapshot) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    if let Some((cluster, config)) =
+        state.cluster().and_then(|it| Some((it, it.spec.backup.as_ref()?)))
+    {
+        let (ca, secret) = (&cluster.root_ca, state.secret_by_name(&config.secret));
+        (&config.repository, secret.map(|secret| secret.id), cluster.epoch).hash(&mut hasher);
+        (&ca.cert, ca.rotation.as_ref().map(|next| &next.cert)).hash(&mut hasher);
+        let keys = [&ca.worker_token, &ca.manager_token, &cluster.unlock_key];
+        let keys = keys.into_iter().chain(&cluster.backup_key);
+        keys.map(Sensitive::expose).for_each(|key| key.hash(&mut hasher));
+    }
+    hasher.finish()
+}
+
+fn content_hash(state: &Snapshot) -> u64 {
+    let hasher = &mut DefaultHasher::new();
+    state.cluster().map(|it| it.meta.spec_version).hash(hasher);
+    state.nodes().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    state.services().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    state.networks().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    state.secrets().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    state.configs().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    for it in state.volumes() {
+        (it.id, it.node, it.generation, it.copy.has_data()).hash(hasher);
+        (it.scope.as_str(), &it.annotations.labels, it.activity.last_backup.is_some()).hash(hasher);
+    }
+    hasher.finish()
+}
+
+/// The next job and its time; `None` without a repository, and while backups are paused.
+pub(super) fn next_job(state: &Snapshot) -> Option<(Job, Timestamp)> {
+    let status = status(state.cluster()?)?;
+    unreported_nodes(state).is_empty().then(|| due(&status, Hashes::of(state)))
+}
+
+fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, Timestamp) {
+    let backup = match status.last.as_ref().filter(|last| last.keys_hash == hashes.keys) {
+        Some(last) if last.content_hash == hashes.content => last.taken_at.after(DAY),
+        _ => Timestamp::default(),
+    };
+    let attempt = status.attempt.as_ref().filter(|attempt| attempt.keys_hash == hashes.keys);
+    let backup = attempt.map_or(backup, |it| backup.max(it.ended_at.after(MIN_INTERVAL)));
+    let check = status.check.as_ref();
+    match check.map(|check| check.ended_at.after(if has_failed(check) { DAY } else { WEEK })) {
+        Some(check) if check < backup => (Job::Check, check),
+        _ => (Job::Backup, backup),
+    }
+}
+
+fn has_failed(attempt: &Attempt) -> bool {
+    !attempt.error.is_empty()
+}
+
+/// `None` without a repository.
+fn status(cluster: &Cluster) -> Option<ClusterBackupStatus> {
+    cluster.spec.backup.as_ref().map(|_| cluster.backup_status.clone().unwrap_or_default())
+}
+
+/// Host names of the nodes that have not connected since a restore.
+///
+/// Until an admin removes them, this cluster may be a test or a mistake, and the original may still
+/// run. Its backups must not become the newest ones, nor expire those of the original.
+fn unreported_nodes(state: &Snapshot) -> Vec<&str> {
+    let nodes = state.nodes().filter(|node| node.unreported_since != 0);
+    nodes.map(|node| node.description.hostname.as_str()).collect()
+}
+
+/// The state of the backups for users; `None` without a repository.
+pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackupView> {
+    let status = status(state.cluster()?)?;
+    let last = status.last.as_ref();
+    Some(v1::ClusterBackupView {
+        snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
+        taken_at_ns: last.map_or(0, |last| last.taken_at.0),
+        has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
+        faults: faults(&status, &unreported_nodes(state), now),
+    })
+}
+
+fn faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
+    if !unreported.is_empty() {
+        return vec![format!(
+            "backups of the cluster are paused: nodes have not connected since the restore ({}); \
+             start them, or remove them with `swarm node rm --force NODE`",
+            unreported.join(", ")
+        )];
+    }
+    let failed = status.attempt.iter().chain(&status.check).filter(|it| has_failed(it));
+    let mut faults: Vec<String> = failed.map(|attempt| attempt.error.clone()).collect();
+    let age = status.last.as_ref().map(|last| now.since(last.taken_at));
+    faults.extend(age.filter(|age| *age > DAY + HOUR).map(|age| {
+        format!(
+            "the backup of the cluster is overdue: the last one was taken {} ago; read the log of \
+             the leader, and run `swarm backup FILE` meanwhile",
+            human_duration(age).to_lowercase()
+        )
+    }));
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::Change;
+    use swarm_types::object::cluster::{RootRotation, SavedBackup};
+    use swarm_types::spec::cluster::BackupConfig;
+
+    use super::*;
+    use crate::testing::{World, manager};
+
+    const HASHES: Hashes = Hashes { keys: 1, content: 1 };
+    const START: Timestamp = Timestamp(1 << 60);
+    const AT_ONCE: (Job, Timestamp) = (Job::Backup, Timestamp(0));
+
+    fn attempt(ended_at: Timestamp, error: &str) -> Attempt {
+        Attempt { ended_at, error: error.to_owned(), keys_hash: 1 }
+    }
+
+    fn saved() -> ClusterBackupStatus {
+        let last =
+            SavedBackup { snapshot: "a".into(), taken_at: START, content_hash: 1, keys_hash: 1 };
+        let success = Some(attempt(START, ""));
+        ClusterBackupStatus { last: Some(last), attempt: success.clone(), check: success }
+    }
+
+    #[test]
+    fn backup_is_due_daily_soon_after_content_and_at_once_after_keys() {
+        let (content, keys) = (Hashes { content: 2, ..HASHES }, Hashes { keys: 2, ..HASHES });
+
+        assert_eq!(due(&ClusterBackupStatus::default(), HASHES), AT_ONCE);
+        assert_eq!(due(&saved(), HASHES), (Job::Backup, START.after(DAY)));
+        assert_eq!(due(&saved(), content), (Job::Backup, START.after(MIN_INTERVAL)));
+        assert_eq!(due(&saved(), keys), AT_ONCE);
+    }
+
+    #[test]
+    fn backup_after_failure_waits_unless_keys_change() {
+        let failed_at = START.after(DAY);
+        let status = ClusterBackupStatus { attempt: Some(attempt(failed_at, "full")), ..saved() };
+
+        assert_eq!(due(&status, HASHES), (Job::Backup, failed_at.after(MIN_INTERVAL)));
+        assert_eq!(due(&status, Hashes { keys: 2, ..HASHES }), AT_ONCE);
+    }
+
+    #[test]
+    fn check_is_due_weekly_and_daily_after_failure() {
+        let checked_at = Timestamp(0);
+        let status =
+            |error| ClusterBackupStatus { check: Some(attempt(checked_at, error)), ..saved() };
+
+        assert_eq!(due(&status(""), HASHES), (Job::Check, checked_at.after(WEEK)));
+        assert_eq!(due(&status("damaged"), HASHES), (Job::Check, checked_at.after(DAY)));
+    }
+
+    #[test]
+    fn faults_name_failed_overdue_and_paused_backups() {
+        let failed = ClusterBackupStatus { check: Some(attempt(START, "damaged")), ..saved() };
+
+        assert!(faults(&saved(), &[], START.after(DAY)).is_empty());
+        assert_eq!(faults(&failed, &[], START), ["damaged"]);
+        assert!(faults(&saved(), &[], START.after(2 * DAY))[0].contains("overdue"));
+        assert!(faults(&saved(), &["w1"], START)[0].contains("since the restore (w1)"));
+    }
+
+    #[tokio::test]
+    async fn hashes_follow_nodes_and_root_rotation_but_not_status() {
+        let mut world = World::new().await;
+        let stored = |world: &World| Cluster::clone(world.core.raft.snapshot().cluster().unwrap());
+        let hashes = |world: &World| Hashes::of(&world.core.raft.snapshot());
+        assert_eq!(next_job(&world.core.raft.snapshot()), None);
+        let mut spec = stored(&world).spec;
+        spec.backup = Some(BackupConfig { repository: "/mnt".into(), secret: "env".into() });
+        world.change(Change::UpdateCluster(Box::new(spec))).await;
+        let first = hashes(&world);
+
+        let mut cluster = Cluster { backup_status: Some(saved()), ..stored(&world) };
+        world.change(Change::SetCluster(Box::new(cluster.clone()))).await;
+        assert_eq!(hashes(&world), first);
+        cluster.root_ca.rotation = Some(RootRotation::default());
+        world.change(Change::SetCluster(Box::new(cluster))).await;
+        assert!(hashes(&world).keys != first.keys && hashes(&world).content == first.content);
+        let node = manager(world.ids.draw());
+        world.change(Change::CreateNode(Box::new(node))).await;
+        assert_ne!(hashes(&world).content, first.content);
+    }
+}

@@ -1,0 +1,92 @@
+//! The backups that the leader saves in a repository of restic, and a restore from them.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use node_test::{Node, until};
+use testbed::Format;
+
+use crate::payloads::create;
+
+const ENV: &str = "RESTIC_PASSWORD=canary-5e1f\n";
+const WRONG_ENV: &str = "RESTIC_PASSWORD=other\n";
+
+/// Runs a line whose words have no spaces.
+fn run(node: &Node, line: &str) -> node_test::Ran {
+    node.swarm(&Vec::from_iter(line.split_whitespace()))
+}
+
+/// Waits for a backup that has the present keys and root certificate.
+fn wait_for_backup(node: &Node) {
+    until("the backup has the present keys", || {
+        let info = node.swarm(&["info"]);
+        let is_current = info.stdout.contains("ago (snapshot") && !info.stdout.contains("outdated");
+        if is_current { Ok(()) } else { Err(info.to_string()) }
+    });
+}
+
+fn refuses_bad_settings(node: &Node, repository: &str) {
+    let before = run(node, "history").stdout.lines().count();
+    for (line, reason) in [
+        ("--backup-secret wrong", "wrong password"),
+        ("--backup-secret missing", "backup secret missing not found"),
+        ("--backup-secret key", "invalid backup secret"),
+        (&format!("--backup-repository {repository}/missing"), "does not exist"),
+    ] {
+        let refused = run(node, &format!("update {line}"));
+        assert!(refused.refusal().contains(reason), "{refused}");
+    }
+    let wrong = node.dir().join("wrong.env");
+    fs::write(&wrong, WRONG_ENV).unwrap();
+    let refused = run(node, &format!("secret rotate env {}", wrong.display()));
+    assert!(refused.refusal().contains("wrong password"), "{refused}");
+    assert_eq!(node.swarm(&["history"]).ok().lines().count(), before);
+}
+
+#[test]
+fn restore_from_repository_brings_back_services_secrets_and_volumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let [repository, moved, env, key] = ["repository", "moved", "backup.env", "backup.key"]
+        .map(|name| dir.path().join(name).to_str().unwrap().to_owned());
+    fs::create_dir(&repository).unwrap();
+    fs::write(&env, ENV).unwrap();
+    let node = Node::ready();
+    for (name, content) in [("env", ENV), ("wrong", WRONG_ENV), ("key", "hunter2")] {
+        create(&node, &["secret", "create", name, "-"], content);
+    }
+    let flags = ["--network", "host", "--secret", "key", "--mount", "source=pg,target=/data"];
+    node.serve("db", &flags, &["sleep", "100000"]);
+    let _ = node.running("db", 1);
+    let _ = node.inside("db.1", "echo rows >/data/table").ok();
+
+    let set_up =
+        run(&node, &format!("update --backup-repository {repository} --backup-secret env"));
+    assert!(set_up.ok().contains("Saved the swarm as snapshot"), "{set_up}");
+    let _ = run(&node, &format!("backup-key {key}")).ok();
+    assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
+    let root = std::thread::scope(|scope| {
+        let root = node.swarm(&["ca", "--rotate", "--quiet"]).ok().to_owned();
+        scope.spawn(|| run(&node, "volume backup pg").ok().len());
+        refuses_bad_settings(&node, &repository);
+        root
+    });
+    wait_for_backup(&node);
+    let _ = run(&node, "info").ok();
+    let shown = node.log() + node.swarm(&["history", "--format", "json"]).ok();
+    assert!(!shown.contains("SWMBAK") && !shown.contains("canary"), "{shown}");
+    drop(node);
+
+    fs::rename(&repository, &moved).unwrap();
+    let node = Node::start();
+    let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
+    let restore = format!("restore --repository {moved} --env-file {env} --wait-for-nodes 0s");
+    let _ = run(&node, &format!("{restore} --key-file {key}")).ok();
+
+    assert_eq!(node.swarm(&["ca"]).ok(), root);
+    until("the task has its data and its secret", || {
+        let read = node.inside("db.1", "cat /data/table /run/secrets/key");
+        if read.stdout == "rows\nhunter2" { Ok(()) } else { Err(read.to_string()) }
+    });
+    let doctor = run(&node, "doctor");
+    assert!(doctor.stdout.contains("backups of the cluster are paused"), "{doctor}");
+}
