@@ -63,7 +63,10 @@ pub use crate::shutdown_drain::stop_containers;
 pub use crate::store::{Attempts, LocalHealth, LocalTask, ProbeRecord, StoreError};
 use crate::store::{LocalTasks, Opened, Store};
 pub use crate::task::health::HealthState;
-pub use crate::volumes::NodeVolumes;
+use crate::volumes::Jobs;
+pub use crate::volumes::{
+    CopyFailure, NodeVolumes, Peer, export_volume, import_volume, sweep_archives,
+};
 use crate::worker::Worker;
 
 /// The decision which assignments a node applies. It uses no clock and no I/O, for the simulator.
@@ -258,7 +261,9 @@ impl Agent {
         let progress = networks.enter_cluster(source, attachments.clone());
         // Containers can write to `files`, so it must not be on the small file system of `/run`.
         let (files, payloads) = (state_dir.join("files"), Payloads::new(&run_dir));
-        let volumes = NodeVolumes::new(runtime.clone(), present.subscribe(), store.tasks.clone());
+        let jobs = Jobs::new(credentials.clone(), containers.clone());
+        let volumes =
+            NodeVolumes::new(runtime.clone(), present.subscribe(), store.tasks.clone(), jobs);
         let executor = Arc::new(Containerd {
             runtime,
             networks: Some(networks),

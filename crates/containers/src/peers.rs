@@ -10,12 +10,13 @@ use futures::{Stream, StreamExt};
 use swarm_crypto::tls::{self, Connection, MAX_PEER_CALLS, PEER_CALL_WINDOW, PEER_PING_TIMEOUT};
 use swarm_proto::v1;
 use swarm_proto::v1::peers_server::{self, PeersServer};
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::Timestamp;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::LocalNode;
+use crate::tasks::Answers;
 
 /// Largest accepted message in bytes.
 const MAX_MESSAGE: usize = 256 << 10;
@@ -29,18 +30,23 @@ pub(crate) struct Peers(LocalNode);
 
 #[tonic::async_trait]
 impl peers_server::Peers for Peers {
-    async fn ping(
+    type TransferStream = Answers<v1::TransferResponse>;
+
+    async fn transfer(
         &self,
-        _: Request<v1::PingRequest>,
-    ) -> Result<Response<v1::PingResponse>, Status> {
+        request: Request<Streaming<v1::TransferRequest>>,
+    ) -> Result<Response<Self::TransferStream>, Status> {
+        let (peer, requests) = (caller(&request)?, request.into_inner());
         let member = self.0.member().await?;
-        member.ok_or_else(|| Status::unavailable("this node's agent does not run"))?;
-        Ok(Response::new(v1::PingResponse {}))
+        let member = member.ok_or_else(|| Status::unavailable("this node's agent does not run"))?;
+        let receive =
+            |answers| async move { member.volumes.receive(peer, requests, answers).await };
+        Ok(Response::new(self.0.answer(receive)))
     }
 }
 
 /// The calling node. The handshake has already refused certificates of other clusters.
-pub(crate) fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
+pub(crate) fn caller<T>(request: &Request<T>) -> Result<swarm_agent::Peer, Status> {
     let certificate = tls::peer(request.extensions())
         .and_then(|peer| peer.certificate)
         .ok_or_else(|| Status::unauthenticated("a certificate of this cluster is required"))?;
@@ -48,7 +54,7 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
     if certificate.not_after < Timestamp::now() {
         return Err(Status::unauthenticated("the certificate has expired: renew it"));
     }
-    Ok(certificate.identity.node)
+    Ok(swarm_agent::Peer { node: certificate.identity.node, key: certificate.fingerprint.0 })
 }
 
 /// Serves the connections until the stream ends.
@@ -80,8 +86,8 @@ mod tests {
     use swarm_crypto::ca::Fingerprint;
     use swarm_crypto::tls::Peer;
     use swarm_crypto::{Certificate, Identity};
-    use swarm_types::ClusterId;
     use swarm_types::spec::node::NodeRole;
+    use swarm_types::{ClusterId, NodeId};
     use tonic::Code;
 
     use super::*;
@@ -105,7 +111,7 @@ mod tests {
 
     #[test]
     fn caller_without_unexpired_certificate_is_refused() {
-        assert_eq!(caller(&request(Some(Timestamp(i64::MAX)))).unwrap(), NodeId::MIN);
+        assert_eq!(caller(&request(Some(Timestamp(i64::MAX)))).unwrap().node, NodeId::MIN);
         for refused in [request(Some(Timestamp(1))), request(None), Request::new(())] {
             assert_eq!(caller(&refused).unwrap_err().code(), Code::Unauthenticated);
         }

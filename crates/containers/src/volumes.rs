@@ -10,7 +10,7 @@ use swarm_proto::v1;
 use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
-use swarm_types::object::volume::ReportedVolume;
+use swarm_types::object::volume::{ReportedVolume, SCOPE_LABEL, is_volume_option};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
@@ -38,6 +38,14 @@ impl volumes_server::Volumes for Volumes {
             labels: labels.into_iter().collect(),
             options: options.into_iter().collect(),
         };
+        if let Some(key) =
+            wanted.labels.keys().find(|it| is_volume_option(it) && *it != SCOPE_LABEL)
+        {
+            return Err(Status::invalid_argument(format!(
+                "label {key} needs a volume of a service: set it in the service's mount or compose \
+                 file, or with `swarm volume update --label-add`"
+            )));
+        }
         // Do not log the options: they may contain the password of a share.
         let mut audit = Audit::local("CreateVolume", &wanted.name);
         let made = self.0.runtime.create_volume(&wanted).await;
@@ -105,16 +113,23 @@ pub(crate) async fn remove(
     let (runtime, name) = (&local.runtime, &request.name);
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.reported_volume(name).await.map_err(|error| refused(&error))?;
+    let mut removal = runtime.remove_volume(name);
     if let Some(copy) = copy {
         // Check first: the managers forget the volume when they release its current copy.
         let mut users = runtime.volume_users().await.map_err(|error| refused(&error))?;
-        if let Some(container) = users.remove(name).and_then(|it| it.into_iter().next()) {
-            return Err(refused(&Error::VolumeInUse { name: name.clone(), container }));
+        let users = users.remove(name).unwrap_or_default();
+        if let Some(container) = users.first().cloned() {
+            match copy.mark {
+                Some(mark) if is_stale_with_ended_tasks(local, name, &users).await => {
+                    removal = runtime.remove_stale_copy(name, mark.id);
+                }
+                _ => return Err(refused(&Error::VolumeInUse { name: name.clone(), container })),
+            }
         }
         let is_named = volume.as_ref().is_some_and(is_named);
         release(local, &copy, request.prune, is_named).await?;
     }
-    match runtime.remove_volume(name).await {
+    match removal.await {
         Err(Error::VolumeMissing { .. }) if request.force => {}
         removed => removed.map_err(|error| refused(&error))?,
     }
@@ -122,6 +137,21 @@ pub(crate) async fn remove(
         report(local, volume).await;
     }
     Ok(v1::RemoveLocalVolumeResponse {})
+}
+
+/// True for an old copy whose containers are ended tasks. These stay for the history of a service that
+/// runs elsewhere now, so a user could not remove them.
+async fn is_stale_with_ended_tasks(local: &LocalNode, name: &String, users: &[String]) -> bool {
+    let Ok(Some(member)) = local.member().await else { return false };
+    let has_ended = |id: &String| {
+        let tasks = member.tasks.borrow();
+        id.parse()
+            .ok()
+            .and_then(|id| tasks.get(&id))
+            .is_some_and(|it| it.task.status.state.is_terminal())
+    };
+    users.iter().all(has_ended)
+        && member.volumes.current_copies().await.is_ok_and(|current| !current.contains(name))
 }
 
 /// Fails if the volume must stay. An anonymous one stays only if the managers say that a service has

@@ -67,4 +67,4 @@ pub use reference::full_name;
 pub use registry::{Auth, RegistryError};
 pub use signal::{Signal, UnknownSignal};
 pub use stats::Stats;
-pub use volumes::{NewVolume, Volume};
+pub use volumes::{NewVolume, StagingDir, Volume};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
 use futures::future::BoxFuture;
@@ -16,6 +16,7 @@ use crate::image::Shared;
 use crate::locks::Locks;
 use crate::registry::Settings;
 use crate::rpc::{Link, QUICK, rpc};
+use crate::volumes::activity::Activity;
 
 /// Number of starts that a receiver of [`Runtime::started`] may fall behind.
 const STARTS_BACKLOG: usize = 256;
@@ -112,6 +113,7 @@ pub struct Runtime {
     /// Volumes that change, or that a container is made with, by name.
     pub(crate) volumes: Arc<Locks<()>>,
     pub(crate) volume_changes: watch::Sender<()>,
+    pub(crate) activity: Arc<Mutex<Activity>>,
     version: Arc<str>,
 }
 
@@ -155,6 +157,7 @@ impl Runtime {
                 clients: Clients::default(),
                 volumes: Arc::default(),
                 volume_changes: watch::Sender::default(),
+                activity: Arc::default(),
                 version: version.into(),
             })
         })

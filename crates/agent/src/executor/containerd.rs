@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
 use swarm_runtime::{
@@ -14,7 +14,7 @@ use swarm_runtime::{
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Task, TaskId, TaskState, Timestamp};
+use swarm_types::{Sensitive, Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
 use tracing::info;
 
@@ -56,19 +56,26 @@ pub(crate) struct Containerd {
     pub(crate) payloads: Payloads,
 }
 
+/// Pulls an image unless the node has it. `login` has the form of `X-Registry-Auth`.
+pub(crate) async fn fetch_image(
+    runtime: &Runtime,
+    image: &str,
+    login: &Sensitive,
+) -> Result<(), ExecError> {
+    let found = runtime.image(image).await;
+    if found.map_err(|error| read("look for the image of", error))?.is_some() {
+        return Ok(());
+    }
+    let auth = Auth::from_header(login.expose());
+    let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
+    info!(image, "pulls");
+    let pulled = runtime.pull(image, &auth, |_| {}).await;
+    pulled.map(drop).map_err(|error| unpulled(image, !login.expose().is_empty(), error))
+}
+
 impl Containerd {
-    /// Pulls the image unless the node has it.
     async fn fetch(&self, spec: &ContainerSpec) -> Result<(), ExecError> {
-        let found = self.runtime.image(&spec.image).await;
-        if found.map_err(|error| read("look for the image of", error))?.is_some() {
-            return Ok(());
-        }
-        let auth = Auth::from_header(spec.pull.registry_auth.expose());
-        let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
-        info!(image = spec.image, "pulls");
-        let pulled = self.runtime.pull(&spec.image, &auth, |_| {}).await;
-        let has_login = !spec.pull.registry_auth.expose().is_empty();
-        pulled.map(drop).map_err(|error| unpulled(&spec.image, has_login, error))
+        fetch_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await
     }
 
     /// Connects the task to its networks; `None` if it uses the host's network. A task that may not
@@ -266,13 +273,19 @@ impl Executor for Containerd {
 
     async fn probe(&self, task: TaskId, command: &[String], limit: Duration) -> Probed {
         let config = ExecConfig { args: command.to_vec(), ..ExecConfig::default() };
+        let (start, frozen) = (Instant::now(), self.runtime.frozen_time(task.as_str()));
         let probe = match self.runtime.probe(task.as_str(), &config, limit).await {
             Ok(probe) => probe,
             Err(error) => return Probed::Unasked { why: read("probe", error).in_full() },
         };
+        let frozen = self.runtime.frozen_time(task.as_str()).saturating_sub(frozen);
         let output = String::from_utf8_lossy(&probe.output).into_owned();
         match probe.end {
             ProbeEnd::Exited(0) => Probed::Passed { output },
+            // Ignore a failure only after a long freeze, so that frequent copies cannot mask a hang.
+            _ if frozen >= start.elapsed() / 2 => {
+                Probed::Unasked { why: "the container was frozen for a copy of its volumes".into() }
+            }
             ProbeEnd::Exited(code) => {
                 Probed::Failed { code: i32::try_from(code).unwrap_or(i32::MAX), output }
             }

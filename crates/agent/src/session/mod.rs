@@ -98,7 +98,7 @@ impl<E: Executor> Sessions<E> {
     /// Keeps a session open until `end` has a value or the store fails, then stops the runners.
     /// Containers keep running unless the node leaves the cluster.
     pub(crate) async fn run(mut self, end: watch::Receiver<Option<End>>) {
-        let store = self.store.clone();
+        let (store, volumes) = (self.store.clone(), self.volumes.clone());
         let last = tokio::select! {
             how = ended(end) => {
                 match how {
@@ -110,6 +110,7 @@ impl<E: Executor> Sessions<E> {
             }
             why = store.failed() => AgentState::Failed { why },
             never = self.forever() => match never {},
+            never = run_volume_jobs(volumes.as_ref()) => match never {},
         };
         self.worker.stop().await;
         self.state.send_replace(last);
@@ -241,7 +242,7 @@ impl<E: Executor> Sessions<E> {
             ended = streams.clone().heartbeats(&mut period, &self.progress, &lease) => ended,
             ended = streams::follow(messages, on_message) => ended,
             ended = streams.clone().report(&self.reporter) => ended,
-            ended = streams.assignments(&mut self.worker, &mut self.applied) => ended,
+            ended = streams.assignments(&mut self.worker, &mut self.applied, self.volumes.as_ref()) => ended,
             ended = changes => ended,
             never = calls => match never {},
             never = images => match never {},
@@ -269,6 +270,13 @@ async fn ended(mut end: watch::Receiver<Option<End>>) -> End {
 async fn clean(images: Option<&ImageCleanup>, manager: DispatcherClient<Channel>) -> Infallible {
     match images {
         Some(images) => images.run(manager).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn run_volume_jobs(volumes: Option<&NodeVolumes>) -> Infallible {
+    match volumes {
+        Some(volumes) => volumes.run_jobs().await,
         None => std::future::pending().await,
     }
 }

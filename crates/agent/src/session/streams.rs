@@ -24,6 +24,7 @@ use crate::executor::Executor;
 use crate::lease::Lease;
 use crate::network::progress::Progress;
 use crate::reporter::Reporter;
+use crate::volumes::NodeVolumes;
 use crate::worker::Worker;
 
 /// How long a manager may take to start the stream of assignments.
@@ -168,9 +169,10 @@ impl SessionStreams {
         mut self,
         worker: &mut Worker<E>,
         applied: &mut AppliedIndex,
+        volumes: Option<&NodeVolumes>,
     ) -> Ended {
         loop {
-            match self.stream(worker, applied).await {
+            match self.stream(worker, applied, volumes).await {
                 Ended::Rejected(gap @ RejectedAssignment::Gap { .. }) => {
                     warn!(%gap, "asks for all tasks")
                 }
@@ -184,6 +186,7 @@ impl SessionStreams {
         &mut self,
         worker: &mut Worker<E>,
         applied: &mut AppliedIndex,
+        volumes: Option<&NodeVolumes>,
     ) -> Ended {
         let what = "assignments";
         let request = v1::AssignmentsRequest { session_id: self.id.clone(), epoch: self.epoch };
@@ -196,8 +199,11 @@ impl SessionStreams {
         loop {
             tokio::select! {
                 message = stream.message() => match message {
-                    Ok(Some(message)) => {
+                    Ok(Some(mut message)) => {
                         let mut raised = *applied;
+                        let is_complete = message.kind() == v1::assignments_message::Kind::Complete;
+                        let jobs = message.volume_jobs.take();
+                        let jobs = jobs.or_else(|| is_complete.then(Default::default));
                         let assignment = match assignments.read(message, &mut raised) {
                             Ok(assignment) => assignment,
                             Err(rejected) => return rejected.into(),
@@ -206,6 +212,9 @@ impl SessionStreams {
                             return Ended::Unkept;
                         }
                         *applied = raised;
+                        if let Some((volumes, jobs)) = volumes.zip(jobs) {
+                            volumes.take_jobs(jobs);
+                        }
                     }
                     Ok(None) => return Ended::closed(what),
                     Err(status) => return Ended::refused(what)(status),

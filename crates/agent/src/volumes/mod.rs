@@ -1,8 +1,13 @@
 //! The volumes of this node in its cluster.
 //!
 //! This module reports them to the managers, and asks the managers before one is deleted. [`task`]
-//! checks the volumes of a task before it starts.
+//! checks the volumes of a task before it starts. [`jobs`] moves, saves and restores them, and
+//! [`archive`] exports and imports them.
 
+mod archive;
+mod failure;
+mod jobs;
+mod mounters;
 mod task;
 
 use std::convert::Infallible;
@@ -20,6 +25,10 @@ use tracing::warn;
 use crate::backoff::Backoff;
 use crate::session::SessionStreams;
 use crate::store::LocalTasks;
+pub use archive::{export_volume, import_volume, sweep_archives};
+pub use failure::CopyFailure;
+pub(crate) use jobs::Jobs;
+pub use jobs::Peer;
 
 /// Interval between two scans for changes that other programs have made.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,6 +47,7 @@ pub struct NodeVolumes {
     last_report: Arc<Mutex<Option<Report>>>,
     tasks: LocalTasks,
     started: task::Started,
+    jobs: Arc<Jobs>,
 }
 
 type Report = (Vec<u8>, Vec<ReportedVolume>);
@@ -47,8 +57,10 @@ impl NodeVolumes {
         runtime: Runtime,
         session: watch::Receiver<Option<SessionStreams>>,
         tasks: LocalTasks,
+        jobs: Jobs,
     ) -> Self {
-        Self { runtime, session, last_report: Arc::default(), tasks, started: Arc::default() }
+        let (last_report, started) = Default::default();
+        Self { runtime, session, last_report, tasks, started, jobs: Arc::new(jobs) }
     }
 
     /// Reports the volumes if they have changed. Returns when the managers have committed the report.
@@ -122,6 +134,7 @@ impl NodeVolumes {
 
     /// Reports that the cluster loses all volumes of this node, which leaves it.
     pub(crate) async fn withdraw(&self) {
+        self.runtime.sweep_staging_dirs(Box::new(|_| true)).await;
         let mut last_report = self.last_report.lock().await;
         let had_volumes = last_report.take().is_none_or(|(_, volumes)| !volumes.is_empty());
         if had_volumes && let Err(status) = self.send(&[]).await {

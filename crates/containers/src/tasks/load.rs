@@ -2,14 +2,11 @@
 
 use swarm_proto::{field, v1};
 use swarm_types::NodeId;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use v1::load_request::{Header, Part};
 
-use super::remote::{ANSWER, Remote};
-use super::{Sender, WAITING};
+use super::Sender;
+use super::remote::Remote;
 use crate::{LocalNode, images};
 
 /// The node with that id; `None` if it is this one, or if the id is empty.
@@ -41,34 +38,10 @@ pub(super) async fn far(
     local: &LocalNode,
     node: NodeId,
     header: Header,
-    mut parts: Streaming<v1::LoadRequest>,
+    parts: Streaming<v1::LoadRequest>,
     sender: Sender<v1::LoadResponse>,
 ) -> Result<(), Status> {
-    let remote = Remote::find(local, node).await?;
-    let (to, receiver) = mpsc::channel(WAITING);
-    // The channel is empty, so there is room.
-    let _ = to.try_send(v1::LoadRequest { part: Some(Part::Header(header)) });
-    let mut client = remote.client();
-    let call = client.load_images(remote.request(ReceiverStream::new(receiver))?);
-    let mut answers = remote.answer(Instant::now() + ANSWER, call).await?;
-    let answered = async {
-        while let Some(loaded) = remote.next(&mut answers).await? {
-            // An error means that the caller is gone; the task that runs this ends.
-            let _ = sender.send(Ok(loaded)).await;
-        }
-        Ok(())
-    };
-    let passed = async move {
-        while let Some(part) = parts.message().await? {
-            if to.send(part).await.is_err() {
-                break;
-            }
-        }
-        drop(to);
-        std::future::pending().await
-    };
-    tokio::select! {
-        answered = answered => answered,
-        broken = passed => broken,
-    }
+    let (remote, mut client) = Remote::connect(local, node).await?;
+    let first = v1::LoadRequest { part: Some(Part::Header(header)) };
+    remote.upload((first, parts), |request| client.load_images(request), sender).await
 }

@@ -16,6 +16,7 @@ mod remote_logs;
 mod samples;
 mod stats;
 pub(crate) mod usage;
+mod volume_data;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -81,8 +82,37 @@ pub(crate) struct Tasks {
     readers: Arc<Semaphore>,
 }
 
-type Answers<T> = ReceiverStream<Result<T, Status>>;
+pub(crate) type Answers<T> = ReceiverStream<Result<T, Status>>;
 type Sender<T> = mpsc::Sender<Result<T, Status>>;
+
+impl LocalNode {
+    /// Runs `work` until it is done, the caller went away, or the node stops.
+    pub(crate) fn answer<T: Send + 'static, F>(
+        &self,
+        work: impl FnOnce(Sender<T>) -> F,
+    ) -> Answers<T>
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let (sender, answers) = mpsc::channel(WAITING);
+        let stopping = self.stopping.clone();
+        let work = work(sender.clone());
+        self.tracker.spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                () = stopping.cancelled() => {
+                    let stops = Err(Status::unavailable("the daemon of this node stops"));
+                    let _ = sender.send_timeout(stops, LAST_WORD).await;
+                }
+                done = work => if let Err(refusal) = done {
+                    // A caller that does not read must not delay the shutdown of the node.
+                    let _ = sender.send_timeout(Err(refusal), LAST_WORD).await;
+                }
+            }
+        });
+        ReceiverStream::new(answers)
+    }
+}
 
 impl Tasks {
     pub(crate) fn new(local: LocalNode, callers: Callers) -> Self {
@@ -98,28 +128,22 @@ impl Tasks {
         }
     }
 
-    /// Runs `work` until it is done, the caller went away, or the node stops.
-    fn answer<T: Send + 'static, F>(&self, work: impl FnOnce(Sender<T>) -> F) -> Answers<T>
+    /// Answers a call that runs tar or restic. It counts as a command.
+    fn copy<T: Send + 'static, F>(
+        &self,
+        work: impl FnOnce(LocalNode, Sender<T>) -> F,
+    ) -> Result<Response<Answers<T>>, Status>
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let (sender, answers) = mpsc::channel(WAITING);
-        let stopping = self.local.stopping.clone();
-        let work = work(sender.clone());
-        self.local.tracker.spawn(async move {
-            tokio::select! {
-                () = sender.closed() => {}
-                () = stopping.cancelled() => {
-                    let stops = Err(Status::unavailable("the daemon of this node stops"));
-                    let _ = sender.send_timeout(stops, LAST_WORD).await;
-                }
-                done = work => if let Err(refusal) = done {
-                    // A caller that does not read must not delay the shutdown of the node.
-                    let _ = sender.send_timeout(Err(refusal), LAST_WORD).await;
-                }
+        let permit = permit(&self.execs, "commands")?;
+        Ok(Response::new(self.local.answer(|sender| {
+            let work = work(self.local.clone(), sender);
+            async move {
+                let _permit = permit;
+                work.await
             }
-        });
-        ReceiverStream::new(answers)
+        })))
     }
 
     /// Where the tasks are that a request names.
@@ -201,7 +225,7 @@ impl tasks_server::Tasks for Tasks {
         let (query, after) = (logs::query(&request)?, logs::places(&request)?);
         let places = self.places(&request.tasks).await?;
         let local = self.local.clone();
-        let answers = self.answer(|sender| async move {
+        let answers = self.local.answer(|sender| async move {
             let _permit = permit;
             let far = places.elsewhere.into_iter().map(|(node, tasks)| {
                 let tasks = tasks.into_iter().map(field::put_id).collect();
@@ -229,20 +253,20 @@ impl tasks_server::Tasks for Tasks {
         self.audit("Exec", &task);
         if let Some(node) = elsewhere {
             let remote = Remote::find(&self.local, node).await?;
-            return Ok(Response::new(self.answer(|sender| async move {
+            return Ok(Response::new(self.local.answer(|sender| async move {
                 let _permit = permit;
                 remote.exec(start, requests, sender).await
             })));
         }
         let (local, callers) = (self.local.clone(), self.callers);
         if start.attach {
-            return Ok(Response::new(self.answer(|sender| async move {
+            return Ok(Response::new(self.local.answer(|sender| async move {
                 let _permit = permit;
                 first_process::run(&local, task, start, requests, sender, callers).await
             })));
         }
         let config = exec::config(start);
-        let answers = self.answer(|sender| async move {
+        let answers = self.local.answer(|sender| async move {
             let left = exec::run(&local.runtime, task, &config, requests, sender, callers);
             let left = left.await?;
             if let Some(left) = left {
@@ -269,7 +293,7 @@ impl tasks_server::Tasks for Tasks {
         let cluster = if request.tasks.is_empty() { self.cluster().await? } else { None };
         let places = self.places(&request.tasks).await?;
         let local = self.local.clone();
-        let answers = self.answer(|sender| async move {
+        let answers = self.local.answer(|sender| async move {
             let _permit = permit;
             let mut samples = Samples::default();
             if let Some(cluster) = cluster {
@@ -313,7 +337,7 @@ impl tasks_server::Tasks for Tasks {
         let permit = permit(&self.readers, "readers")?;
         let follow = request.into_inner().follow;
         let tasks = self.local.member().await?.map(|member| member.tasks.clone());
-        Ok(Response::new(self.answer(|sender| async move {
+        Ok(Response::new(self.local.answer(|sender| async move {
             let _permit = permit;
             list::run(tasks, follow, sender).await
         })))
@@ -374,6 +398,45 @@ impl tasks_server::Tasks for Tasks {
         Ok(Response::new(listed))
     }
 
+    type ExportVolumeStream = Answers<v1::ExportVolumeResponse>;
+
+    async fn export_volume(
+        &self,
+        request: Request<v1::ExportVolumeRequest>,
+    ) -> Result<Response<Self::ExportVolumeStream>, Status> {
+        let request = request.into_inner();
+        let node = self.other_node(&request.node).await?;
+        self.audit("ExportVolume", &request.name.escape_debug());
+        self.copy(|local, sender| volume_data::export(local, node, request, sender))
+    }
+
+    type ImportVolumeStream = Answers<v1::ImportVolumeResponse>;
+
+    async fn import_volume(
+        &self,
+        request: Request<Streaming<v1::ImportVolumeRequest>>,
+    ) -> Result<Response<Self::ImportVolumeStream>, Status> {
+        let mut parts = request.into_inner();
+        let header = volume_data::header(&mut parts).await?;
+        let node = self.other_node(&header.node).await?;
+        self.audit("ImportVolume", &header.name);
+        self.copy(|local, sender| volume_data::import(local, node, (header, parts), sender))
+    }
+
+    type ListSnapshotsStream = Answers<v1::ListSnapshotsResponse>;
+
+    async fn list_snapshots(
+        &self,
+        request: Request<v1::ListSnapshotsRequest>,
+    ) -> Result<Response<Self::ListSnapshotsStream>, Status> {
+        let mut request = request.into_inner();
+        if self.callers == Callers::Users {
+            volume_data::add_repository(&self.local, &mut request).await?;
+        }
+        let node = self.other_node(&request.node).await?;
+        self.copy(|local, sender| volume_data::list_snapshots(local, node, request, sender))
+    }
+
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveNodeVolumeRequest>,
@@ -407,7 +470,7 @@ impl tasks_server::Tasks for Tasks {
             self.audit("LoadImages", &format_args!("node {node}"));
         }
         let local = self.local.clone();
-        Ok(Response::new(self.answer(|sender| async move {
+        Ok(Response::new(self.local.answer(|sender| async move {
             let _permit = permit;
             match elsewhere {
                 Some(node) => load::far(&local, node, header, parts, sender).await,

@@ -57,6 +57,57 @@ impl Remote {
         }
     }
 
+    /// As [`Self::find`], with a client.
+    pub(super) async fn connect(
+        local: &LocalNode,
+        node: NodeId,
+    ) -> Result<(Self, TasksClient<Channel>), Status> {
+        let remote = Self::find(local, node).await?;
+        let client = remote.client();
+        Ok((remote, client))
+    }
+
+    /// Passes the answers of a call to the caller.
+    pub(super) async fn forward<T>(
+        &self,
+        call: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+        sender: Sender<T>,
+    ) -> Result<(), Status> {
+        let mut answers = self.answer(Instant::now() + ANSWER, call).await?;
+        while let Some(answer) = self.next(&mut answers).await? {
+            // An error means that the caller is gone; the task that runs this ends.
+            let _ = sender.send(Ok(answer)).await;
+        }
+        Ok(())
+    }
+
+    /// Passes a first message and the remaining ones to a call, and its answers to the caller.
+    pub(super) async fn upload<R, T, F>(
+        &self,
+        (first, mut rest): (R, Streaming<R>),
+        call: impl FnOnce(Request<ReceiverStream<R>>) -> F,
+        sender: Sender<T>,
+    ) -> Result<(), Status>
+    where
+        F: Future<Output = Result<Response<Streaming<T>>, Status>>,
+    {
+        let (to, receiver) = mpsc::channel(WAITING);
+        // The channel is empty, so there is room.
+        let _ = to.try_send(first);
+        let call = call(self.request(ReceiverStream::new(receiver))?);
+        let passed = async move {
+            while let Some(part) = rest.message().await?
+                && to.send(part).await.is_ok()
+            {}
+            drop(to);
+            std::future::pending().await
+        };
+        tokio::select! {
+            answered = self.forward(call, sender) => answered,
+            broken = passed => broken,
+        }
+    }
+
     pub(super) fn client(&self) -> TasksClient<Channel> {
         TasksClient::new(self.channel.clone())
     }

@@ -72,6 +72,7 @@ impl Runtime {
         self.mark(id, STARTED, "1".into()).await?;
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
         let started = rpc("start task", PROCESS, self.link.tasks().start(request)).await;
+        self.count_start(extension.volumes.iter().map(|volume| &volume.name));
         match started.map_err(|refused| not_started(id, refused)) {
             Ok(started) => {
                 // Fails only if no reader waits for a start.

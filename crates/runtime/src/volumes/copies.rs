@@ -1,6 +1,6 @@
 //! Reads and writes `copy.json`, which links a local volume to a `Volume` object of the cluster.
 //!
-//! Nothing here deletes data. If another copy takes the name of a volume, the old one is renamed to
+//! Only [`Runtime::remove_stale_copy`] deletes data. If another copy takes the name of a volume, the old one is renamed to
 //! `NAME.stale-N`. Each step can be repeated after a crash. Callers hold the locks of the volumes.
 
 use std::fs::{self, File};
@@ -10,15 +10,15 @@ use std::path::Path;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use swarm_disk::{AtomicWrite, Durability};
-use swarm_types::IdSource;
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, VolumeScope,
 };
+use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
 use super::{NewVolume, Volume};
-use crate::{Error, Runtime};
+use crate::{Error, Runtime, Status};
 
 /// Characters of a name that leave room for the suffix of a stale copy.
 const MAX_STEM: usize = 230;
@@ -107,6 +107,53 @@ impl Runtime {
             self.change(&held, "mark a volume", move |dir| advance(dir, &name, &required)).await
         })
     }
+
+    /// Removes a volume if it is still that copy. Containers that have ended do not prevent that,
+    /// because the tasks of a moved service stay on the old node for the history.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::VolumeInUse`] while any other container has the volume, and the disk's errors.
+    pub fn remove_stale_copy<'a>(
+        &'a self,
+        name: &'a str,
+        copy: CopyId,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.change_stale_copy(name, copy, |dir, name, _| store::remove(dir, name)))
+    }
+
+    /// Renames a volume to `NAME.stale-N` if it is still that copy, so that no new container mounts it
+    /// by mistake.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove_stale_copy`].
+    pub fn set_aside_copy<'a>(
+        &'a self,
+        name: &'a str,
+        copy: CopyId,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.change_stale_copy(name, copy, set_aside))
+    }
+
+    async fn change_stale_copy(
+        &self,
+        name: &str,
+        copy: CopyId,
+        change: fn(&Path, &str, CopyMark) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let held = self.hold_volumes([name.to_owned()].into()).await?;
+        let mark = self.reported_volume(name).await?.and_then(|it| it.mark);
+        let Some(mark) = mark.filter(|mark| mark.id == copy) else { return Ok(()) };
+        for container in self.users(name).await? {
+            let status = self.status(&container).await?;
+            if matches!(status, Status::Created | Status::Running { .. } | Status::Paused { .. }) {
+                return Err(Error::VolumeInUse { name: name.into(), container });
+            }
+        }
+        let name = name.to_owned();
+        self.change(&held, "change a stale copy", move |dir| change(dir, &name, mark)).await
+    }
 }
 
 fn find(dir: &Path, name: &str) -> Result<Option<ReportedVolume>, Error> {
@@ -167,7 +214,7 @@ fn set_aside(dir: &Path, name: &str, successor: CopyMark) -> Result<(), Error> {
     let mut names = (1..u32::MAX).map(|number| format!("{stem}.stale-{number}"));
     let free = names.find(|it| !dir.join(it).exists());
     let free = free.ok_or_else(|| store::bad(name, "it has too many stale copies"))?;
-    tracing::warn!(volume = name, renamed = free, "another copy replaces this volume");
+    tracing::info!(volume = name, renamed = free, "another copy replaces this volume");
     rename(dir, name, &free)
 }
 
@@ -189,7 +236,7 @@ fn advance(dir: &Path, name: &str, required: &RequiredCopy) -> Result<Option<Cop
 }
 
 /// A damaged mark counts as none, so no task starts on that copy.
-fn read_mark(dir: &Path, name: &str) -> io::Result<Option<CopyMark>> {
+pub(super) fn read_mark(dir: &Path, name: &str) -> io::Result<Option<CopyMark>> {
     let bytes = match fs::read(dir.join(name).join(MARK)) {
         Err(absent) if absent.kind() == ErrorKind::NotFound => return Ok(None),
         bytes => bytes?,
@@ -200,7 +247,7 @@ fn read_mark(dir: &Path, name: &str) -> io::Result<Option<CopyMark>> {
     }))
 }
 
-fn write_mark(dir: &Path, name: &str, mark: CopyMark) -> io::Result<()> {
+pub(super) fn write_mark(dir: &Path, name: &str, mark: CopyMark) -> io::Result<()> {
     let CopyMark { volume, generation, id, revision } = mark;
     let stored =
         StoredMark { volume: volume.to_string(), generation, id: id.to_string(), revision };

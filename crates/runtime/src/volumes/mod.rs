@@ -6,6 +6,7 @@
 //! - [`store`]: creates and removes volumes, completely or not at all. [`clear`] removes deep
 //!   directories.
 //! - [`copies`]: marks a volume as the copy of a cluster's volume.
+//! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
 //! - [`size`]: measures the disk usage of volumes.
@@ -17,11 +18,13 @@
 //! prevents its removal while a container is created with it. If the server of a volume does not
 //! answer, the caller keeps the lock, and delays only others that need the same volume.
 
+pub(crate) mod activity;
 pub(crate) mod clear;
 mod copies;
 pub(crate) mod fill;
 pub(crate) mod options;
 mod size;
+mod staging;
 pub(crate) mod store;
 pub(crate) mod subpath;
 mod tree;
@@ -36,6 +39,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 use crate::locks::Locks;
 use crate::{Error, Runtime};
+pub use staging::StagingDir;
 
 /// Longest wait for disks and for the servers of mounted volumes.
 const IO_TIMEOUT: Duration = Duration::from_secs(300);
@@ -129,6 +133,7 @@ impl Runtime {
             if let Some(container) = self.users(name).await?.into_iter().next() {
                 return Err(Error::VolumeInUse { name: name.into(), container });
             }
+            self.forget_starts(name);
             let name = name.to_owned();
             self.change(&held, "remove a volume", move |dir| store::remove(dir, &name)).await
         })

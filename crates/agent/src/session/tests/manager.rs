@@ -202,6 +202,13 @@ impl Dispatcher for Desk {
         Err(Status::unimplemented("these tests have no volumes"))
     }
 
+    async fn report_volume_job(
+        &self,
+        _: Request<v1::ReportVolumeJobRequest>,
+    ) -> Answer<v1::ReportVolumeJobResponse> {
+        Err(Status::unimplemented("these tests have no volumes"))
+    }
+
     async fn update_task_status(
         &self,
         request: Request<v1::UpdateTaskStatusRequest>,

@@ -1,0 +1,88 @@
+//! Exports a volume as a tar archive, and imports one as a new copy. Neither needs a cluster.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use swarm_runtime::{NewVolume, Runtime};
+use swarm_transfer::archive;
+use swarm_types::object::volume::CopyMark;
+use swarm_types::object::volume_operation::{OperationKind, copy_name};
+use swarm_types::{IdSource, OperationId, VolumeId};
+use tokio::io::DuplexStream;
+
+use super::CopyFailure;
+use super::mounters::{LocalSnapshot, Mounters};
+
+/// Start of the names of the staging folders of exports and imports.
+const STAGING_PREFIX: &str = "archive-";
+
+/// Writes one moment of a volume as a tar archive. Running containers that mount it are frozen for at
+/// most `max_pause`. Call [`sweep_archives`] afterwards.
+///
+/// # Errors
+///
+/// [`CopyFailure`]; the archive is then incomplete or inconsistent.
+pub fn export_volume<'a>(
+    runtime: &'a Runtime,
+    name: &'a str,
+    max_pause: Duration,
+    output: DuplexStream,
+) -> BoxFuture<'a, Result<(), CopyFailure>> {
+    Box::pin(async move {
+        let volume = runtime.volume(name).await?;
+        let volume = volume.ok_or_else(|| CopyFailure(format!("no such volume: {name}")))?;
+        if !volume.options.is_empty() {
+            return Err(CopyFailure(format!(
+                "volume {name} is a folder of the host, a share or tmpfs: copy its files at their source"
+            )));
+        }
+        let mounters = Mounters::of(runtime, vec![volume.name.clone()]).await?;
+        if mounters.running().next().is_none() {
+            // This needs no space, so it also works on a full disk.
+            archive::export(&volume.mountpoint, output).await?;
+            return mounters.check_no_start().await;
+        }
+        let id: OperationId = IdSource::system().draw();
+        let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
+        let volumes = [(volume.name, volume.mountpoint)];
+        let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, max_pause).await?;
+        let folder =
+            snapshot.folders.first().ok_or_else(|| CopyFailure("no snapshot".to_owned()))?;
+        Ok(archive::export(folder, output).await?)
+    })
+}
+
+/// Unpacks a tar archive into a new volume beside the volume `name`, and returns the name of the new
+/// one. Call [`sweep_archives`] afterwards.
+///
+/// # Errors
+///
+/// [`CopyFailure`]; the node has no new volume then.
+pub fn import_volume<'a>(
+    runtime: &'a Runtime,
+    name: &'a str,
+    input: DuplexStream,
+) -> BoxFuture<'a, Result<String, CopyFailure>> {
+    Box::pin(async move {
+        let ids = &mut IdSource::system();
+        let id: OperationId = ids.draw();
+        let labels = runtime.volume(name).await?.map(|volume| volume.labels).unwrap_or_default();
+        let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
+        let name = copy_name(name, OperationKind::Import, id);
+        let folder =
+            staging.stage(NewVolume { name: name.clone(), labels, ..NewVolume::default() }).await?;
+        archive::import(&folder, input).await?;
+        swarm_transfer::sync(&folder).await?;
+        // The mark belongs to no volume yet. It protects the copy from a prune.
+        let mark = CopyMark { volume: VolumeId::MIN, generation: 0, id: ids.draw(), revision: 0 };
+        staging.publish(&name, mark).await?;
+        Ok(name)
+    })
+}
+
+/// Removes the staging folders of ended exports and imports.
+pub fn sweep_archives(runtime: &Runtime) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        runtime.sweep_staging_dirs(Box::new(|name| name.starts_with(STAGING_PREFIX))).await;
+    })
+}

@@ -1,0 +1,141 @@
+//! Saves a group of volumes with restic, and checks a repository.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use swarm_runtime::{ExecConfig, ProbeEnd};
+use swarm_transfer::restic::{BackupOptions, Keep, Repository};
+use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
+use swarm_types::text::ellipsis;
+use swarm_types::volume_policy::{BACKUP_SERVICE_LABEL, Retention, VolumePolicy};
+use swarm_types::{IdSource, OperationId, Task, TaskId, TaskState, Volume};
+
+use super::job::{Job, done, policy};
+use crate::volumes::CopyFailure;
+use crate::volumes::mounters::LocalSnapshot;
+
+/// How long the command before a backup may take.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// Maximum number of characters that an error quotes from the output of that command.
+const MAX_OUTPUT: usize = 300;
+/// Name of restic's cache in the staging folder. No volume has such a name.
+const CACHE: &str = ".cache";
+
+pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    let (repositories, sources) = (repositories(job)?, job.sources().await?);
+    let policies: Vec<VolumePolicy> = job.spec.volumes.iter().map(policy).collect();
+    for (volume, policy) in job.spec.volumes.iter().zip(&policies) {
+        run_command(job, volume, policy).await?;
+    }
+    let staging = job.staging_dir().await?;
+    let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
+    let whole: Vec<_> = whole.map(|(it, _)| (it.name.clone(), it.mountpoint.clone())).collect();
+    let snapshot = LocalSnapshot::take(job.runtime(), &whole, &staging, job.max_pause()).await?;
+    let mut copies = snapshot.folders.into_iter();
+    let folders = sources.into_iter().zip(&policies).map(|(source, policy)| {
+        policy.path.is_none().then(|| copies.next()).flatten().unwrap_or(source.mountpoint)
+    });
+    let folders: Vec<_> = folders.collect();
+    let (usages, cache) = (job.measure(&folders).await?, staging.empty_folder(CACHE).await?);
+    // A job that starts again saves another moment, so the id of the operation will not do.
+    let backup: OperationId = IdSource::system().draw();
+    let mut result = PhaseResult { pause: snapshot.pause, ..done(OperationPhase::Copying) };
+    for ((repository, policy), (folder, usage)) in
+        repositories.iter().zip(&policies).zip(folders.iter().zip(usages))
+    {
+        let (id, path, rate_limit) = (backup.as_str(), policy.path.as_deref(), policy.rate_limit);
+        let options = BackupOptions { id, path, bytes: usage.bytes, rate_limit, cache: &cache };
+        let counted = AtomicU64::new(0);
+        let on_progress = |bytes: u64| {
+            job.copied.add(bytes.saturating_sub(counted.fetch_max(bytes, Ordering::Relaxed)))
+        };
+        result.snapshots.push(repository.backup(folder, &options, &on_progress).await?.id);
+    }
+    // Old backups go only after all volumes of the group have a new one.
+    for (repository, policy) in repositories.iter().zip(&policies) {
+        if policy.retention != Retention::ALL
+            && let Err(error) = repository.forget(&keep(policy.retention), &cache).await
+        {
+            result.warning = format!("old backups were not removed: {error}");
+        }
+    }
+    result.age = Instant::now().duration_since(snapshot.taken_at);
+    Ok(result)
+}
+
+const fn keep(retention: Retention) -> Keep {
+    let Retention { within, last, hourly, daily, weekly, monthly, yearly } = retention;
+    Keep { within, last, hourly, daily, weekly, monthly, yearly }
+}
+
+/// Runs the command of `swarm.backup.before`, if the volume has one.
+async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Result<(), CopyFailure> {
+    let Some(command) = &policy.before else { return Ok(()) };
+    let tasks: Vec<Task> =
+        job.node.tasks.subscribe().borrow().values().map(|it| it.task.clone()).collect();
+    let task = command_task(&tasks, volume.name(), policy.service.as_deref())?;
+    let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
+    let config = ExecConfig { args, ..ExecConfig::default() };
+    let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;
+    let end = match probe.end {
+        ProbeEnd::Exited(0) => return Ok(()),
+        ProbeEnd::Exited(code) => format!("ended with exit code {code}"),
+        ProbeEnd::TimedOut => format!("took over {} hours", COMMAND_TIMEOUT.as_secs() / 3600),
+    };
+    let output = String::from_utf8_lossy(&probe.output).replace('\n', " ");
+    let output = Some(output.trim()).filter(|it| !it.is_empty());
+    let output = output.map(|it| format!(": {}", ellipsis(it, MAX_OUTPUT))).unwrap_or_default();
+    Err(CopyFailure(format!(
+        "the command before the backup of volume {} {end}{output}",
+        volume.name()
+    )))
+}
+
+/// The running task in which the command of a volume runs.
+fn command_task(
+    tasks: &[Task],
+    volume: &str,
+    service: Option<&str>,
+) -> Result<TaskId, CopyFailure> {
+    let name = |task: &Task| task.template.service_annotations.name.clone();
+    // Compose files name a service without its stack.
+    let is_named = |task: &Task| {
+        let stack = task.template.service_annotations.stack();
+        service.is_none_or(|it| [it.to_owned(), format!("{stack}_{it}")].contains(&name(task)))
+    };
+    let runs = |task: &Task| task.wanted() && task.status.state == TaskState::Running;
+    let mut tasks = tasks.iter().filter(|it| it.mounts_volume(volume) && runs(it) && is_named(it));
+    let Some(first) = tasks.next() else {
+        let of_service = service.map(|it| format!(" of service {it}")).unwrap_or_default();
+        return Err(CopyFailure(format!(
+            "the command before the backup cannot run: no running task{of_service} mounts volume {volume}"
+        )));
+    };
+    match tasks.find(|other| other.service() != first.service()) {
+        Some(other) => Err(CopyFailure(format!(
+            "the command before the backup cannot run: {} and {} both mount volume {volume}; choose \
+             one with the label {BACKUP_SERVICE_LABEL}",
+            name(first),
+            name(other)
+        ))),
+        None => Ok(first.id),
+    }
+}
+
+pub(super) async fn check(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    let staging = job.staging_dir().await?;
+    for repository in repositories(job)? {
+        repository.check(&staging.empty_folder(CACHE).await?).await?;
+    }
+    Ok(done(OperationPhase::Copying))
+}
+
+/// The repository of each volume.
+pub(super) fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
+    if job.spec.repositories.len() != job.spec.volumes.len() {
+        let why = "the cluster has no valid backup repository: `swarm doctor` says why";
+        return Err(CopyFailure(why.to_owned()));
+    }
+    let repositories = job.spec.repositories.iter();
+    repositories.map(|it| Ok(Repository::new(it.address.clone(), it.env_file.expose())?)).collect()
+}

@@ -1,0 +1,237 @@
+//! One job: runs it, and reports its progress and its end.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, ready};
+use swarm_proto::v1::report_volume_job_request::Report;
+use swarm_proto::{field, v1};
+use swarm_runtime::{Runtime, StagingDir};
+use swarm_transfer::{Progress, Usage};
+use swarm_types::object::volume::CopyMark;
+use swarm_types::object::volume_operation::{
+    ImagePull, Operation, OperationKind, OperationPhase, OperationProgress, PhaseResult, VolumeJob,
+};
+use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, VolumePolicy};
+use swarm_types::{OperationId, Volume};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+use tracing::{debug, info, warn};
+
+use super::{backup, restore, sender};
+use crate::backoff::Backoff;
+use crate::executor::containerd::fetch_image;
+use crate::session::SessionStreams;
+use crate::volumes::{CopyFailure, NodeVolumes, answer};
+
+/// Interval of the reports of progress for a waiting user. Each report is a write of the managers.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for an operation that the leader has started.
+const SCHEDULED_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A running job.
+pub(super) struct Job {
+    pub(super) node: NodeVolumes,
+    /// The job as it was listed at its start.
+    pub(super) spec: VolumeJob,
+    /// As the first volume has it.
+    pub(super) operation: Operation,
+    pub(super) copied: Progress,
+    /// The next report, apart from the bytes and the rate.
+    estimate: Mutex<OperationProgress>,
+}
+
+/// Runs a job, and returns when the managers know its end.
+pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
+    let Some(operation) = spec.volumes.first().and_then(Volume::operation).cloned() else { return };
+    let job =
+        Job { node, spec, operation, copied: Progress::default(), estimate: Mutex::default() };
+    let (id, kind, volumes) = (job.spec.id, job.operation.kind.as_str(), job.names().join(", "));
+    let jobs = &job.node.jobs;
+    let permit = match job.operation.is_scheduled {
+        true if job.operation.kind == OperationKind::Standby => {
+            jobs.standby_rounds.acquire().await.ok()
+        }
+        true => jobs.scheduled.acquire().await.ok(),
+        false => None,
+    };
+    debug!(%id, kind, volumes, "a volume job starts");
+    let ended = tokio::select! {
+        ended = job.work() => ended,
+        never = job.report_progress() => match never {},
+    };
+    drop(permit);
+    match ended {
+        Ok(result) => {
+            info!(%id, kind, volumes, "a volume job has succeeded");
+            job.report(Report::Done((&result).into())).await;
+        }
+        Err(CopyFailure(error)) => {
+            warn!(%id, kind, volumes, error, "a volume job has failed");
+            job.report(Report::Failed(error)).await;
+        }
+    }
+}
+
+impl Job {
+    fn work(&self) -> BoxFuture<'_, Result<PhaseResult, CopyFailure>> {
+        match self.operation.kind {
+            OperationKind::Move => Box::pin(sender::move_volumes(self)),
+            OperationKind::Standby => Box::pin(sender::update_standby(self)),
+            OperationKind::Backup => Box::pin(backup::back_up(self)),
+            OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
+            OperationKind::Check => Box::pin(backup::check(self)),
+            OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
+            kind @ (OperationKind::Import | OperationKind::Failover) => Box::pin(ready(Err(
+                CopyFailure(format!("a node has no job in a {}", kind.as_str())),
+            ))),
+        }
+    }
+
+    /// Deletes the source of a move.
+    async fn remove_moved_copy(&self) -> Result<PhaseResult, CopyFailure> {
+        for copy in self.runtime().reported_volumes().await? {
+            if let Some(mark) = copy.mark.filter(|mark| mark.id.as_str() == self.operation.copy) {
+                self.node.check_only_tasks(&copy.name).await?;
+                self.runtime().remove_stale_copy(&copy.name, mark.id).await?;
+            }
+        }
+        Ok(done(OperationPhase::Copying))
+    }
+
+    pub(super) const fn runtime(&self) -> &Runtime {
+        &self.node.runtime
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.spec.volumes.iter().map(|volume| volume.name().to_owned()).collect()
+    }
+
+    pub(super) async fn staging_dir(&self) -> Result<StagingDir, CopyFailure> {
+        Ok(self.runtime().staging_dir(self.spec.id.to_string()).await?)
+    }
+
+    /// The local volumes. Fails unless each one is the current copy, so no older data is ever sent.
+    pub(super) async fn sources(&self) -> Result<Vec<swarm_runtime::Volume>, CopyFailure> {
+        let mut sources = Vec::new();
+        for volume in &self.spec.volumes {
+            let name = volume.name();
+            let mark = self.runtime().reported_volume(name).await?.and_then(|it| it.mark);
+            let is_current =
+                mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
+            let lost = || {
+                CopyFailure(format!("this node no longer has the current copy of volume {name}"))
+            };
+            sources
+                .push(self.runtime().volume(name).await?.filter(|_| is_current).ok_or_else(lost)?);
+        }
+        Ok(sources)
+    }
+
+    /// Measures the folders, and takes their sum as the total of the progress.
+    pub(super) async fn measure(&self, folders: &[PathBuf]) -> Result<Vec<Usage>, CopyFailure> {
+        let mut usages = Vec::new();
+        for folder in folders {
+            usages.push(swarm_transfer::usage(folder).await?);
+        }
+        self.estimate().total_bytes = usages.iter().map(|usage| usage.bytes).sum();
+        Ok(usages)
+    }
+
+    /// The shortest limit that a volume of the group sets.
+    pub(super) fn max_pause(&self) -> Duration {
+        let limits = self.spec.volumes.iter().filter_map(|volume| policy(volume).max_pause);
+        limits.min().unwrap_or(DEFAULT_MAX_PAUSE)
+    }
+
+    pub(super) fn estimate(&self) -> MutexGuard<'_, OperationProgress> {
+        self.estimate.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The phase in which the managers list the job now.
+    pub(super) fn phase(&self) -> Option<OperationPhase> {
+        let list = self.node.jobs.list.borrow();
+        Some(list.as_ref()?.job(self.spec.id)?.volumes.first()?.operation()?.phase)
+    }
+
+    /// Waits until the managers list the job in that phase. The job is stopped if they end it.
+    pub(super) async fn await_phase(&self, phase: OperationPhase) {
+        let mut list = self.node.jobs.list.subscribe();
+        while self.phase() != Some(phase) {
+            // `self` has the sender, so this returns only after a change.
+            let _ = list.changed().await;
+        }
+    }
+
+    async fn report_progress(&self) -> Infallible {
+        let interval = match self.operation.is_scheduled {
+            true => SCHEDULED_PROGRESS_INTERVAL,
+            false => PROGRESS_INTERVAL,
+        };
+        let (mut last, mut last_bytes, mut last_at) =
+            (OperationProgress::default(), 0, Instant::now());
+        loop {
+            sleep(interval).await;
+            let (bytes, estimate) = (self.copied.bytes(), *self.estimate());
+            let millis = u64::try_from(last_at.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+            let rate = bytes.saturating_sub(last_bytes).saturating_mul(1000) / millis;
+            (last_bytes, last_at) = (bytes, Instant::now());
+            let progress =
+                OperationProgress { bytes: bytes.min(estimate.total_bytes), rate, ..estimate };
+            if progress != last && self.send(Report::Progress((&progress).into())).await.is_ok() {
+                last = progress;
+            }
+        }
+    }
+
+    /// Repeats a report until the managers have committed it.
+    pub(super) async fn report(&self, report: Report) {
+        let mut backoff = Backoff::default();
+        while let Err(status) = self.send(report.clone()).await {
+            debug!(%status, "the report of a volume job is sent again");
+            sleep(backoff.next()).await;
+        }
+    }
+
+    async fn send(&self, report: Report) -> Result<(), Status> {
+        if let Report::Done(_) = report {
+            // The managers accept only a copy that they know.
+            self.node.report().await?;
+        }
+        let SessionStreams { mut client, id: session_id, epoch } = self.node.session()?;
+        let (operation, report) = (field::put_id(self.spec.id), Some(report));
+        let request = v1::ReportVolumeJobRequest { session_id, epoch, operation, report };
+        answer(client.report_volume_job(request)).await.map(drop)
+    }
+}
+
+/// The result of a phase that froze no task.
+pub(super) fn done(phase: OperationPhase) -> PhaseResult {
+    let (pause, age, snapshots, warning) = Default::default();
+    PhaseResult { phase, pause, age, snapshots, warning }
+}
+
+/// The managers store only valid labels.
+pub(super) fn policy(volume: &Volume) -> VolumePolicy {
+    VolumePolicy::of(&volume.annotations.labels).unwrap_or_default()
+}
+
+/// The mark of the copy that an operation makes. No task accepts the generation 0, and the id shows
+/// which operation made the copy.
+pub(super) fn new_mark(volume: &Volume, operation: OperationId) -> CopyMark {
+    let id = swarm_types::FreshId::fresh(*operation.bytes());
+    CopyMark { volume: volume.id, generation: 0, id, revision: 0 }
+}
+
+/// Pulls the images that the node lacks, so that the tasks can start as soon as they arrive.
+pub(super) async fn pull_images(
+    runtime: &Runtime,
+    images: &[ImagePull],
+) -> Result<(), CopyFailure> {
+    for ImagePull { image, registry_auth } in images {
+        fetch_image(runtime, image, registry_auth).await?;
+    }
+    Ok(())
+}

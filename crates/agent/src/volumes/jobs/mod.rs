@@ -1,0 +1,224 @@
+//! Carries out this node's part of the operations on volumes.
+//!
+//! The managers list the jobs in the assignments. A job runs while it is listed, and starts again from
+//! its beginning after a restart of the daemon. [`sender`] and [`receiver`] are the two sides of a move
+//! or a standby copy, and [`backup`] and [`restore`] use restic. [`job`] has what they share.
+
+mod backup;
+mod job;
+mod receiver;
+mod restore;
+mod sender;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use swarm_crypto::tls::Credentials;
+use swarm_proto::{DecodeError, v1};
+use swarm_runtime::NewVolume;
+use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeJob};
+use swarm_types::{OperationId, Volume};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::mounters::Mounters;
+use super::{CopyFailure, NodeVolumes};
+use crate::containers::Containers;
+pub use receiver::Peer;
+
+/// Jobs stop after this time without a session. The managers may then give the volume and its backup
+/// repository to another node.
+const SESSION_GRACE: Duration = Duration::from_secs(8);
+/// Interval in which a failed adoption or removal of a staging folder is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent jobs that no user has asked for. Many volumes share one schedule.
+const MAX_SCHEDULED: usize = 2;
+
+/// The work that the managers want of this node.
+#[derive(Clone, Debug, Default)]
+struct JobList {
+    jobs: Vec<VolumeJob>,
+    adopted: Vec<Volume>,
+    moved: Vec<Volume>,
+}
+
+impl JobList {
+    fn decode(list: v1::VolumeJobs) -> Result<Self, DecodeError> {
+        Ok(Self {
+            jobs: list.jobs.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            adopted: list.adopted.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            moved: list.moved.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn job(&self, id: OperationId) -> Option<&VolumeJob> {
+        self.jobs.iter().find(|job| job.id == id)
+    }
+}
+
+/// The state that the jobs of a node share.
+#[derive(Debug)]
+pub(crate) struct Jobs {
+    /// `None` before the first assignment, and after [`SESSION_GRACE`].
+    list: watch::Sender<Option<JobList>>,
+    credentials: Credentials,
+    standalone: Option<Containers>,
+    scheduled: Semaphore,
+    /// Standby rounds do not wait for backups, which may take hours.
+    standby_rounds: Semaphore,
+    checkpoints: Mutex<sender::Checkpoints>,
+}
+
+impl Jobs {
+    pub(crate) fn new(credentials: Credentials, standalone: Option<Containers>) -> Self {
+        let (list, checkpoints) = Default::default();
+        Self {
+            list,
+            credentials,
+            standalone,
+            scheduled: Semaphore::new(MAX_SCHEDULED),
+            standby_rounds: Semaphore::new(MAX_SCHEDULED),
+            checkpoints,
+        }
+    }
+}
+
+impl NodeVolumes {
+    /// The containers that mount these volumes. Fails if one is no task, because the managers can
+    /// neither stop it nor start it on another node.
+    pub(super) async fn task_mounters(
+        &self,
+        volumes: Vec<String>,
+    ) -> Result<Mounters, CopyFailure> {
+        let mounters = Mounters::of(&self.runtime, volumes).await?;
+        let standalone = self.jobs.standalone.as_ref();
+        let is_task =
+            |id: &str| id.parse().is_ok_and(|task| !standalone.is_some_and(|it| it.has(task)));
+        match mounters.containers.keys().find(|id| !is_task(id)) {
+            Some(id) => Err(CopyFailure(format!(
+                "container {id} mounts the volume, and belongs to no service: remove it first"
+            ))),
+            None => Ok(mounters),
+        }
+    }
+
+    /// Fails if a container that is no task mounts the volume. Another copy could not replace it.
+    ///
+    /// # Errors
+    ///
+    /// [`CopyFailure`] names the container.
+    pub fn check_only_tasks<'a>(
+        &'a self,
+        volume: &'a str,
+    ) -> BoxFuture<'a, Result<(), CopyFailure>> {
+        Box::pin(async move { self.task_mounters(vec![volume.to_owned()]).await.map(drop) })
+    }
+
+    /// Replaces the list of jobs.
+    pub(crate) fn take_jobs(&self, list: v1::VolumeJobs) {
+        let list = JobList::decode(list);
+        let list =
+            list.inspect_err(|error| warn!(%error, "cannot read the jobs: upgrade this node"));
+        self.jobs.list.send_replace(list.ok());
+    }
+
+    /// Runs the listed jobs, also between two sessions. Dropping the future stops them.
+    pub(crate) async fn run_jobs(&self) -> Infallible {
+        tokio::select! {
+            never = self.follow_list() => never,
+            never = self.rename_copies() => never,
+            never = self.sweep_staging() => never,
+            never = self.stop_without_session() => never,
+        }
+    }
+
+    async fn follow_list(&self) -> Infallible {
+        let (mut list, mut tasks) = (self.jobs.list.subscribe(), JoinSet::new());
+        let mut started = BTreeMap::<OperationId, (AbortHandle, bool)>::new();
+        loop {
+            let jobs = list.borrow_and_update().clone().map(|list| list.jobs);
+            started.retain(|id, (task, needs_session)| {
+                let is_listed =
+                    jobs.as_ref().map_or(!*needs_session, |it| it.iter().any(|job| job.id == *id));
+                if !is_listed {
+                    task.abort();
+                }
+                is_listed
+            });
+            for job in jobs.into_iter().flatten().filter(|job| !job.is_receiver) {
+                started.entry(job.id).or_insert_with(|| {
+                    // A restore only reads the repository.
+                    let needs_session =
+                        !job.volumes.iter().filter_map(Volume::operation).all(is_restore);
+                    (tasks.spawn(job::run(self.clone(), job)), needs_session)
+                });
+            }
+            while tasks.try_join_next().is_some() {}
+            // `self` has the sender, so this returns only after a change.
+            let _ = list.changed().await;
+        }
+    }
+
+    /// Gives adopted copies the names of their volumes, so that no task has to wait for that. Takes the
+    /// name from the source of a move.
+    async fn rename_copies(&self) -> Infallible {
+        let mut list = self.jobs.list.subscribe();
+        loop {
+            let JobList { adopted, moved, .. } =
+                list.borrow_and_update().clone().unwrap_or_default();
+            for volume in &moved {
+                for source in &volume.activity.moved_from {
+                    if let Err(error) =
+                        self.runtime.set_aside_copy(volume.name(), source.copy).await
+                    {
+                        warn!(volume = volume.name(), %error, "cannot rename the source of a move; retrying");
+                    }
+                }
+            }
+            for volume in adopted {
+                let Some(required) = volume.required_copy() else { continue };
+                let local = NewVolume { name: volume.name().to_owned(), ..NewVolume::default() };
+                if let Err(error) = self.runtime.provide_copy(local, required).await {
+                    warn!(volume = volume.name(), %error, "cannot adopt a copy; retrying");
+                }
+            }
+            let _ = timeout(RETRY_INTERVAL, list.changed()).await;
+        }
+    }
+
+    /// The name of a job's staging folder begins with the id of its operation.
+    async fn sweep_staging(&self) -> Infallible {
+        let mut list = self.jobs.list.subscribe();
+        loop {
+            if list.borrow_and_update().is_some() {
+                let list = list.clone();
+                let is_obsolete = move |name: &str| {
+                    let is_unlisted =
+                        |it: &JobList| it.jobs.iter().all(|job| !name.starts_with(job.id.as_str()));
+                    list.borrow().as_ref().is_some_and(is_unlisted)
+                };
+                self.runtime.sweep_staging_dirs(Box::new(is_obsolete)).await;
+            }
+            let _ = timeout(RETRY_INTERVAL, list.changed()).await;
+        }
+    }
+
+    async fn stop_without_session(&self) -> Infallible {
+        let mut session = self.session.clone();
+        while session.wait_for(Option::is_none).await.is_ok() {
+            if timeout(SESSION_GRACE, session.wait_for(Option::is_some)).await.is_err() {
+                self.jobs.list.send_replace(None);
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+const fn is_restore(operation: &Operation) -> bool {
+    matches!(operation.kind, OperationKind::Restore | OperationKind::RestoreAs)
+}

@@ -1,0 +1,257 @@
+//! The receiving side of a move and of a standby copy.
+//!
+//! The job that the managers list for this node is the grant. The sender chooses only among its
+//! volumes and among fixed steps, and supplies no path or argument.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use swarm_proto::v1::transfer_request::open::Step;
+use swarm_proto::v1::transfer_request::{self, Prepare};
+use swarm_proto::v1::transfer_response::{self, End};
+use swarm_proto::{field, v1};
+use swarm_runtime::{NewVolume, StagingDir};
+use swarm_transfer::{Pass, Usage};
+use swarm_types::object::volume_operation::{OperationKind, VolumeJob};
+use swarm_types::{NodeId, OperationId, Volume, VolumeId};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, duplex, split};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tonic::{Status, Streaming};
+
+use super::JobList;
+use super::job::{new_mark, pull_images};
+use crate::backoff::Backoff;
+use crate::volumes::{CopyFailure, NodeVolumes};
+
+/// Maximum number of bytes in one message.
+const PIECE: usize = 128 << 10;
+/// Maximum number of messages that wait for the other node.
+pub(super) const IN_FLIGHT: usize = 4;
+/// How long a call waits for its first message, and for a grant that has not arrived yet.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Requests = Streaming<v1::TransferRequest>;
+type Answers = mpsc::Sender<Result<v1::TransferResponse, Status>>;
+
+/// The caller of a transfer, as its certificate names it.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    /// Its node.
+    pub node: NodeId,
+    /// SHA-256 of its public key.
+    pub key: [u8; 32],
+}
+
+/// The job that lets the peer send that volume.
+fn granted(list: Option<&JobList>, peer: Peer, operation: OperationId) -> Option<&VolumeJob> {
+    let has_key = |job: &VolumeJob| job.peer_keys.iter().any(|key| *key == peer.key);
+    let job = list?.job(operation);
+    job.filter(|job| job.is_receiver && job.peer == Some(peer.node) && has_key(job))
+}
+
+impl NodeVolumes {
+    /// Serves one call of `Peers.Transfer`. Returns after the last answer is queued.
+    ///
+    /// # Errors
+    ///
+    /// `PERMISSION_DENIED` without a grant, `UNAVAILABLE` if the sender may try again, and
+    /// `FAILED_PRECONDITION` if the step fails.
+    pub fn receive(
+        &self,
+        peer: Peer,
+        mut requests: Requests,
+        answers: Answers,
+    ) -> BoxFuture<'_, Result<(), Status>> {
+        Box::pin(async move {
+            let invalid =
+                |error: swarm_proto::DecodeError| Status::invalid_argument(error.to_string());
+            let first = timeout(GRANT_TIMEOUT, requests.message()).await.unwrap_or(Ok(None))?;
+            let Some(transfer_request::Part::Open(open)) = first.and_then(|first| first.part)
+            else {
+                return Err(Status::invalid_argument("a transfer begins with open"));
+            };
+            let operation: OperationId =
+                field::id(&open.operation, "operation").map_err(invalid)?;
+            let volume: VolumeId = field::id(&open.volume, "volume").map_err(invalid)?;
+            let step = open.step.ok_or_else(|| Status::invalid_argument("a step is missing"))?;
+            let mut list = self.jobs.list.subscribe();
+            let arrived = list.wait_for(|list| granted(list.as_ref(), peer, operation).is_some());
+            drop(timeout(GRANT_TIMEOUT, arrived).await);
+            let denied =
+                || Status::permission_denied("the managers have not granted this transfer");
+            let job =
+                granted(list.borrow().as_ref(), peer, operation).cloned().ok_or_else(denied)?;
+            let volume = job.volumes.iter().find(|it| it.id == volume).ok_or_else(denied)?;
+            let revoked = async {
+                drop(list.wait_for(|it| granted(it.as_ref(), peer, operation).is_none()).await)
+            };
+            let end = tokio::select! {
+                end = self.carry_out(&job, volume, step, (requests, &answers)) => end?,
+                () = revoked => return Err(Status::unavailable("the grant of this transfer has ended")),
+            };
+            // An error means that the sender is gone.
+            let _ = answers.send(Ok(answer(transfer_response::Part::End(end)))).await;
+            Ok(())
+        })
+    }
+
+    async fn carry_out(
+        &self,
+        job: &VolumeJob,
+        volume: &Volume,
+        step: Step,
+        (requests, answers): (Requests, &Answers),
+    ) -> Result<End, Status> {
+        let failed = |failure: CopyFailure| Status::failed_precondition(failure.0);
+        let name = volume.operation().map_or("", |operation| &operation.copy);
+        let staging = self.runtime.staging_dir(format!("{}-{}", job.id, volume.id)).await;
+        let staging = staging.map_err(|error| failed(error.into()))?;
+        let publishes = step == Step::Complete(true);
+        let end = match step {
+            Step::Prepare(wanted) => self.prepare_copy(job, volume, &staging, wanted).await,
+            Step::Pass(number) => {
+                let unknown = || Status::unimplemented("unknown pass of rsync: upgrade this node");
+                let pass = Pass::from_number(number).ok_or_else(unknown)?;
+                run_pass(&staging, name, pass, requests, answers).await.map(|()| End::default())
+            }
+            Step::Complete(is_final) => {
+                let completed = async {
+                    swarm_transfer::sync(&staging.files(name)).await?;
+                    if is_final {
+                        staging.publish(name, new_mark(volume, job.id)).await?;
+                    }
+                    Ok(End::default())
+                };
+                completed.await
+            }
+        };
+        let end = end.map_err(failed)?;
+        if end.is_complete || publishes {
+            // The managers switch only to a copy that they know. Without them, the grant ends this wait.
+            let mut backoff = Backoff::default();
+            while self.report().await.is_err() {
+                sleep(backoff.next()).await;
+            }
+        }
+        Ok(end)
+    }
+
+    async fn prepare_copy(
+        &self,
+        job: &VolumeJob,
+        volume: &Volume,
+        staging: &StagingDir,
+        Prepare { bytes, files, labels }: Prepare,
+    ) -> Result<End, CopyFailure> {
+        let name = volume.operation().map(|operation| operation.copy.clone()).unwrap_or_default();
+        let published = self.runtime.reported_volume(&name).await?;
+        if published.is_some_and(|copy| copy.mark == Some(new_mark(volume, job.id))) {
+            return Ok(End { is_complete: true, ..End::default() });
+        }
+        pull_images(&self.runtime, &job.images).await?;
+        let is_standby = volume.operation().is_some_and(|it| it.kind == OperationKind::Standby);
+        if !is_standby {
+            self.check_only_tasks(volume.name()).await?;
+        }
+        let base = match volume
+            .activity
+            .standby
+            .as_ref()
+            .filter(|it| is_standby && !it.spare.is_empty())
+        {
+            // The spare copy is overwritten only while the newer one exists.
+            Some(standby) if self.runtime.volume(&standby.name).await?.is_some() => {
+                staging.reuse(&standby.spare, &name).await?
+            }
+            _ => None,
+        };
+        let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
+        let present = swarm_transfer::usage(&folder).await?;
+        let (bytes, files) =
+            (bytes.saturating_sub(present.bytes), files.saturating_sub(present.files));
+        swarm_transfer::check_space(&folder, Usage { bytes, files })?;
+        let base = base.map(|mark| field::put_id(mark.id));
+        // The folder itself counts as one file.
+        Ok(End { has_files: present.files > 1, base, is_complete: false })
+    }
+}
+
+/// Connects one run of rsync to the call.
+async fn run_pass(
+    staging: &StagingDir,
+    name: &str,
+    pass: Pass,
+    mut requests: Requests,
+    answers: &Answers,
+) -> Result<(), CopyFailure> {
+    let (ours, theirs) = duplex(PIECE);
+    let (mut reader, mut writer) = split(ours);
+    let input = async {
+        while let Ok(Some(v1::TransferRequest { part: Some(transfer_request::Part::Data(data)) })) =
+            requests.message().await
+            && !data.is_empty()
+            && writer.write_all(&data).await.is_ok()
+        {}
+        let _ = writer.shutdown().await;
+        std::future::pending().await
+    };
+    let output = async {
+        while let Some(data) = Some(read_piece(&mut reader).await).filter(|it| !it.is_empty())
+            && answers.send(Ok(answer(transfer_response::Part::Data(data)))).await.is_ok()
+        {}
+    };
+    let folder = staging.files(name);
+    let received = async { tokio::join!(swarm_transfer::receive(&folder, pass, theirs), output).0 };
+    tokio::select! {
+        received = received => Ok(received?),
+        never = input => never,
+    }
+}
+
+/// The next bytes of a stream in memory; empty at its end.
+pub(super) async fn read_piece(reader: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
+    let mut piece = Vec::with_capacity(PIECE);
+    // Such a stream has no errors.
+    let _ = reader.read_buf(&mut piece).await;
+    piece
+}
+
+const fn answer(part: transfer_response::Part) -> v1::TransferResponse {
+    v1::TransferResponse { part: Some(part) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfer_is_granted_only_to_the_listed_node_key_operation_and_direction() {
+        let (id, peer) = (OperationId::MIN, Peer { node: NodeId::MIN, key: [1; 32] });
+        let list = |is_receiver| {
+            let (volumes, peer_addr, images, repositories) = Default::default();
+            let (peer, peer_keys) = (Some(peer.node), vec![peer.key.into()]);
+            let job = VolumeJob {
+                id,
+                volumes,
+                peer,
+                peer_keys,
+                peer_addr,
+                is_receiver,
+                images,
+                repositories,
+            };
+            Some(JobList { jobs: vec![job], ..JobList::default() })
+        };
+        for (list, caller, operation, expected) in [
+            (list(true), peer, id, true),
+            (list(false), peer, id, false),
+            (None, peer, id, false),
+            (list(true), Peer { node: NodeId::MAX, ..peer }, id, false),
+            (list(true), Peer { key: [2; 32], ..peer }, id, false),
+            (list(true), peer, OperationId::MAX, false),
+        ] {
+            assert_eq!(granted(list.as_ref(), caller, operation).is_some(), expected, "{caller:?}");
+        }
+    }
+}

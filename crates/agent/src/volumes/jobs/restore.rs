@@ -1,0 +1,122 @@
+//! Restores one backup of some volumes as new copies on this node.
+
+use swarm_runtime::NewVolume;
+use swarm_transfer::Usage;
+use swarm_transfer::restic::{self, Snapshot};
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
+use swarm_types::text::short_id;
+
+use super::backup::repositories;
+use super::job::{Job, done, new_mark, pull_images};
+use crate::volumes::CopyFailure;
+
+pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    let (runtime, repositories) = (job.runtime(), repositories(job)?);
+    let mut listings = Vec::new();
+    for (name, repository) in job.names().into_iter().zip(&repositories) {
+        listings.push((name, repository.snapshots().await?));
+    }
+    let snapshots = select_backup(&listings, &job.operation.snapshot)?;
+    let replaces = job.operation.kind == OperationKind::Restore;
+    if let Some(path) = snapshots.iter().find_map(|it| it.path.as_ref()).filter(|_| replaces) {
+        return Err(CopyFailure(format!(
+            "the snapshot has only the folder {path}, so the services would start without their data: \
+             restore it as another volume with --as"
+        )));
+    }
+    let replaced = if replaces { job.names() } else { Vec::new() };
+    job.node.task_mounters(replaced.clone()).await?;
+    pull_images(runtime, &job.spec.images).await?;
+    let staging = job.staging_dir().await?;
+    for ((volume, repository), snapshot) in
+        job.spec.volumes.iter().zip(&repositories).zip(snapshots)
+    {
+        let name = volume.operation().map(|operation| operation.copy.clone()).unwrap_or_default();
+        let mark = new_mark(volume, job.spec.id);
+        if runtime.reported_volume(&name).await?.is_some_and(|copy| copy.mark == Some(mark)) {
+            continue;
+        }
+        let old = runtime.volume(volume.name()).await?.filter(|_| replaces);
+        let labels = old.map(|it| it.labels).unwrap_or_default();
+        staging.discard(&name).await?;
+        let folder =
+            staging.stage(NewVolume { name: name.clone(), labels, ..NewVolume::default() }).await?;
+        // The size of a partial snapshot is that of its whole volume.
+        let bytes = if snapshot.path.is_none() { snapshot.bytes } else { 0 };
+        swarm_transfer::check_space(&folder, Usage { bytes, files: 0 })?;
+        repository.restore(&snapshot.id, &folder).await?;
+        swarm_transfer::sync(&folder).await?;
+        staging.publish(&name, mark).await?;
+    }
+    job.node.task_mounters(replaced).await?;
+    Ok(done(OperationPhase::Copying))
+}
+
+/// The name of a volume and its snapshots, oldest first.
+type Listing = (String, Vec<Snapshot>);
+
+/// The snapshot of each volume in the backup that has the `wanted` one; empty means the newest.
+fn select_backup<'s>(
+    listings: &'s [Listing],
+    wanted: &str,
+) -> Result<Vec<&'s Snapshot>, CopyFailure> {
+    let wanted = Some(wanted).filter(|id| !id.is_empty());
+    let found = listings.iter().map(|(_, all)| Ok((all, restic::select(all, wanted)?)));
+    let (own, chosen) =
+        found.reduce(Result::or).unwrap_or(Err(CopyFailure("no volume".to_owned())))?;
+    let of_backup = |snapshot: &'s Snapshot| -> Result<Vec<&'s Snapshot>, &'s String> {
+        let is_part = |it: &&Snapshot| {
+            it.id == snapshot.id
+                || !it.backup.is_empty() && it.backup == snapshot.backup && it.path.is_none()
+        };
+        listings.iter().map(|(name, all)| all.iter().find(is_part).ok_or(name)).collect()
+    };
+    of_backup(chosen).map_err(|missing| {
+        let complete = own.iter().rfind(|it| it.path.is_none() && of_backup(it).is_ok());
+        let complete = complete.map(|it| format!("use --snapshot {}, or ", short_id(&it.id)));
+        CopyFailure(format!(
+            "the backup with snapshot {} lacks volume {missing}, which shares services with it: {}add \
+             --only to restore one volume",
+            short_id(&chosen.id),
+            complete.unwrap_or_default()
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    /// Snapshots with the ids `VOLUME` and the number of the backup.
+    fn listing(volume: &str, backups: &[u8]) -> Listing {
+        let snapshot = |backup: &u8| Snapshot {
+            id: format!("{volume}{backup}"),
+            time: UNIX_EPOCH,
+            backup: format!("backup{backup}"),
+            path: None,
+            bytes: 0,
+        };
+        (volume.to_owned(), backups.iter().map(snapshot).collect())
+    }
+
+    #[test]
+    fn group_is_restored_from_one_backup_and_never_from_an_incomplete_one() {
+        let listings = [listing("aa", &[1, 2, 3]), listing("bb", &[1, 2])];
+        let select = |wanted| {
+            let selected = select_backup(&listings, wanted).map_err(|failure| failure.0);
+            selected.map(|all| Vec::from_iter(all.iter().map(|it| it.id.as_str())).join(" "))
+        };
+
+        assert_eq!([select("aa1"), select("bb2")], [Ok("aa1 bb1".into()), Ok("aa2 bb2".into())]);
+        for wanted in ["aa3", ""] {
+            let refusal = select(wanted).unwrap_err();
+            assert!(
+                refusal.contains("lacks volume bb") && refusal.contains("--snapshot aa2"),
+                "{refusal}"
+            );
+        }
+        assert_eq!(select_backup(&listings[..1], "").unwrap()[0].id, "aa3");
+    }
+}

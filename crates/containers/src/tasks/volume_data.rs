@@ -1,0 +1,169 @@
+//! `ExportVolume`, `ImportVolume` and `ListSnapshots`: the files and backups of a volume on any node.
+
+use std::time::Duration;
+
+use swarm_agent::{CopyFailure, export_volume, import_volume, sweep_archives};
+use swarm_proto::{field, v1};
+use swarm_transfer::restic::{self, Repository};
+use swarm_types::NodeId;
+use swarm_types::object::volume::is_volume_name;
+use swarm_types::object::volume_operation::BackupRepository;
+use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+use v1::import_volume_request::{Header, Part};
+
+use super::Sender;
+use super::remote::{ANSWER, Remote};
+use crate::{LocalNode, nanos};
+
+/// Maximum number of bytes in one message.
+const PIECE: usize = 64 << 10;
+
+pub(super) async fn export(
+    local: LocalNode,
+    node: Option<NodeId>,
+    request: v1::ExportVolumeRequest,
+    sender: Sender<v1::ExportVolumeResponse>,
+) -> Result<(), Status> {
+    if let Some(node) = node {
+        let (remote, mut client) = Remote::connect(&local, node).await?;
+        return remote.forward(client.export_volume(remote.request(request)?), sender).await;
+    }
+    let _sweep = SweepOnDrop(local.clone());
+    let max_pause = Some(Duration::from_nanos(request.max_pause_ns)).filter(|it| !it.is_zero());
+    let (mut archive, output) = duplex(PIECE);
+    let export = export_volume(
+        &local.runtime,
+        &request.name,
+        max_pause.unwrap_or(DEFAULT_MAX_PAUSE),
+        output,
+    );
+    let send = async {
+        loop {
+            let mut data = Vec::with_capacity(PIECE);
+            let is_read = archive.read_buf(&mut data).await.is_ok_and(|count| count > 0);
+            if !is_read || sender.send(Ok(v1::ExportVolumeResponse { data })).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::join!(export, send).0.map_err(failed)
+}
+
+/// The first message of an import.
+pub(super) async fn header(
+    parts: &mut Streaming<v1::ImportVolumeRequest>,
+) -> Result<Header, Status> {
+    match timeout(ANSWER, parts.message()).await.unwrap_or(Ok(None))?.and_then(|it| it.part) {
+        Some(Part::Header(header)) => check_name(&header.name).map(|()| header),
+        _ => Err(Status::invalid_argument("an import begins with a header")),
+    }
+}
+
+pub(super) async fn import(
+    local: LocalNode,
+    node: Option<NodeId>,
+    (header, mut parts): (Header, Streaming<v1::ImportVolumeRequest>),
+    sender: Sender<v1::ImportVolumeResponse>,
+) -> Result<(), Status> {
+    if let Some(node) = node {
+        let (remote, mut client) = Remote::connect(&local, node).await?;
+        let first = v1::ImportVolumeRequest { part: Some(Part::Header(header)) };
+        return remote
+            .upload((first, parts), |request| client.import_volume(request), sender)
+            .await;
+    }
+    let member = local.member().await?;
+    if let Some(member) = &member {
+        member.volumes.check_only_tasks(&header.name).await.map_err(failed)?;
+    }
+    let _sweep = SweepOnDrop(local.clone());
+    let (mut archive, input) = duplex(PIECE);
+    let receive = async move {
+        while let Some(v1::ImportVolumeRequest { part: Some(Part::Data(data)) }) =
+            parts.message().await?
+            && archive.write_all(&data).await.is_ok()
+        {}
+        drop(archive);
+        std::future::pending().await
+    };
+    let copy = tokio::select! {
+        copy = import_volume(&local.runtime, &header.name, input) => copy.map_err(failed)?,
+        broken = receive => return broken,
+    };
+    if let Some(member) = member {
+        // The managers switch only to a copy that they know.
+        member.volumes.report().await?;
+    }
+    // An error means that the caller is gone.
+    let _ = sender.send(Ok(v1::ImportVolumeResponse { copy })).await;
+    Ok(())
+}
+
+/// Replaces the repository in a user's request by that of the volume.
+pub(super) async fn add_repository(
+    local: &LocalNode,
+    request: &mut v1::ListSnapshotsRequest,
+) -> Result<(), Status> {
+    check_name(&request.volume)?;
+    let no_manager = || Status::failed_precondition("no manager runs on this node: ask a manager");
+    let snapshot = local.manager().await?.ok_or_else(no_manager)?.raft().snapshot();
+    let repository = swarm_manager::volume_repository(&snapshot, &request.volume);
+    request.repository = Some((&repository.map_err(Status::failed_precondition)?).into());
+    Ok(())
+}
+
+pub(super) async fn list_snapshots(
+    local: LocalNode,
+    node: Option<NodeId>,
+    request: v1::ListSnapshotsRequest,
+    sender: Sender<v1::ListSnapshotsResponse>,
+) -> Result<(), Status> {
+    if let Some(node) = node {
+        let (remote, mut client) = Remote::connect(&local, node).await?;
+        return remote.forward(client.list_snapshots(remote.request(request)?), sender).await;
+    }
+    let repository = field::part(request.repository, "repository");
+    let BackupRepository { address, env_file } =
+        repository.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let repository = Repository::new(address, env_file.expose()).map_err(failed)?;
+    let mut snapshots = repository.snapshots().await.map_err(failed)?;
+    if let Some(wanted) = &request.select {
+        let selected = restic::select(&snapshots, Some(wanted));
+        snapshots = vec![selected.map_err(|error| Status::not_found(error.to_string()))?.clone()];
+    }
+    let snapshots = snapshots.into_iter().map(|it| v1::VolumeSnapshot {
+        id: it.id,
+        time_ns: nanos(it.time),
+        backup: it.backup,
+        path: it.path.unwrap_or_default(),
+        bytes: it.bytes,
+    });
+    // An error means that the caller is gone.
+    let _ = sender.send(Ok(v1::ListSnapshotsResponse { snapshots: snapshots.collect() })).await;
+    Ok(())
+}
+
+/// The name becomes part of a path or an address.
+fn check_name(name: &str) -> Result<(), Status> {
+    let invalid = || Status::invalid_argument(format!("invalid volume name {name:?}"));
+    is_volume_name(name).then_some(()).ok_or_else(invalid)
+}
+
+fn failed(failure: impl Into<CopyFailure>) -> Status {
+    Status::failed_precondition(failure.into().to_string())
+}
+
+/// Removes the staging folder of an export or import, also after the caller has cancelled it.
+struct SweepOnDrop(LocalNode);
+
+impl Drop for SweepOnDrop {
+    fn drop(&mut self) {
+        let LocalNode { runtime, stopping, .. } = self.0.clone();
+        self.0
+            .tracker
+            .spawn(async move { stopping.run_until_cancelled(sweep_archives(&runtime)).await });
+    }
+}

@@ -1,0 +1,117 @@
+//! A volume survives the loss of its node, by a standby copy or a backup. The tests use restic with a
+//! repository in a folder.
+
+use std::fs;
+
+use node_test::until;
+
+use super::{Rig, other_worker};
+
+impl Rig {
+    fn write_row(&self, node: &str, text: &str) {
+        fs::write(self.file(node, "pg", "row"), text).unwrap();
+    }
+
+    /// Waits until a volume of a node has that row.
+    #[track_caller]
+    fn has_row(&self, node: &str, volume: &str, expected: &str) {
+        until(&format!("{volume} on {node} has the row {expected}"), || {
+            match fs::read_to_string(self.file(node, volume, "row")) {
+                Ok(row) if row == expected => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+
+    #[track_caller]
+    fn set_label(&self, label: &str) {
+        let _ = self.folder.swarm(&["volume", "update", "--label-add", label, "pg"]).ok();
+    }
+}
+
+#[test]
+fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
+    let rig = Rig::new();
+    // A single check that fails during a freeze would replace the task.
+    rig.run(
+        "service create -d --name db --network host --constraint node.role==worker --restart-delay 0s \
+         --health-cmd true --health-interval 200ms --health-retries 1 --mount source=pg,target=/data \
+         --mount source=wal,target=/wal db:1",
+    );
+    let home = rig.started("pg", 1);
+    let other = other_worker(home);
+    rig.shows("service ps --format {{.CurrentState}} db", "Running");
+    rig.shows("doctor", "no backup: pg, wal");
+    let repository = rig.folder.path("repository");
+    fs::create_dir(&repository).unwrap();
+    rig.folder.write("backup.env", "RESTIC_PASSWORD=correct-horse\n");
+    rig.run("secret create backup-env backup.env");
+    rig.run(&format!(
+        "update --backup-repository {} --backup-secret backup-env",
+        repository.display()
+    ));
+    rig.refuses("secret rm backup-env", "in use by the cluster's backups");
+
+    rig.set_label("swarm.volume.max-pause=1ms");
+    rig.refuses("volume backup pg", "pause limit exceeded");
+    rig.set_label("swarm.volume.max-pause=60s");
+    rig.set_label("swarm.backup.before=echo no dump; exit 3");
+    rig.refuses("volume backup pg", "exit code 3: no dump");
+    rig.shows("doctor", "the backup of volume pg failed");
+    rig.set_label("swarm.backup.before=printf saved | tee /data/row /wal/row");
+    rig.run("volume backup pg");
+    assert_eq!(rig.swarm("volume snapshots pg").rows().len(), 1);
+    rig.refuses("volume restore --snapshot 0123abcd pg", "0123abcd");
+
+    // The third round reuses the first copy.
+    rig.set_label("swarm.volume.standby=1s");
+    for row in ["one", "two", "six"] {
+        rig.write_row(home, row);
+        until("the standby copy has the row", || {
+            let name = rig.swarm("volume inspect --format {{.Cluster.Standby.Name}} pg");
+            match fs::read_to_string(rig.file(other, name.stdout.trim(), "row")) {
+                Ok(found) if found == row => Ok(()),
+                found => Err(format!("{found:?} {}", rig.swarm("volume inspect pg"))),
+            }
+        });
+    }
+    rig.run("volume update --label-rm swarm.volume.standby pg");
+    rig.runs_on(home, 1);
+    let _ = rig.cluster.swarm(other, &["volume", "prune", "-af"]).ok();
+    let _ = rig.cluster.dev(&["partition", home]).ok();
+    rig.shows("service ps --no-trunc db", "swarm volume failover pg");
+    rig.write_row(home, "not copied");
+    rig.refuses("volume failover pg", "then add --force");
+
+    let failover = rig.swarm("volume failover --force pg");
+
+    assert!(failover.ok().contains(other) && failover.stderr.contains(" ago"), "{failover}");
+    rig.has_row(other, "pg", "six");
+    let _ = rig.cluster.dev(&["heal"]).ok();
+    until("the returning node stops its task", || match rig.log(home, "pg") {
+        log if log == "start end" => Ok(()),
+        log => Err(log),
+    });
+    rig.has_row(home, "pg", "not copied");
+    // The ended task still has a container with the old copy.
+    until("a user can remove the old copy", || {
+        match rig.swarm(&format!("volume rm --node {home} pg")) {
+            ran if ran.code == Some(0) => Ok(()),
+            ran => Err(ran.to_string()),
+        }
+    });
+
+    rig.run(&format!("volume restore --as copy --node {home} pg"));
+    rig.has_row(home, "copy", "saved");
+    rig.has_row(other, "pg", "six");
+    fs::write(rig.file(other, "wal", "row"), "later").unwrap();
+    rig.run("volume restore pg");
+    rig.has_row(other, "pg", "saved");
+    rig.has_row(other, "wal", "saved");
+    rig.has_row(other, "pg.stale-1", "six");
+    for node in [home, other] {
+        rig.has_no_staging(node);
+        let log = fs::read_to_string(rig.cluster.dir().join(node).join("daemon.log")).unwrap();
+        assert!(!log.contains("correct-horse") && !log.contains("RESTIC_PASSWORD"));
+    }
+}
