@@ -38,6 +38,8 @@ pub struct ClusterSettings {
     pub subnet_size: u32,
     /// UDP port of the traffic between containers of different nodes.
     pub data_path_port: u32,
+    /// The cluster's own backups; `None` without a backup repository.
+    pub backup: Option<v1::ClusterBackupView>,
 }
 
 impl Client {
@@ -67,7 +69,7 @@ impl Client {
         })
     }
 
-    /// Replaces the settings, unless they have changed since `cluster` was read.
+    /// Replaces the settings, unless they have changed since `cluster` was read. Returns warnings.
     ///
     /// # Errors
     ///
@@ -76,15 +78,14 @@ impl Client {
         &'a self,
         cluster: &'a ClusterSettings,
         spec: &'a ClusterSpec,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let request = v1::UpdateClusterRequest {
                 request_id: request_id(),
                 spec_version: cluster.meta.spec_version,
                 spec: Some(spec.into()),
             };
-            call!(self.control().update_cluster(request))?;
-            Ok(())
+            Ok(call!(self.control().update_cluster(request))?.warnings)
         })
     }
 
@@ -109,6 +110,31 @@ impl Client {
         Box::pin(async move {
             let request = v1::RotateUnlockKeyRequest { request_id: request_id() };
             let answer = call!(self.control().rotate_unlock_key(request))?;
+            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+        })
+    }
+
+    /// The key that seals the cluster's backups in the repository.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the cluster never had a backup repository.
+    pub fn backup_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+        Box::pin(async move {
+            let answer = call!(self.control().get_backup_key(v1::GetBackupKeyRequest {}))?;
+            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+        })
+    }
+
+    /// Replaces the backup key.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::backup_key`].
+    pub fn rotate_backup_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+        Box::pin(async move {
+            let request = v1::RotateBackupKeyRequest { request_id: request_id() };
+            let answer = call!(self.control().rotate_backup_key(request))?;
             field::part(answer.key, "key").map_err(|error| self.unreadable(error))
         })
     }
@@ -139,5 +165,6 @@ fn read(cluster: v1::ClusterView) -> Result<ClusterSettings, DecodeError> {
         address_pools: cluster.address_pools,
         subnet_size: cluster.subnet_size,
         data_path_port: cluster.data_path_port,
+        backup: cluster.backup,
     })
 }

@@ -1,5 +1,7 @@
 //! The volumes that the managers track.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::object::volume::{CopyMark, CurrentCopy, VolumeScope};
@@ -26,6 +28,10 @@ pub struct ClusterVolume {
     pub services: Vec<String>,
     /// All nodes that report a volume of its name.
     pub copies: Vec<NodeId>,
+    /// Failed and overdue backups and standby copies, for the user.
+    pub faults: Vec<String>,
+    /// A service mounts this `single` volume, which has data, no backup and no schedule for one.
+    pub lacks_backup: bool,
 }
 
 impl TryFrom<v1::ListedVolume> for ClusterVolume {
@@ -39,14 +45,50 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             hostname: it.hostname,
             problem: it.problem,
             services: it.services,
+            faults: it.faults,
+            lacks_backup: it.lacks_backup,
             copies: it.copies.iter().map(|id| field::id(id, "copies")).collect::<Result<_, _>>()?,
         })
     }
 }
 
+/// Why the cluster needs a copy that no task uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopyRole {
+    /// The recorded standby copy, or the one before it, which the next round reuses.
+    Standby,
+    /// A running operation writes the copy, or will make it current.
+    Incoming,
+    /// The source of a move, which the leader removes after 7 days.
+    Moved,
+}
+
+/// The role of the local volume `name` on `node`; `None` if it has none.
+#[must_use]
+pub fn copy_role(
+    volumes: &[ClusterVolume],
+    node: NodeId,
+    name: &str,
+    mark: Option<CopyMark>,
+) -> Option<CopyRole> {
+    volumes.iter().map(|it| &it.volume).find_map(|volume| {
+        let standby = volume.activity.standby.as_ref().filter(|it| it.node == node);
+        if standby.is_some_and(|it| it.name == name || it.spare == name) {
+            return Some(CopyRole::Standby);
+        }
+        let mut moved = volume.activity.moved_from.iter();
+        if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
+            return Some(CopyRole::Moved);
+        }
+        let operation = volume.operation().filter(|it| it.node == node && it.copy == name);
+        operation.map(|_| CopyRole::Incoming)
+    })
+}
+
 /// Whether the local volume `name` on `node` is a superseded copy of a cluster volume.
 ///
-/// Always false if that volume is `Lost` or in `Conflict`, because any copy may be needed to recover.
+/// Always false if that volume is `Lost`, `Restoring` or in `Conflict`, because any copy may be needed
+/// to recover.
 #[must_use]
 pub fn is_stale_copy(
     volumes: &[ClusterVolume],
@@ -65,8 +107,12 @@ pub fn is_stale_copy(
         CurrentCopy::Initial | CurrentCopy::Recorded { .. } => Some(owner.volume.name()),
     };
     owner.volume.scope == VolumeScope::Single
-        && !matches!(owner.state, VolumeState::Conflict | VolumeState::Lost)
+        && !matches!(
+            owner.state,
+            VolumeState::Conflict | VolumeState::Lost | VolumeState::Restoring
+        )
         && (owner.node, current_name) != (Some(node), Some(name))
+        && copy_role(volumes, node, name, mark).is_none()
 }
 
 /// How to treat tasks that may run on the current copy of a volume.
@@ -112,6 +158,25 @@ impl Client {
             let (id, scope) = (field::put_id(id), field::put_word(scope));
             let request = v1::SetVolumeScopeRequest { request_id: request_id(), id, scope };
             Ok(call!(self.control().set_volume_scope(request))?.warnings)
+        })
+    }
+
+    /// Sets and removes labels of a volume, and restarts no task. Returns the warnings for the user.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the resulting labels are invalid.
+    pub fn update_volume_labels(
+        &self,
+        id: VolumeId,
+        set: BTreeMap<String, String>,
+        remove: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let id = field::put_id(id);
+            let request =
+                v1::UpdateVolumeLabelsRequest { request_id: request_id(), id, set, remove };
+            Ok(call!(self.control().update_volume_labels(request))?.warnings)
         })
     }
 

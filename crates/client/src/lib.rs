@@ -35,6 +35,8 @@ mod tar;
 mod tasks;
 mod ui;
 mod usage;
+mod volume_data;
+mod volume_operations;
 mod volumes;
 mod wait;
 mod watch;
@@ -54,7 +56,7 @@ pub use attachments::{AttachedLink, Attachment, NewAttachment};
 pub use backup::{Backup, Restoring};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
-pub use cluster_volumes::{ClusterVolume, Writers, is_stale_copy};
+pub use cluster_volumes::{ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy};
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,
 };
@@ -76,6 +78,7 @@ pub use stacks::{
     StackStep,
 };
 pub use swarm_proto::RefusalCode;
+pub use swarm_proto::v1::ClusterBackupView;
 /// The parts of a [`NodeCheck`].
 pub use swarm_proto::v1::check_node_response as node_check;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
@@ -87,6 +90,8 @@ pub use tasks::{
 };
 pub use ui::OpenPage;
 pub use usage::{Usage, UsagePoint};
+pub use volume_data::VolumeSnapshot;
+pub use volume_operations::{EndedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};
 pub use wait::{Awaited, LAST_TRY, Progress, SlotKey, SlotProgress, Verify, WaitOutcome, reasons};
 pub use watch::{Events, ObjectEvent};

@@ -106,7 +106,7 @@ impl Client {
     /// # Errors
     ///
     /// [`ClientError::Refused`] when the spec breaks a rule, or there is no such secret.
-    pub(crate) async fn rotate_secret(
+    pub async fn rotate_secret(
         &self,
         id: SecretId,
         spec: Option<&SecretSpec>,

@@ -12,7 +12,7 @@ use tonic::{Status, Streaming};
 use crate::ClientError;
 
 /// Bytes of each message.
-const CHUNK: usize = 256 << 10;
+pub(crate) const CHUNK: usize = 256 << 10;
 /// Maximum number of messages that wait for the daemon.
 const IN_FLIGHT: usize = 8;
 

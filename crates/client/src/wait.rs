@@ -27,9 +27,9 @@ use failures::Failures;
 pub use reasons::{LAST_TRY, reasons};
 
 /// Interval between two checks.
-const POLL: Duration = Duration::from_millis(200);
+pub(crate) const POLL: Duration = Duration::from_millis(200);
 /// How long to wait while the cluster does not answer. Elections are much shorter.
-const LEADERLESS: Duration = Duration::from_secs(60);
+pub(crate) const LEADERLESS: Duration = Duration::from_secs(60);
 
 /// The expected result.
 #[derive(Clone, Copy, Debug)]

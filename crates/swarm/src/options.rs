@@ -48,8 +48,9 @@ pub(crate) struct Global {
 }
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 76] = [
+const UNUSED: [(&str, &[&str]); 84] = [
     ("backup", &["format", "quiet"]),
+    ("backup-key", &["format", "quiet"]),
     ("config rotate", &["format"]),
     ("completion", &["format", "quiet", "socket"]),
     ("daemon", &["format", "quiet"]),
@@ -119,10 +120,17 @@ const UNUSED: [(&str, &[&str]); 76] = [
     ("update", &["format", "quiet"]),
     ("version", &["quiet"]),
     ("volume adopt", &["format", "quiet"]),
+    ("volume backup", &["format"]),
+    ("volume cancel", &["format", "quiet"]),
     ("volume create", &["format", "quiet"]),
+    ("volume export", &["format"]),
+    ("volume failover", &["format"]),
+    ("volume import", &["format"]),
     ("volume inspect", &["quiet"]),
+    ("volume move", &["format"]),
     ("volume prune", &["format", "quiet"]),
     ("volume reset", &["format", "quiet"]),
+    ("volume restore", &["format"]),
     ("volume rm", &["format", "quiet"]),
     ("volume update", &["format", "quiet"]),
 ];

@@ -93,7 +93,8 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     let volumes = client.cluster_volumes(Stale).await?.value;
-    Ok(Facts { nodes, managers, volumes })
+    let cluster_backup = client.cluster_as(Stale).await?.backup;
+    Ok(Facts { nodes, managers, cluster_backup, volumes })
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 //!
 //! Also works outside a cluster and while there is no leader.
 
-use swarm_client::{Client, Info as NodeInfo};
+use swarm_client::{Client, ClusterBackupView, Consistency, Info as NodeInfo};
 use swarm_types::Timestamp;
-use swarm_types::spec::cluster::ClusterSpec;
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::text;
 
 use crate::output::Printer;
@@ -19,7 +19,14 @@ pub(crate) async fn run(_: Info, client: &Client, out: &mut Printer) -> anyhow::
     if out.object(&json::info(&info, expires))? {
         return Ok(());
     }
-    for (label, value) in rows(&info, expires.map(|at| days_left(at, Timestamp::now()))) {
+    let now = Timestamp::now();
+    let mut rows = rows(&info, expires.map(|at| days_left(at, now)));
+    if let Some(config) = info.settings.as_ref().and_then(|spec| spec.backup.as_ref()) {
+        let status = client.cluster_as(Consistency::Stale).await.ok().and_then(|it| it.backup);
+        let end = rows.iter().position(|(label, _)| *label == "Version").unwrap_or(rows.len());
+        rows.splice(end..end, backup_rows(config, status, now));
+    }
+    for (label, value) in rows {
         let row = format!("{label}: {value}");
         out.line(row.trim_end())?;
     }
@@ -110,6 +117,32 @@ fn settings(spec: &ClusterSpec) -> [(&'static str, String); 15] {
         ("  Force Rotate", spec.ca.force_rotate.to_string()),
         (" Autolock Managers", spec.autolock.to_string()),
     ]
+}
+
+/// `status` is `None` if the manager did not answer.
+fn backup_rows(
+    config: &BackupConfig,
+    status: Option<ClusterBackupView>,
+    now: Timestamp,
+) -> Vec<(&'static str, String)> {
+    let last = match &status {
+        None => "unknown".to_owned(),
+        Some(status) if status.snapshot.is_empty() => "none".to_owned(),
+        Some(status) => {
+            let age = text::human_duration(now.since(Timestamp(status.taken_at_ns)));
+            let keys =
+                if status.has_current_keys { "" } else { ", with outdated keys or settings" };
+            format!("{age} ago (snapshot {:.8}){keys}", status.snapshot)
+        }
+    };
+    let rows = [
+        (" Backups", String::new()),
+        ("  Repository", config.repository.clone()),
+        ("  Secret", config.secret.clone()),
+        ("  Last Cluster Backup", last),
+    ];
+    let faults = status.into_iter().flat_map(|status| status.faults);
+    rows.into_iter().chain(faults.map(|fault| ("  Fault", fault))).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! One file per command, with its usage, its options and then its code.
 
 mod backup;
+mod backup_key;
 mod ca;
 mod completion;
 mod daemon;
@@ -29,6 +30,7 @@ mod payload;
 mod prune;
 mod ps;
 mod rebalance;
+mod restore;
 mod run;
 mod service;
 mod stack;
@@ -72,8 +74,10 @@ pub(crate) enum Command {
     Ca(ca::Ca),
     /// Write the state of the swarm to an encrypted file
     Backup(backup::Backup),
+    /// Save or replace the key of the swarm's backups in the repository
+    BackupKey(backup_key::BackupKey),
     /// Create a swarm from a backup, on a new host
-    Restore(backup::Restore),
+    Restore(restore::Restore),
     /// Show the state of this node and its swarm
     Info(info::Info),
     /// Manage nodes
@@ -166,7 +170,8 @@ pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
         Command::UnlockKey(command) => unlock_key::run(command, &client(), out).await,
         Command::Ca(command) => ca::run(command, &client(), out).await,
         Command::Backup(command) => backup::run(command, &client(), out).await,
-        Command::Restore(command) => backup::restore(command, &client(), out).await,
+        Command::BackupKey(command) => backup_key::run(command, &client(), out).await,
+        Command::Restore(command) => restore::run(command, &client(), out).await,
         Command::Info(command) => info::run(command, &client(), out).await,
         Command::Node(command) => node::run(command, &client(), out).await,
         Command::Image(command) => image::run(command, &client(), out).await,

@@ -2,6 +2,8 @@
 //!
 //! Changes settings of the cluster. Without flags it prints its help.
 
+mod backup;
+
 use swarm_client::Client;
 
 use crate::cmd::{help, unlock_key};
@@ -20,23 +22,30 @@ pub(crate) struct Update {
     )]
     autolock: Option<bool>,
     #[command(flatten)]
+    backup: backup::BackupFlags,
+    #[command(flatten)]
     flags: ClusterFlags,
 }
 
 pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    if args.autolock.is_none() && args.flags.is_empty() {
+    if args.autolock.is_none() && args.backup.is_empty() && args.flags.is_empty() {
         return help::run(&help::Help::of("update"), out);
     }
     let cluster = client.cluster().await?;
     let mut spec = cluster.spec.clone();
     args.flags.apply(&mut spec)?;
     spec.autolock = args.autolock.unwrap_or(spec.autolock);
-    client.update_cluster(&cluster, &spec).await?;
+    spec.backup = args.backup.apply(spec.backup)?;
+    let warnings = client.update_cluster(&cluster, &spec).await?;
+    warnings.iter().for_each(|warning| out.warn(warning));
     args.flags.warnings().into_iter().for_each(|warning| out.warn(warning));
     out.line("Swarm updated.")?;
     if spec.autolock && !cluster.spec.autolock {
         let key = client.unlock_key().await?;
         out.line(format_args!("\n{}", unlock_key::Command(&key)))?;
     }
-    Ok(())
+    match spec.backup.as_ref().filter(|_| spec.backup != cluster.spec.backup) {
+        Some(config) => backup::report_setup(config, client, out).await,
+        None => Ok(()),
+    }
 }

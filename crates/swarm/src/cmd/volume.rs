@@ -1,9 +1,14 @@
 //! `swarm volume`: the volumes of the cluster on a manager, and those of this node elsewhere.
 
+mod archive;
 mod change;
 mod inspect;
 mod ls;
+pub(crate) mod operation;
+mod report;
 mod rm;
+mod snapshots;
+mod target;
 
 use swarm_client::{Client, LocalVolume};
 
@@ -24,8 +29,24 @@ pub(crate) enum Command {
     Ls(ls::Ls),
     /// Show details of volumes
     Inspect(inspect::Inspect),
-    /// Change the scope of a volume
+    /// Change the labels or the scope of a volume
     Update(change::Update),
+    /// Move a volume and its services to another node
+    Move(operation::Move),
+    /// Save a volume in the backup repository
+    Backup(operation::Backup),
+    /// List the backups of a volume
+    Snapshots(snapshots::Snapshots),
+    /// Restore a volume from a backup
+    Restore(snapshots::Restore),
+    /// Start the services of a volume on its standby copy
+    Failover(operation::Failover),
+    /// Cancel the move, backup or restore of a volume
+    Cancel(operation::Cancel),
+    /// Write the files of a volume as a tar archive
+    Export(archive::Export),
+    /// Replace the files of a volume with those of a tar archive
+    Import(archive::Import),
     /// Make the copy on a node the one that tasks use
     Adopt(change::Adopt),
     /// Let the tasks of a volume start with an empty copy
@@ -85,6 +106,14 @@ pub(crate) async fn run(
         Command::Ls(args) => ls::run(&args, client, out).await,
         Command::Inspect(args) => inspect::run(&args, client, out).await,
         Command::Update(args) => change::update(&args, client, out).await,
+        Command::Move(args) => operation::move_to(&args, client, out).await,
+        Command::Backup(args) => operation::backup(&args, client, out).await,
+        Command::Snapshots(args) => snapshots::run(&args, client, out).await,
+        Command::Restore(args) => snapshots::restore(&args, client, out).await,
+        Command::Failover(args) => operation::failover(&args, client, out).await,
+        Command::Cancel(args) => operation::cancel(&args, client, out).await,
+        Command::Export(args) => archive::export(&args, client, out).await,
+        Command::Import(args) => archive::import(&args, client, out).await,
         Command::Adopt(args) => change::adopt(&args, client, out).await,
         Command::Reset(args) => change::reset(&args, client, out).await,
         Command::Prune(args) => prune(args, client, out).await,

@@ -64,7 +64,7 @@ node.labels.disk==ssd postgres
         "Examples:
   swarm update --autolock
   swarm update --rebalance 1
-  swarm update --task-history-limit 2",
+  swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env",
     ),
 ];
 

@@ -28,7 +28,15 @@ pub(crate) fn spec(object: &Object) -> Value {
         Object::Task(_) | Object::Volume(_) => return Value::Null,
     };
     // Only templates need the fields that `inspect` does not show.
-    serde_json::to_value(VisibleJson(&rendered["Spec"])).unwrap_or_default()
+    let mut spec = serde_json::to_value(VisibleJson(&rendered["Spec"])).unwrap_or_default();
+    // Docker's format has no field for these settings.
+    if let Object::Cluster(it) = object
+        && let Some(backup) = &it.spec.backup
+    {
+        spec["Backup"] =
+            serde_json::json!({ "Repository": backup.repository, "Secret": backup.secret });
+    }
+    spec
 }
 
 /// The values that differ, as in `ContainerSpec.Env.LEVEL: info -> debug`.

@@ -1,6 +1,7 @@
 //! The volumes of the cluster as a manager knows them, and where they are.
 
 use swarm_client::{Client, ClientError, ClusterVolume, Consistency, LocalState, VolumeState};
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId};
 
@@ -35,6 +36,10 @@ impl ClusterVolumes {
 
     pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
+    }
+
+    pub(crate) fn is_ready(&self, id: NodeId) -> bool {
+        self.node(id).is_some_and(|node| node.status.state == NodeState::Ready)
     }
 
     pub(crate) fn host(&self, id: NodeId) -> String {
@@ -76,6 +81,8 @@ pub(crate) const fn state(state: VolumeState) -> &'static str {
         VolumeState::Unavailable => "unavailable",
         VolumeState::Lost => "lost",
         VolumeState::Conflict => "conflict",
+        VolumeState::Moving => "moving",
+        VolumeState::Restoring => "restoring",
     }
 }
 
@@ -107,6 +114,7 @@ pub(crate) mod tests {
             anonymous_path: String::new(),
             node: Some(nodes[1].id),
             removed_hostname: String::new(),
+            activity: Default::default(),
             generation: 2,
             copy: CurrentCopy::Recorded { id: CopyId::MIN, revision: 0 },
         };
@@ -118,6 +126,8 @@ pub(crate) mod tests {
             problem: String::new(),
             services: vec!["db".to_owned()],
             copies: vec![nodes[1].id, nodes[2].id],
+            faults: Vec::new(),
+            lacks_backup: false,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }
     }

@@ -20,6 +20,8 @@ const ENCRYPTED: u32 = 4790;
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) nodes: Vec<NodeFacts>,
+    /// `None` without a backup repository, and on a worker.
+    pub(super) cluster_backup: Option<swarm_client::ClusterBackupView>,
     pub(super) managers: Managers,
     pub(super) volumes: Vec<ClusterVolume>,
 }
@@ -49,6 +51,7 @@ pub(super) struct Finding {
 /// Returns all findings, faults first.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::from_iter(leaderless(facts));
+    found.extend(of_cluster_backup(facts));
     let clock = common_clock(facts);
     for node in &facts.nodes {
         let mut add = |is_fault, problem: String, fix: &str| {
@@ -64,9 +67,20 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
     found.extend(between(facts));
     found.extend(facts.volumes.iter().filter_map(|volume| of_volume(volume, facts)));
+    found.extend(facts.volumes.iter().flat_map(volume_faults));
+    found.extend(without_backup(&facts.volumes));
     let mut found = merged(found);
     found.sort_by_key(|finding| !finding.is_fault);
     found
+}
+
+/// Returns a fault for each failed, overdue or paused backup of the cluster.
+fn of_cluster_backup(facts: &Facts) -> impl Iterator<Item = Finding> {
+    facts.cluster_backup.iter().flat_map(|backup| &backup.faults).map(|fault| {
+        let (problem, fix) = fault.rsplit_once("; ").unwrap_or((fault, ""));
+        let nodes = vec!["cluster".to_owned()];
+        Finding { is_fault: true, nodes, problem: problem.to_owned(), fix: fix.to_owned() }
+    })
 }
 
 /// Returns a finding if the managers have no leader.
@@ -104,13 +118,41 @@ fn of_volume(volume: &ClusterVolume, facts: &Facts) -> Option<Finding> {
     Some(Finding { is_fault: true, nodes, problem, fix: fix.to_owned() })
 }
 
+/// Returns the failed and overdue backups and standby copies. Their texts can contain the output of
+/// restic, so they are not split into a problem and a fix.
+fn volume_faults(volume: &ClusterVolume) -> impl Iterator<Item = Finding> {
+    volume.faults.iter().map(|fault| Finding {
+        is_fault: true,
+        nodes: vec![volume.hostname.clone()],
+        problem: fault.clone(),
+        fix: String::new(),
+    })
+}
+
+/// Returns one warning for all volumes that have neither a backup nor a schedule.
+fn without_backup(volumes: &[ClusterVolume]) -> Option<Finding> {
+    let volumes = || volumes.iter().filter(|it| it.lacks_backup);
+    let names = Vec::from_iter(volumes().map(|it| it.volume.name()));
+    let hosts = BTreeSet::from_iter(volumes().map(|it| it.hostname.clone()));
+    (!names.is_empty()).then(|| Finding {
+        is_fault: false,
+        nodes: hosts.into_iter().collect(),
+        problem: format!("these volumes have no backup: {}", names.join(", ")),
+        fix: "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' VOLUME`; this needs \
+              a repository: `swarm update --backup-repository ADDRESS --backup-secret SECRET`"
+            .to_owned(),
+    })
+}
+
 /// Adds a warning for the copies of volumes on a node that no task will use.
 fn stale_copies(facts: &NodeFacts, volumes: &[ClusterVolume], add: Add<'_>) {
     let Some(node) = &facts.node else { return };
     for copy in node.volumes.iter().filter(|it| is_stale_copy(volumes, node.id, &it.name, it.mark))
     {
         let (name, host) = (&copy.name, &facts.name);
-        let fix = format!("if you do not need its data: `swarm volume rm --node {host} {name}`");
+        let fix = format!(
+            "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
+        );
         add(false, format!("volume {name} is a stale copy, which no task uses"), &fix);
     }
 }

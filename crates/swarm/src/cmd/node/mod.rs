@@ -3,6 +3,7 @@
 mod inspect;
 mod lead;
 mod ls;
+mod move_volumes;
 mod ps;
 mod rm;
 mod role;

@@ -1,13 +1,14 @@
 //! `swarm node update [--availability ...] [--role ...] [--label-add K=V] [--label-rm K]
-//! [--allow SETTING,...] NODE`
+//! [--allow SETTING,...] [--move-volumes] NODE`
 //!
 //! Prints the node as it was typed.
 
 use std::collections::BTreeSet;
 
-use swarm_client::Client;
+use swarm_client::{Client, Consistency};
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 
+use super::move_volumes;
 use crate::cmd::edits;
 use crate::flags::grammar;
 use crate::output::Printer;
@@ -17,6 +18,9 @@ pub(crate) struct Update {
     /// Whether the node takes tasks: active, pause (no new tasks) or drain (no tasks at all)
     #[arg(long, value_name = "AVAILABILITY", value_parser = grammar::availability)]
     availability: Option<Availability>,
+    /// Move the node's volumes and their services to other nodes before the drain
+    #[arg(long)]
+    move_volumes: bool,
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE", value_parser = grammar::role)]
     role: Option<NodeRole>,
@@ -35,12 +39,22 @@ pub(crate) struct Update {
 }
 
 pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    if args.move_volumes {
+        let node = client.node(&args.node, Consistency::Linearizable).await?.value;
+        // Invalid flags must fail before the first move.
+        edited(&args, &node.spec)?;
+        move_volumes::run(node.id, &args.node, client, out).await?;
+    }
     let warnings = edits::node(&args.node, client, |spec| edited(&args, spec)).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
     Ok(out.line(&args.node)?)
 }
 
 fn edited(args: &Update, spec: &NodeSpec) -> anyhow::Result<NodeSpec> {
+    anyhow::ensure!(
+        !args.move_volumes || args.availability == Some(Availability::Drain),
+        "--move-volumes needs --availability drain"
+    );
     let mut spec = spec.clone();
     for key in &args.label_rm {
         let removed = spec.annotations.labels.remove(key);
@@ -96,6 +110,7 @@ mod tests {
     fn invalid_node_update_is_rejected() {
         for (flags, part) in [
             (["--availability", "off"], "--availability"),
+            (["--move-volumes", "--availability=pause"], "--availability drain"),
             (["--role", "leader"], "--role"),
             (["--label-rm", "none"], "none"),
             (["--label-add", "=x"], "--label-add"),

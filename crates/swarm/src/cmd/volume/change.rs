@@ -1,4 +1,4 @@
-//! `swarm volume adopt | reset | update`: change which copy of a volume its tasks use.
+//! `swarm volume adopt | reset | update`: change which copy of a volume its tasks use, or its labels.
 //!
 //! None of them deletes data. Each prints the managers' warnings and the name of the volume.
 
@@ -8,6 +8,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, VolumeId};
 
+use crate::flags::grammar;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -47,13 +48,35 @@ pub(crate) struct Reset {
 }
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Examples:
-  swarm volume update --scope per-node cache
-  swarm volume update --scope single uploads")]
+#[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
+#[command(after_help = "No task restarts.
+
+Labels:
+  swarm.backup.schedule    Cron line of the backups, such as '0 3 * * *'
+  swarm.backup.timezone    Time zone of that line, such as Europe/Berlin [default: UTC]
+  swarm.backup.keep        Backups to keep, or all [default: within=48h,daily=7,weekly=4]
+  swarm.backup.before      Shell command that runs in a task before each backup, such as a dump
+  swarm.backup.service     Service in whose task that command runs
+  swarm.backup.path        Only folder of the volume that is saved, without a pause
+  swarm.volume.standby     Interval of the standby copies on another node, such as 5m
+  swarm.volume.max-pause   Longest time for which tasks are frozen [default: 2s]
+  swarm.volume.rate-limit  Maximum rate of copies in bytes per second, such as 50m
+  swarm.volume.scope       single or per-node, in a compose file or a mount; here, use --scope
+
+Examples:
+  swarm volume update --label-add swarm.backup.schedule='0 3 * * *' pg
+  swarm volume update --label-rm swarm.volume.standby pg
+  swarm volume update --scope per-node cache")]
 pub(crate) struct Update {
     /// single (one copy; tasks run on its node) or per-node (each node has a copy of its own)
-    #[arg(long, value_name = "SCOPE", value_parser = scope)]
-    scope: VolumeScope,
+    #[arg(long, value_name = "SCOPE", value_parser = scope, group = "change")]
+    scope: Option<VolumeScope>,
+    /// Add or change a label
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = grammar::label, group = "change")]
+    label_add: Vec<(String, String)>,
+    /// Remove a label
+    #[arg(long, value_name = "KEY", group = "change")]
+    label_rm: Vec<String>,
     #[arg(value_name = "VOLUME")]
     volume: String,
 }
@@ -78,11 +101,23 @@ pub(super) async fn update(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let id = find(&args.volume, client).await?;
-    print(&args.volume, &client.set_volume_scope(id, args.scope).await?, out)
+    let mut warnings = Vec::new();
+    // Labels for backups need the scope `single`, so the order depends on the new scope.
+    if args.scope == Some(VolumeScope::Single) {
+        warnings.extend(client.set_volume_scope(id, VolumeScope::Single).await?);
+    }
+    if !args.label_add.is_empty() || !args.label_rm.is_empty() {
+        let set = args.label_add.iter().cloned().collect();
+        warnings.extend(client.update_volume_labels(id, set, args.label_rm.clone()).await?);
+    }
+    if args.scope == Some(VolumeScope::PerNode) {
+        warnings.extend(client.set_volume_scope(id, VolumeScope::PerNode).await?);
+    }
+    print(&args.volume, &warnings, out)
 }
 
 /// A host that has joined again is listed twice. Its present node has the copy.
-async fn holder(name: &str, client: &Client) -> Result<NodeId, ClientError> {
+pub(super) async fn holder(name: &str, client: &Client) -> Result<NodeId, ClientError> {
     let nodes = client.nodes(Consistency::Linearizable).await?.value;
     let is_meant =
         |it: &&Node| it.status.state == NodeState::Ready && it.description.hostname == name;
@@ -92,7 +127,7 @@ async fn holder(name: &str, client: &Client) -> Result<NodeId, ClientError> {
     }
 }
 
-async fn find(name: &str, client: &Client) -> anyhow::Result<VolumeId> {
+pub(super) async fn find(name: &str, client: &Client) -> anyhow::Result<VolumeId> {
     let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
     let found = volumes.iter().find(|it| it.volume.name() == name).map(|it| it.volume.id);
     let names = volumes.iter().map(|it| it.volume.name());
@@ -100,7 +135,7 @@ async fn find(name: &str, client: &Client) -> anyhow::Result<VolumeId> {
     found.context("look among the volumes that services mount or have mounted")
 }
 
-fn print(name: &str, warnings: &[String], out: &mut Printer) -> anyhow::Result<()> {
+pub(super) fn print(name: &str, warnings: &[String], out: &mut Printer) -> anyhow::Result<()> {
     warnings.iter().for_each(|warning| out.warn(warning));
     Ok(out.line(name)?)
 }

@@ -2,10 +2,14 @@
 //!
 //! Prints Docker's fields. On a manager, the field `Cluster` has the status of a tracked volume.
 
-use serde_json::{Value, json as object};
-use swarm_client::{Client, ClusterVolume, LocalVolume, is_stale_copy};
-use swarm_types::NodeId;
+use std::time::Duration;
 
+use serde_json::{Value, json as object};
+use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy};
+use swarm_types::NodeId;
+use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
+
+use super::report;
 use crate::output::Printer;
 use crate::view::json;
 use crate::view::volumes::{ClusterVolumes, state};
@@ -50,9 +54,18 @@ fn with_status(
     };
     let copy = |id: &NodeId| {
         let mark = cluster.node(*id).and_then(|node| node.volume(name)?.mark);
-        let is_stale = is_stale_copy(&cluster.volumes, *id, name, mark);
+        let is_stale = is_stale_copy(&cluster.volumes, *id, name, mark)
+            || copy_role(&cluster.volumes, *id, name, mark).is_some();
         object!({ "Node": cluster.host(*id), "NodeID": id.as_str(), "Stale": is_stale })
     };
+    let moved_from = |it: &MovedCopy| {
+        object!({
+            "Node": cluster.host(it.node),
+            "NodeID": it.node.as_str(),
+            "MovedAt": json::time(it.moved_at),
+        })
+    };
+    let activity = &volume.activity;
     let mut view = json::volume(local.unwrap_or(&elsewhere));
     view["Cluster"] = object!({
         "ID": volume.id.as_str(),
@@ -65,6 +78,56 @@ fn with_status(
         "Problem": tracked.problem,
         "Services": tracked.services,
         "Copies": tracked.copies.iter().map(copy).collect::<Vec<_>>(),
+        "Labels": volume.annotations.labels,
+        "Operation": volume.operation().map(|it| operation(cluster, it)),
+        "Outcomes": activity.outcomes.iter().map(outcome).collect::<Vec<_>>(),
+        "LastBackup": activity.last_backup.as_ref().map(|it| object!({
+            "Snapshot": it.snapshot,
+            "TakenAt": json::time(it.taken_at),
+            "Partial": it.is_partial,
+        })),
+        "Standby": activity.standby.as_ref().map(|it| object!({
+            "Node": cluster.host(it.node),
+            "NodeID": it.node.as_str(),
+            "Name": it.name,
+            "TakenAt": json::time(it.taken_at),
+        })),
+        "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
+        "Faults": tracked.faults,
     });
     view
+}
+
+fn operation(cluster: &ClusterVolumes, operation: &Operation) -> Value {
+    object!({
+        "ID": operation.id.as_str(),
+        "Kind": operation.kind.as_str(),
+        "Phase": report::phase(operation.phase),
+        "Node": cluster.host(operation.node),
+        "NodeID": operation.node.as_str(),
+        "Scheduled": operation.is_scheduled,
+        "StartedAt": json::time(operation.started_at),
+        "Progress": {
+            "Bytes": operation.progress.bytes,
+            "TotalBytes": operation.progress.total_bytes,
+            "Rate": operation.progress.rate,
+            "ExpectedPause": nanoseconds(operation.progress.expected_pause),
+        },
+    })
+}
+
+fn outcome(outcome: &OperationOutcome) -> Value {
+    object!({
+        "ID": outcome.id.as_str(),
+        "Kind": outcome.kind.as_str(),
+        "EndedAt": json::time(outcome.ended_at),
+        "Error": outcome.error,
+        "Warning": outcome.warning,
+        "Pause": nanoseconds(outcome.pause),
+    })
+}
+
+/// Docker's unit for durations in JSON.
+fn nanoseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use futures::{StreamExt, stream};
-use swarm_client::{Client, ClusterVolume, Consistency, LocalVolume, Sizes, is_stale_copy};
-use swarm_types::NodeId;
-use swarm_types::object::node::NodeState;
+use swarm_client::{
+    Client, ClusterVolume, Consistency, CopyRole, LocalVolume, Sizes, copy_role, is_stale_copy,
+};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
 use swarm_types::text::{decimal_size, natural_cmp};
+use swarm_types::{NodeId, Timestamp, Volume};
 
 use crate::output::{List, ListKind, Printer, Row};
+use crate::view::ago;
 use crate::view::filter::FilterArgs;
 use crate::view::volumes::{ClusterVolumes, state};
 
@@ -30,6 +33,7 @@ const LOCAL: ListKind = ListKind {
         ("Node", "NODE"),
         ("Size", "SIZE"),
         ("Services", "SERVICES"),
+        ("Backup", "BACKUP"),
         ("Links", "LINKS"),
         ("Labels", "LABELS"),
     ],
@@ -38,7 +42,7 @@ const LOCAL: ListKind = ListKind {
     config_key: "volumesFormat",
 };
 const CLUSTER: ListKind = ListKind {
-    table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}",
+    table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.Backup}}",
     ..LOCAL
 };
 
@@ -50,7 +54,7 @@ const CLUSTER: ListKind = ListKind {
 pub(crate) struct Ls {
     #[command(flatten)]
     filter: FilterArgs,
-    /// List the volumes of this node, with stale copies; `self` is this one
+    /// List the volumes of this node, with stale and standby copies; `self` is this one
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
@@ -63,6 +67,8 @@ struct Entry {
     state: &'static str,
     node: String,
     services: Vec<String>,
+    /// Age of the last backup; `None` if the volume cannot have one.
+    backup: Option<String>,
 }
 
 /// The volumes of the nodes that have answered.
@@ -101,10 +107,9 @@ async fn listings(
     sizes: Sizes,
     client: &Client,
 ) -> anyhow::Result<Listings> {
-    let is_ready = |id| cluster.node(id).is_some_and(|it| it.status.state == NodeState::Ready);
     let others = cluster.volumes.iter().flat_map(holders).copied();
     let others: BTreeSet<NodeId> =
-        others.filter(|id| *id != cluster.here && is_ready(*id)).collect();
+        others.filter(|id| *id != cluster.here && cluster.is_ready(*id)).collect();
     let ask = |node| async move { Some((node, client.volumes_of(node, sizes).await.ok()?)) };
     let others = stream::iter(others).map(ask).buffer_unordered(PARALLEL_NODES).collect::<Vec<_>>();
     let (own, others) = tokio::join!(client.volumes_of(cluster.here, sizes), others);
@@ -129,7 +134,9 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
     let copies = || holders.iter().filter_map(on);
     let size: Option<u64> = holders.iter().map(|node| on(node)?.size).sum();
     let mut labels = tracked.volume.annotations.labels.clone();
-    labels.extend(copies().flat_map(|copy| copy.labels.clone()));
+    // A copy keeps the options that it was created with; the managers have the present ones.
+    let own_labels = copies().flat_map(|copy| copy.labels.clone());
+    labels.extend(own_labels.filter(|(key, _)| !is_volume_option(key) || key == SCOPE_LABEL));
     let volume = LocalVolume {
         name: name.to_owned(),
         driver: "local".to_owned(),
@@ -145,18 +152,34 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         state: state(tracked.state),
         node: tracked.node.map_or_else(|| cluster.hosts(holders), |_| tracked.hostname.clone()),
         services: tracked.services.clone(),
+        backup: backup_age(&tracked.volume, Timestamp::now()),
     }
+}
+
+fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
+    let last = volume.activity.last_backup.as_ref();
+    let age = last.map_or_else(|| "never".to_owned(), |it| ago(it.taken_at, now));
+    Some(age).filter(|_| volume.scope == VolumeScope::Single)
 }
 
 /// A volume of one node.
 fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
     let is_stale = is_stale_copy(&cluster.volumes, node, &volume.name, volume.mark);
     let tracked = cluster.volume(&volume.name);
-    let used = tracked.filter(|_| !is_stale);
+    let role = copy_role(&cluster.volumes, node, &volume.name, volume.mark);
+    let used = tracked.filter(|_| !is_stale && role.is_none());
+    let state = match role {
+        Some(CopyRole::Moved) => "moved",
+        Some(CopyRole::Standby) => "standby",
+        Some(CopyRole::Incoming) => "incoming",
+        None if is_stale => "stale",
+        None => used.map_or("untracked", |it| state(it.state)),
+    };
     Entry {
         volume,
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
-        state: if is_stale { "stale" } else { used.map_or("untracked", |it| state(it.state)) },
+        state,
+        backup: used.and_then(|it| backup_age(&it.volume, Timestamp::now())),
         node: cluster.host(node),
         services: used.map(|it| it.services.clone()).unwrap_or_default(),
     }
@@ -168,7 +191,7 @@ fn local(volume: LocalVolume) -> Entry {
 
 fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
     entries.sort_by(|a, b| natural_cmp(&a.volume.name, &b.volume.name));
-    let row = |Entry { volume, scope, state, node, services }| {
+    let row = |Entry { volume, scope, state, node, services, backup }| {
         let row = Row::new([
             ("Driver", volume.driver),
             ("Name", volume.name),
@@ -178,6 +201,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
             ("Node", node),
             ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
             ("Services", services.join(", ")),
+            ("Backup", backup.unwrap_or_else(|| "-".to_owned())),
             ("Links", volume.containers.to_string()),
         ]);
         row.labels(&volume.labels)
@@ -187,12 +211,15 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::object::volume_operation::StandbyCopy;
+
     use super::*;
     use crate::output::tests::render_list;
     use crate::view::json;
     use crate::view::volumes::tests::cluster;
 
-    const COLUMNS: &str = "{{.Name}} {{.Scope}} {{.State}} {{.Node}} {{.Size}} {{.Services}}";
+    const COLUMNS: &str =
+        "{{.Name}} {{.Scope}} {{.State}} {{.Node}} {{.Size}} {{.Services}} {{.Backup}}";
 
     fn volume(name: &str) -> LocalVolume {
         LocalVolume {
@@ -224,8 +251,23 @@ mod tests {
 
         assert_eq!(
             render_list(&list, COLUMNS),
-            "own local untracked m1 N/A \npg single ready w1 N/A db\n"
+            "own local untracked m1 N/A  -\npg single ready w1 N/A db never\n"
         );
+    }
+
+    #[test]
+    fn recorded_standby_copy_is_not_stale() {
+        let mut cluster = cluster();
+        let (node, mark) = (cluster.nodes[2].id, cluster.nodes[2].volumes[0].mark);
+        let (name, spare) = ("pg.standby-b".to_owned(), "pg.standby-a".to_owned());
+        let standby = StandbyCopy { node, name, spare, taken_at: Timestamp::default() };
+        cluster.volumes[0].volume.activity.standby = Some(standby);
+
+        let states = ["pg.standby-b", "pg.standby-a", "pg.standby-0"]
+            .map(|name| copy(&cluster, node, LocalVolume { mark, ..volume(name) }).state);
+
+        assert_eq!(states, ["standby", "standby", "stale"]);
+        assert!(!is_stale_copy(&cluster.volumes, node, "pg.standby-b", mark));
     }
 
     #[test]

@@ -262,6 +262,19 @@ fn volume_problem_is_a_fault_only_while_a_service_mounts_the_volume() {
 }
 
 #[test]
+fn failed_backup_is_a_fault_and_missing_backup_a_warning() {
+    let mut facts = healthy();
+    facts.volumes = crate::view::volumes::tests::cluster().volumes;
+    let fault = "the backup of volume pg failed 2 hours ago: Fatal: wrong password; exit code 12";
+    (facts.volumes[0].faults, facts.volumes[0].lacks_backup) = (vec![fault.to_owned()], true);
+
+    let found = findings(&facts);
+
+    let found: Vec<_> = found.iter().map(|it| (it.is_fault, it.problem.as_str())).collect();
+    assert_eq!(found, [(true, fault), (false, "these volumes have no backup: pg")]);
+}
+
+#[test]
 fn stale_copy_is_a_warning() {
     let (mut facts, cluster) = (healthy(), crate::view::volumes::tests::cluster());
     for (facts, node) in facts.nodes.iter_mut().zip(cluster.nodes) {

@@ -1,0 +1,96 @@
+//! Reads the swarm's backup from the backup repository.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::{Context, bail};
+use swarm_client::{Client, Consistency};
+use swarm_crypto::backup::FILE_IN_REPOSITORY;
+use swarm_transfer::restic::{Root, Snapshot, select};
+use swarm_types::Sensitive;
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
+use swarm_types::spec::secret::SecretSpec;
+use swarm_types::text::human_duration;
+use tempfile::NamedTempFile;
+
+use crate::output::Printer;
+
+/// Number of snapshots that an error offers.
+const MAX_LISTED: usize = 20;
+
+/// The address and the env file that the user gave.
+pub(super) struct Source {
+    address: String,
+    env_file: Sensitive,
+    root: Root,
+}
+
+impl Source {
+    pub(super) fn open(address: &str, env_file: &Path) -> anyhow::Result<Self> {
+        let content = std::fs::read(env_file).map(Sensitive::new);
+        let env_file = content.with_context(|| format!("read {}", env_file.display()))?;
+        let root = Root::parse(address, env_file.expose())?;
+        Ok(Self { address: address.to_owned(), env_file, root })
+    }
+
+    pub(super) const fn root(&self) -> &Root {
+        &self.root
+    }
+
+    /// Returns the sealed backup in a file without a name, and a description for messages.
+    pub(super) async fn download(
+        &self,
+        wanted: Option<&str>,
+        out: &mut Printer,
+    ) -> anyhow::Result<(File, String)> {
+        let repository = self.root.cluster();
+        let snapshots = repository.snapshots().await?;
+        if snapshots.is_empty() {
+            bail!("no backup of a swarm in {}: check the address", self.address);
+        }
+        let Ok(snapshot) = select(&snapshots, wanted) else {
+            let newest = snapshots.iter().rev().take(MAX_LISTED).map(describe);
+            let newest = Vec::from_iter(newest).join("\n  ");
+            bail!("--snapshot matches no single backup: choose one of these:\n  {newest}");
+        };
+        let name = describe(snapshot);
+        out.note(format_args!("Restoring the swarm from {name}."));
+        let file =
+            NamedTempFile::with_prefix("swarm-backup-").context("create a temporary file")?;
+        repository.load_file(&snapshot.id, FILE_IN_REPOSITORY, file.path()).await?;
+        Ok((file.into_file(), name))
+    }
+
+    /// Gives the restored swarm this address and env file. The repository may have been copied to
+    /// another place since the backup, and the keys of the storage may have been replaced.
+    pub(super) async fn store_settings(&self, client: &Client) -> anyhow::Result<()> {
+        let stored = client.cluster().await?.spec.backup;
+        let stored = stored.context("the restored swarm has no backup repository")?;
+        let has_moved = stored.repository != self.address;
+        if has_moved {
+            // Managers would try the new secret at the old address.
+            set_backup(client, None).await?;
+        }
+        let secret = client.secret(&stored.secret, Consistency::Linearizable).await?.value;
+        let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec };
+        client.rotate_secret(secret.id, Some(&spec), false).await?;
+        if has_moved {
+            let config = BackupConfig { repository: self.address.clone(), ..stored };
+            set_backup(client, Some(config)).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn set_backup(client: &Client, backup: Option<BackupConfig>) -> anyhow::Result<()> {
+    let cluster = client.cluster().await?;
+    client.update_cluster(&cluster, &ClusterSpec { backup, ..cluster.spec.clone() }).await?;
+    Ok(())
+}
+
+/// For example "snapshot 4f1c9a02, taken 2 hours ago".
+pub(super) fn describe(snapshot: &Snapshot) -> String {
+    let age = SystemTime::now().duration_since(snapshot.time).unwrap_or_default();
+    format!("snapshot {:.8}, taken {} ago", snapshot.id, human_duration(age).to_lowercase())
+}

@@ -1,0 +1,101 @@
+//! `swarm update --backup-repository ADDRESS --backup-secret SECRET`
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use swarm_client::Client;
+use swarm_types::spec::cluster::BackupConfig;
+
+use crate::output::Printer;
+
+/// How long the command waits for the first backup of the cluster.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(clap::Args, Debug)]
+pub(super) struct BackupFlags {
+    /// Address for the backups of the swarm and its volumes, as restic takes it; "" turns backups off
+    #[arg(long, value_name = "ADDRESS")]
+    backup_repository: Option<String>,
+    /// Secret with the password of the repository and the keys of the storage, as lines KEY=VALUE
+    #[arg(long, value_name = "SECRET")]
+    backup_secret: Option<String>,
+}
+
+impl BackupFlags {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.backup_repository.is_none() && self.backup_secret.is_none()
+    }
+
+    /// Returns the settings after the flags.
+    pub(super) fn apply(&self, old: Option<BackupConfig>) -> anyhow::Result<Option<BackupConfig>> {
+        if self.backup_repository.as_deref() == Some("") {
+            ensure!(
+                self.backup_secret.is_none(),
+                "conflicting options: an empty --backup-repository turns backups off; give an \
+                 address, or leave out --backup-secret"
+            );
+            return Ok(None);
+        }
+        let (repository, secret) = old.map(|old| (old.repository, old.secret)).unzip();
+        match (self.backup_repository.clone().or(repository), self.backup_secret.clone().or(secret))
+        {
+            (Some(repository), Some(secret)) => Ok(Some(BackupConfig { repository, secret })),
+            (None, None) => Ok(None),
+            _ => bail!("backups are not set up: pass both --backup-repository and --backup-secret"),
+        }
+    }
+}
+
+/// Says what a restore needs, and waits for the first backup with the new settings.
+pub(super) async fn report_setup(
+    config: &BackupConfig,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    out.line("\nA restore needs three things. Keep them outside the swarm:\n")?;
+    out.line(format_args!("    the address     {}", config.repository))?;
+    out.line(format_args!("    the env file    the content of secret {}", config.secret))?;
+    out.line("    the backup key  save it now: swarm backup-key backup.key\n")?;
+    let saved = tokio::time::timeout(BACKUP_TIMEOUT, first_backup(client)).await;
+    let snapshot =
+        saved.context("the first backup has not ended: `swarm info` shows its result")?;
+    let snapshot = snapshot.context("the settings are stored, but no backup was saved")?;
+    Ok(out.line(format_args!("Saved the swarm as snapshot {snapshot:.8}."))?)
+}
+
+async fn first_backup(client: &Client) -> anyhow::Result<String> {
+    loop {
+        let backup = client.cluster().await?.backup.context("backups were turned off")?;
+        if backup.has_current_keys {
+            return Ok(backup.snapshot);
+        }
+        ensure!(backup.faults.is_empty(), backup.faults.join("\n"));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(repository: &str, secret: &str) -> BackupConfig {
+        BackupConfig { repository: repository.into(), secret: secret.into() }
+    }
+
+    #[test]
+    fn one_flag_changes_its_setting_but_cannot_set_up() {
+        let flags = |repository: Option<&str>, secret: Option<&str>| BackupFlags {
+            backup_repository: repository.map(Into::into),
+            backup_secret: secret.map(Into::into),
+        };
+        let old = || Some(config("/a", "x"));
+
+        assert_eq!(flags(None, None).apply(old()).unwrap(), old());
+        assert_eq!(flags(Some("/b"), None).apply(old()).unwrap(), Some(config("/b", "x")));
+        assert_eq!(flags(None, Some("y")).apply(old()).unwrap(), Some(config("/a", "y")));
+        assert_eq!(flags(Some(""), None).apply(old()).unwrap(), None);
+        assert!(flags(Some(""), Some("y")).apply(old()).is_err());
+        assert!(flags(Some("/b"), None).apply(None).is_err());
+    }
+}

@@ -1,0 +1,272 @@
+//! `swarm volume move | backup | failover | cancel`, and the code that starts and follows any operation.
+//!
+//! Progress goes to stderr, and the result to stdout. After a switch to another copy, the command also
+//! waits until the services of the volume run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use swarm_client::{
+    Awaited, Client, ClusterVolume, Consistency, EndedOperation, Progress, StartedOperation,
+    VolumeOperation, WaitOutcome,
+};
+use swarm_types::Service;
+use swarm_types::object::volume_operation::{Operation, OperationKind};
+use swarm_types::text::format_duration;
+use tokio::sync::Notify;
+
+use super::change::{find, holder, print};
+use super::report::{self, Meter};
+use crate::cmd::waiting;
+use crate::output::{Exit, Printer};
+
+/// How long a service may take to run on the new copy.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Exit code after Ctrl-C. It equals that of a program which SIGINT ended.
+const INTERRUPTED: u8 = 130;
+
+#[derive(clap::Args, Debug, Clone, Copy, Default)]
+pub(super) struct Wait {
+    /// Return as soon as the managers have accepted the operation
+    #[arg(long, short)]
+    detach: bool,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "The services run during the first copy, and stop for the last changes.
+Volumes that a task mounts together move together. The old copy stays for 7 days.
+
+Examples:
+  swarm volume move pg w2
+  swarm volume move --detach pg")]
+pub(crate) struct Move {
+    #[command(flatten)]
+    wait: Wait,
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+    /// Node that gets the volume; `self` is this one [default: the managers choose]
+    #[arg(value_name = "NODE")]
+    node: Option<String>,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Volumes that a task mounts together are saved at the same moment.
+
+Examples:
+  swarm volume backup pg
+  swarm volume update --label-add swarm.backup.schedule='0 3 * * *' pg")]
+pub(crate) struct Backup {
+    #[command(flatten)]
+    wait: Wait,
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Writes after the standby copy was taken are only in the old copy, which stays.
+
+Examples:
+  swarm volume failover pg
+  swarm volume failover --force pg"
+)]
+pub(crate) struct Failover {
+    /// Go on although a task on a node that is down may still write to the old copy
+    #[arg(long, short)]
+    force: bool,
+    #[command(flatten)]
+    wait: Wait,
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "The volume stays on its node with its data.
+
+Examples:
+  swarm volume cancel pg")]
+pub(crate) struct Cancel {
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+}
+
+pub(super) async fn move_to(args: &Move, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let mut wanted = VolumeOperation::new(OperationKind::Move, &args.volume);
+    if let Some(name) = &args.node {
+        wanted.node = Some(holder(name, client).await?);
+    }
+    args.wait.run(client, &wanted, out).await
+}
+
+pub(super) async fn backup(
+    args: &Backup,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    args.wait.run(client, &VolumeOperation::new(OperationKind::Backup, &args.volume), out).await
+}
+
+pub(super) async fn failover(
+    args: &Failover,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let wanted = VolumeOperation::new(OperationKind::Failover, &args.volume);
+    args.wait.run(client, &VolumeOperation { force: args.force, ..wanted }, out).await
+}
+
+pub(super) async fn cancel(
+    args: &Cancel,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let id = find(&args.volume, client).await?;
+    print(&args.volume, &client.cancel_volume_operation(id).await?, out)
+}
+
+/// Starts an operation, follows it, and prints its result.
+pub(crate) async fn run(
+    client: &Client,
+    wanted: &VolumeOperation,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    Wait::default().run(client, wanted, out).await
+}
+
+impl Wait {
+    pub(super) async fn run(
+        self,
+        client: &Client,
+        wanted: &VolumeOperation,
+        out: &mut Printer,
+    ) -> anyhow::Result<()> {
+        let before = client.cluster_volumes(Consistency::Linearizable).await?.value;
+        let started = client.start_volume_operation(wanted).await?;
+        self.finish(client, wanted, &started, &before, out).await
+    }
+
+    /// Follows an operation that has started, unless `--detach` is given. `before` are the volumes
+    /// before its start.
+    pub(super) async fn finish(
+        self,
+        client: &Client,
+        wanted: &VolumeOperation,
+        started: &StartedOperation,
+        before: &[ClusterVolume],
+        out: &mut Printer,
+    ) -> anyhow::Result<()> {
+        started.warnings.iter().for_each(|warning| out.warn(warning));
+        if self.detach {
+            let (what, name) = (report::subject(wanted), &wanted.volume);
+            let line = format!("{what} started: `swarm volume inspect {name}` shows its progress");
+            return Ok(out.line(line)?);
+        }
+        let ended = follow(client, wanted, started, out).await?;
+        let old_host = report::old_host(wanted, before);
+        report::success(wanted, &ended, old_host.as_deref())
+            .iter()
+            .try_for_each(|it| out.line(it))?;
+        if !ended.outcome.warning.is_empty() {
+            let what = report::subject(wanted);
+            out.warn(format_args!("the {what} succeeded, but {}", ended.outcome.warning));
+        }
+        tokio::select! {
+            result = wait_for_services(client, &ended, out) => result,
+            _ = tokio::signal::ctrl_c() => {
+                Err(interrupted("the services still start: see `swarm service ls`".to_owned()))
+            }
+        }
+    }
+}
+
+pub(super) fn interrupted(why: String) -> anyhow::Error {
+    Exit { code: INTERRUPTED, why }.into()
+}
+
+/// Shows the progress until the operation has ended. Fails if the operation has failed.
+pub(crate) async fn follow(
+    client: &Client,
+    wanted: &VolumeOperation,
+    started: &StartedOperation,
+    out: &mut Printer,
+) -> anyhow::Result<EndedOperation> {
+    let (what, name) = (report::subject(wanted), &wanted.volume);
+    let goes_on = format!(
+        "the {what} goes on: `swarm volume inspect {name}` shows its progress, and `swarm volume \
+         cancel {name}` ends it"
+    );
+    let (mut meter, mut phase) = (Meter::default(), None);
+    let show = |operation: &Operation| {
+        if phase.replace(operation.phase) != Some(operation.phase) {
+            meter = Meter::default();
+        }
+        meter.show(format!("{what}: {}", report::progress(operation)), out);
+    };
+    let ended = tokio::select! {
+        ended = client.follow_volume_operation(started.id, show) => ended,
+        _ = tokio::signal::ctrl_c() => return Err(interrupted(goes_on)),
+    };
+    let ended = ended.with_context(|| format!("cannot follow the {what}, which may go on"))?;
+    let Some(ended) = ended else {
+        bail!(
+            "the result of the {what} is unknown: the volume was removed, or a later operation has \
+             ended; see `swarm volume inspect {name}`"
+        );
+    };
+    if !ended.outcome.error.is_empty() {
+        bail!(report::failure(wanted, &ended));
+    }
+    Ok(ended)
+}
+
+/// After a switch, waits for the services of the group. Skips a service that lacks another volume.
+async fn wait_for_services(
+    client: &Client,
+    ended: &EndedOperation,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let names: BTreeSet<&String> = ended.group().flat_map(|it| &it.services).collect();
+    for name in names.into_iter().filter(|_| ended.outcome.kind.switches_copy()) {
+        let blocks = |it: &&ClusterVolume| it.services.contains(name) && !it.problem.is_empty();
+        if let Some(volume) = ended.volumes.iter().find(blocks) {
+            out.warn(format_args!("service {name} waits: {}", volume.problem));
+            continue;
+        }
+        let service = client.service(name, Consistency::Linearizable).await?.value;
+        if !service.spec.mode.is_job() {
+            wait_until_running(client, &service, out).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Does not wait for the monitor period, because the spec has not changed.
+async fn wait_until_running(
+    client: &Client,
+    service: &Service,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let (name, all_run, mut last) = (&service.spec.annotations.name, Notify::new(), None);
+    let show = |progress: &Progress| {
+        let Progress { running, wanted, .. } = progress;
+        out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);
+        if running >= wanted {
+            all_run.notify_one();
+        }
+        last = Some(progress.clone());
+    };
+    let awaited = Awaited { service, ends: false, needs_update: false };
+    let outcome = tokio::select! {
+        outcome = client.wait_converged(awaited, show) => outcome?,
+        () = all_run.notified() => WaitOutcome::Converged,
+        () = tokio::time::sleep(START_TIMEOUT) => {
+            let after = format_duration(START_TIMEOUT);
+            return Err(waiting::late(name, &after, last.as_ref(), client).await);
+        }
+    };
+    match outcome {
+        WaitOutcome::Converged => Ok(()),
+        WaitOutcome::Failed { why, task } => Err(waiting::failed(name, &why, task, client).await),
+    }
+}

@@ -1,0 +1,179 @@
+//! The progress and the result of an operation on a volume, as text.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use swarm_client::{ClusterVolume, EndedOperation, VolumeOperation};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, OperationProgress,
+};
+use swarm_types::text::{decimal_size, format_duration, short_id};
+
+use crate::output::Printer;
+
+/// Time between two lines of progress on a terminal.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two lines of progress on other outputs, which keep every line.
+const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Limits how often progress is shown.
+#[derive(Default)]
+pub(super) struct Meter {
+    last_shown: Option<Instant>,
+}
+
+impl Meter {
+    pub(super) fn show(&mut self, line: String, out: &mut Printer) {
+        let interval = out.terminal().map_or(PLAIN_INTERVAL, |_| TERMINAL_INTERVAL);
+        if self.last_shown.is_none_or(|at| at.elapsed() >= interval) {
+            self.last_shown = Some(Instant::now());
+            out.progress(vec![line]);
+        }
+    }
+}
+
+/// Such as `move of volume pg`.
+pub(super) fn subject(wanted: &VolumeOperation) -> String {
+    format!("{} of volume {}", wanted.kind.as_str(), wanted.volume)
+}
+
+pub(super) const fn phase(phase: OperationPhase) -> &'static str {
+    match phase {
+        OperationPhase::Copying => "copying",
+        OperationPhase::Stopping => "stopping",
+        OperationPhase::Finishing => "finishing",
+    }
+}
+
+pub(super) fn progress(operation: &Operation) -> String {
+    match operation.phase {
+        OperationPhase::Copying => copied(operation.progress),
+        OperationPhase::Stopping => "stopping the tasks".to_owned(),
+        OperationPhase::Finishing => "copying the last changes".to_owned(),
+    }
+}
+
+fn copied(progress: OperationProgress) -> String {
+    let OperationProgress { bytes, total_bytes, rate, expected_pause } = progress;
+    let amount = match (bytes, total_bytes) {
+        (0, 0) => "copying".to_owned(),
+        (_, 0) => decimal_size(bytes),
+        _ => format!("{} of {}", decimal_size(bytes), decimal_size(total_bytes)),
+    };
+    let rate = (rate > 0).then(|| format!("{}/s", decimal_size(rate)));
+    let pause =
+        (!expected_pause.is_zero()).then(|| format!("expected pause {}", rounded(expected_pause)));
+    Vec::from_iter([Some(amount), rate, pause].into_iter().flatten()).join(", ")
+}
+
+/// Rounds up to 10 ms.
+fn rounded(pause: Duration) -> String {
+    let millis = u64::try_from(pause.as_micros().div_ceil(10_000) * 10).unwrap_or(u64::MAX);
+    format_duration(Duration::from_millis(millis))
+}
+
+pub(super) fn failure(wanted: &VolumeOperation, ended: &EndedOperation) -> String {
+    let text = format!("{} failed: {}", subject(wanted), ended.outcome.error);
+    let Some(first) = ended.group().next().filter(|_| wanted.kind == OperationKind::Move) else {
+        return text;
+    };
+    let services = BTreeSet::from_iter(ended.group().flat_map(|it| it.services.iter().cloned()));
+    let stays = match &Vec::from_iter(services)[..] {
+        [] => format!("volume {} stays on {} with its data", wanted.volume, first.hostname),
+        [one] => format!("service {one} stays on {} with its data", first.hostname),
+        all => format!("services {} stay on {} with their data", all.join(", "), first.hostname),
+    };
+    format!("{text}\n{stays}")
+}
+
+/// One line for each volume of the group, then the pause and the old copy.
+pub(super) fn success(
+    wanted: &VolumeOperation,
+    ended: &EndedOperation,
+    old_host: Option<&str>,
+) -> Vec<String> {
+    use OperationKind::{Backup, RestoreAs};
+    let place =
+        |it: &ClusterVolume| format!("volume {} is now on {}", it.volume.name(), it.hostname);
+    let saved = |it: &ClusterVolume| {
+        let snapshot = it.volume.activity.last_backup.as_ref().map_or("", |it| &it.snapshot);
+        format!("volume {} is saved as snapshot {}", it.volume.name(), short_id(snapshot))
+    };
+    let is_new = |it: &&ClusterVolume| it.volume.name() == wanted.new_volume;
+    let mut lines: Vec<String> = match wanted.kind {
+        Backup => ended.group().map(saved).collect(),
+        RestoreAs => ended.volumes.iter().filter(is_new).map(place).collect(),
+        _ => ended.group().map(place).collect(),
+    };
+    if !ended.outcome.pause.is_zero() && ended.group().any(|it| !it.services.is_empty()) {
+        lines.push(format!("pause: {}", rounded(ended.outcome.pause)));
+    }
+    lines.extend(old_host.map(|host| {
+        format!(
+            "the old copy stays on {host} until you remove it: see `swarm volume ls --node {host}`"
+        )
+    }));
+    lines
+}
+
+/// The host whose copy the operation replaces and keeps. `volumes` are those before its start.
+pub(super) fn old_host(wanted: &VolumeOperation, volumes: &[ClusterVolume]) -> Option<String> {
+    use OperationKind::{Failover, Import, Restore};
+    let volume = volumes.iter().find(|it| it.volume.name() == wanted.volume)?;
+    let has_copy = volume.node.is_some_and(|node| volume.copies.contains(&node));
+    let is_replaced = matches!(wanted.kind, Restore | Import | Failover);
+    (has_copy && is_replaced).then(|| volume.hostname.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::object::volume_operation::OperationOutcome;
+    use swarm_types::{OperationId, Timestamp};
+
+    use super::*;
+    use crate::view::volumes::tests::cluster;
+
+    fn ended(kind: OperationKind, error: &str) -> (VolumeOperation, EndedOperation) {
+        let outcome = OperationOutcome {
+            id: OperationId::MIN,
+            kind,
+            ended_at: Timestamp::default(),
+            error: error.to_owned(),
+            warning: String::new(),
+            pause: Duration::from_micros(1_234_567),
+        };
+        let mut volumes = cluster().volumes;
+        volumes[0].volume.activity.outcomes.push(outcome.clone());
+        (VolumeOperation::new(kind, "pg"), EndedOperation { outcome, volumes })
+    }
+
+    #[test]
+    fn progress_with_unknown_numbers_leaves_them_out() {
+        let (bytes, expected_pause) = (1_500_000, Duration::from_millis(1500));
+        let all = OperationProgress { bytes, total_bytes: 3_000_000, rate: 2_000, expected_pause };
+
+        assert_eq!(copied(OperationProgress::default()), "copying");
+        assert_eq!(copied(OperationProgress { bytes, ..OperationProgress::default() }), "1.5MB");
+        assert_eq!(copied(all), "1.5MB of 3MB, 2kB/s, expected pause 1.5s");
+    }
+
+    #[test]
+    fn failed_move_names_the_node_of_the_service() {
+        let (wanted, ended) = ended(OperationKind::Move, "node w2 is down");
+
+        assert_eq!(
+            failure(&wanted, &ended),
+            "move of volume pg failed: node w2 is down\nservice db stays on w1 with its data"
+        );
+    }
+
+    #[test]
+    fn successful_failover_names_node_pause_and_old_copy() {
+        let (wanted, ended) = ended(OperationKind::Failover, "");
+
+        let lines = success(&wanted, &ended, old_host(&wanted, &ended.volumes).as_deref());
+
+        assert_eq!(lines[..2], ["volume pg is now on w1", "pause: 1.24s"]);
+        assert!(lines[2].starts_with("the old copy stays on w1"), "{lines:?}");
+    }
+}
