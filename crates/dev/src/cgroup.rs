@@ -107,11 +107,22 @@ impl Cgroups {
     pub(crate) fn end(&self, group: &str) -> Result<(), DevError> {
         until(&format!("the end of every process in cgroup {group}"), KILL_TIMEOUT, || {
             signal_all(&members(&self.followed.join(group)), Signal::SIGKILL);
+            self.all.iter().for_each(|root| thaw(&root.join(group)));
             let left: Vec<PathBuf> =
                 self.all.iter().map(|root| root.join(group)).filter(|dir| !gone(dir)).collect();
             let pids = || left.iter().flat_map(|dir| members(dir)).collect::<Vec<_>>();
             Ok(if left.is_empty() { Ok(()) } else { Err(format!("{left:?}, pids {:?}", pids())) })
         })
+    }
+}
+
+/// Thaws a group of version 1 and its subgroups. A process that is frozen there ignores SIGKILL.
+fn thaw(dir: &Path) {
+    let state = dir.join("freezer.state");
+    if state.exists() {
+        // The group may have been removed.
+        let _ = fs::write(state, "THAWED");
+        below(dir).iter().for_each(|dir| thaw(dir));
     }
 }
 
