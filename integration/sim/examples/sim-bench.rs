@@ -20,8 +20,16 @@ fn main() -> ExitCode {
     let (mut steps, mut failed) = (0, 0);
     for seed in first..first + seeds {
         let even = managers == 0 && seed % 2 == 1;
-        let scenario =
-            Scenario { seed, managers, nodes: 4, steps: 250, churn: true, api: false, even };
+        let scenario = Scenario {
+            seed,
+            managers,
+            nodes: 4,
+            steps: 250,
+            churn: true,
+            api: false,
+            even,
+            volumes: false,
+        };
         match catch_unwind(|| scenario.play()) {
             Ok(played) => steps += played,
             Err(_) => {

@@ -9,7 +9,7 @@ use swarm_manager::pure::update_service;
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
-use swarm_types::spec::cluster::ClusterSpec;
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::spec::node::{Availability, NodeSpec};
 use swarm_types::spec::service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, Protocol, PublishMode, ServiceMode,
@@ -35,6 +35,12 @@ const PORT: u16 = 80;
 
 /// Kinds of services there are.
 pub(crate) const KINDS: u64 = 12;
+/// The kind without special settings.
+pub(crate) const PLAIN: u64 = 0;
+/// The kind whose updates start the new task first.
+pub(crate) const STARTS_FIRST: u64 = 7;
+/// The kind whose failed updates are rolled back.
+pub(crate) const ROLLS_BACK: u64 = 8;
 
 /// The simulated cluster.
 pub struct Cluster {
@@ -44,6 +50,8 @@ pub struct Cluster {
     pub(crate) ids: IdSource,
     /// Whether users update services by way of the control API, which keeps the spec to return to.
     pub(crate) has_api: bool,
+    /// Whether services mount volumes, and nodes have a port for peers.
+    pub(crate) has_volumes: bool,
     /// Committed entries, from the first one.
     pub(crate) log: Vec<Logged>,
 }
@@ -60,7 +68,8 @@ impl Cluster {
     pub fn new(nodes: usize) -> Self {
         let (state, ids) = (State::new(), IdSource::seeded(1));
         let now = Timestamp(1_000_000_000_000_000_000);
-        let mut cluster = Self { state, now, ids, has_api: false, log: Vec::new() };
+        let mut cluster =
+            Self { state, now, ids, has_api: false, has_volumes: false, log: Vec::new() };
         for number in 0..nodes {
             let node = cluster.fresh(number);
             let id = node.id;
@@ -73,10 +82,23 @@ impl Cluster {
 
     /// The settings of a cluster that moves tasks to nodes with fewer tasks.
     pub(crate) fn moving_tasks(&mut self) -> Change {
+        self.create(ClusterSpec { rebalance: MOVES_AT_ONCE, ..ClusterSpec::default() })
+    }
+
+    /// Gives the cluster a backup repository, and later sessions a port for peers.
+    pub(crate) fn allow_volumes(&mut self) {
+        self.has_volumes = true;
+        let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
+        let create = self.create(ClusterSpec { backup, ..ClusterSpec::default() });
+        let group = self.group(create);
+        self.apply(vec![group]);
+    }
+
+    fn create(&mut self, spec: ClusterSpec) -> Change {
         Change::CreateCluster(Box::new(swarm_types::Cluster {
             id: self.ids.draw(),
             meta: Meta::default(),
-            spec: ClusterSpec { rebalance: MOVES_AT_ONCE, ..ClusterSpec::default() },
+            spec,
             root_ca: RootCa::default(),
             epoch: 1,
             level: LEVEL,
@@ -87,6 +109,8 @@ impl Cluster {
             data_path_keys: Vec::new(),
             key_clock: 0,
             unlock_key: Sensitive::default(),
+            backup_key: None,
+            backup_status: None,
             removed_nodes: Vec::new(),
         }))
     }
@@ -158,10 +182,12 @@ impl Cluster {
     pub(crate) fn open(&self, node: NodeId, session: SessionId, manager: NodeId) -> Change {
         let unit =
             |name: &str| GenericResource::Named { kind: GPU.to_owned(), value: name.to_owned() };
+        let (addr, peer_port) = if self.has_volumes { ("192.0.2.1", 2377) } else { ("", 0) };
         let description = NodeDescription {
             nano_cpus: 4_000_000_000,
             memory_bytes: 4 << 30,
             generic: vec![unit("0"), unit("1")],
+            peer_port,
             ..NodeDescription::default()
         };
         Change::OpenSession(Box::new(OpenSession {
@@ -170,7 +196,7 @@ impl Cluster {
             manager,
             boot_id: String::new(),
             description: Box::new(description),
-            addr: String::new(),
+            addr: addr.to_owned(),
         }))
     }
 
@@ -221,11 +247,11 @@ impl Cluster {
             4 => spec.task.resources.reservations.memory_bytes = 1 << 30,
             5 => spec.endpoint = host_port(),
             6 => spec.mode = ServiceMode::Global,
-            7 => {
+            STARTS_FIRST => {
                 let (order, config) = (UpdateOrder::StartFirst, UpdateConfig::default());
                 spec.update = Some(UpdateConfig { order, parallelism: 2, ..config });
             }
-            8 => {
+            ROLLS_BACK => {
                 let (failure_action, config) = (FailureAction::Rollback, UpdateConfig::default());
                 let delay = Duration::from_secs(3);
                 spec.update = Some(UpdateConfig { failure_action, delay, ..config });

@@ -12,9 +12,9 @@ use swarm_types::{IdSource, Node, Service, Task, TaskState};
 
 use crate::{Cluster, feasibility};
 
-/// Each service has its places. In each one task is wanted, which runs or waits for room, or the
-/// newest ended for good; and nothing is left of services that are gone, nor wanted on nodes that
-/// are gone, down or drained, or that do not suit it.
+/// Each service has its places. In each one task is wanted, which runs or waits for room or
+/// a volume, or the newest ended for good; and nothing is left of services that are gone, nor wanted
+/// on nodes that are gone, down or drained, or that do not suit it.
 pub(crate) fn check(cluster: &Cluster) {
     let view = cluster.view();
     view.services().for_each(|service| is_served(&view, service));
@@ -25,6 +25,9 @@ pub(crate) fn check(cluster: &Cluster) {
             task.node.is_none() || feasibility::may_stay(&view, task) || is_away(&view, task);
         assert!(!task.wanted() || stays, "{task:?} is wanted in vain");
         assert!(task.wanted() || has_ended(&view, task), "{task:?} lingers");
+    }
+    for volume in view.volumes() {
+        assert_eq!(volume.operation(), None, "the operation of {} does not end", volume.name());
     }
     if view.cluster().is_some_and(|cluster| cluster.spec.rebalance > 0) {
         let left = swarm_planner::moves(&view, 1);
@@ -45,7 +48,7 @@ fn is_served(view: &Snapshot, service: &Service) {
         // An update that stopped withdraws its new task, and the older one stays.
         let held = slots.get(&(task.slot, node)).filter(|it| it.wanted());
         let is_second = held.is_some() && task.wanted();
-        assert!(!is_second || waits_for_room(view, task), "{held:?} is wanted beside {task:?}");
+        assert!(!is_second || waits_rightly(view, task), "{held:?} is wanted beside {task:?}");
         if held.is_none() {
             slots.insert((task.slot, node), task);
         }
@@ -61,7 +64,7 @@ fn is_served(view: &Snapshot, service: &Service) {
         _ => view.nodes().filter(|node| is_place(node)).count(),
     };
     assert_eq!(slots.len(), places, "{slots:?}");
-    let waits = |task: &Task| task.wanted() && waits_for_room(view, task);
+    let waits = |task: &Task| task.wanted() && waits_rightly(view, task);
     let any_waits = view.tasks_of_service(&service.id).any(|task| waits(task));
     for task in slots.into_values() {
         let runs = task.wanted() && task.status.state == TaskState::Running;
@@ -87,6 +90,16 @@ fn has_ended(view: &Snapshot, task: &Task) -> bool {
 fn is_away(view: &Snapshot, task: &Task) -> bool {
     let node = task.node.and_then(|node| view.node(&node));
     node.is_some_and(|it| it.status.state == NodeState::Down)
+}
+
+fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
+    waits_for_room(view, task) || waits_for_volume(view, task)
+}
+
+fn waits_for_volume(view: &Snapshot, task: &Task) -> bool {
+    task.status.state == TaskState::Pending
+        && task.status.err.contains("volume")
+        && !feasibility::has_volumes(view, task)
 }
 
 /// It says so, and it is so.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
-use swarm_types::spec::task::GenericResource;
-use swarm_types::{Node, NodeId, Task, TaskState};
+use swarm_types::spec::task::{GenericResource, TaskSpec};
+use swarm_types::{Node, NodeId, Task, TaskState, Volume};
 
 /// Whether a node keeps what it has: it is neither gone nor down nor drained.
 pub(crate) fn keeps(view: &Snapshot, id: NodeId) -> bool {
@@ -24,13 +24,42 @@ pub(crate) fn may_stay(view: &Snapshot, task: &Task) -> bool {
 
 /// Whether the task can be scheduled on the node, given the node's other tasks.
 pub(crate) fn takes(view: &Snapshot, node: &Node, task: &Task) -> bool {
-    let open =
-        node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
-    open && suits(node, task) && {
+    is_open(node) && suits(node, task) && {
         let others = view.tasks_on_node(&node.id).filter(|it| it.may_run() && it.id != task.id);
         let others: Vec<&Task> = others.map(AsRef::as_ref).collect();
         has_room(node, task, &others)
     }
+}
+
+fn is_open(node: &Node) -> bool {
+    node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+}
+
+/// Whether one node that takes tasks has the data of all volumes of the task. If none of them has a
+/// node yet, the volumes of the services that share them count.
+pub(crate) fn has_volumes(view: &Snapshot, task: &Task) -> bool {
+    let bound = |name| {
+        view.volume_by_name(name).map(AsRef::as_ref).filter(|it| view.volume_node(it).is_some())
+    };
+    let own = mounts(task.spec());
+    let mut volumes: Vec<&Volume> = own.iter().copied().filter_map(bound).collect();
+    if volumes.is_empty() {
+        let shared = view.services().map(|it| mounts(&it.spec.task));
+        volumes.extend(shared.filter(|it| !it.is_disjoint(&own)).flatten().filter_map(bound));
+    }
+    volumes.iter().all(|volume| {
+        let node = volume.node.and_then(|node| view.node(&node)).filter(|node| is_open(node));
+        let has_data = |node: &Node| {
+            let mut copies = node.volumes.iter();
+            !volume.copy.has_data()
+                || copies.any(|it| volume.is_current_copy(node.id, &it.name, it.mark))
+        };
+        volume.node == volumes[0].node && node.is_some_and(|node| has_data(node))
+    })
+}
+
+fn mounts(spec: &TaskSpec) -> BTreeSet<&str> {
+    spec.container().into_iter().flat_map(|it| &it.mounts).map(|it| it.source.as_str()).collect()
 }
 
 fn suits(node: &Node, task: &Task) -> bool {

@@ -1,6 +1,7 @@
 //! The simulator. [`Sim`] has real state, planner and driver; nodes that fail, come and go,
 //! proposals that are lost or come late, leaders that change, and a clock of its own. [`Fleet`]
-//! adds the managers and what is between them and the nodes. A seed gives one history.
+//! adds the managers and what is between them and the nodes, and volumes with their copies.
+//! A seed gives one history.
 //!
 //! What must hold ([`rules`]) is checked after every entry. At the end the faults stop, and
 //! everything has to come to rest by marks and wake-ups alone ([`end`]). A history that fails is

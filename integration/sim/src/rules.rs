@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateState;
+use swarm_types::object::volume_operation::OperationPhase;
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::{RestartCondition, TaskSpec};
 use swarm_types::{NodeId, Object, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
@@ -61,7 +62,8 @@ impl Rules {
                 }
                 Event::Updated { old: Object::Task(old), new: Object::Task(new) } => {
                     grows(old, new);
-                    if old.wanted() && new.desired == TaskState::Shutdown {
+                    let stops = old.wanted() && new.desired == TaskState::Shutdown;
+                    if stops && !gives_way_to_a_switch(step.before, old) {
                         self.leaves(step, old);
                     }
                     new
@@ -241,6 +243,12 @@ fn moves_with_care(view: &Snapshot, task: &Task) {
     };
     let moving = view.tasks().filter(moves).count();
     assert!(moving <= cluster::MOVES_AT_ONCE as usize, "{moving} tasks move at the same time");
+}
+
+/// True while an operation stops the tasks of one of its volumes.
+fn gives_way_to_a_switch(view: &Snapshot, task: &Task) -> bool {
+    let volumes = task.volumes.iter().filter_map(|it| view.volume_by_name(&it.mount.name));
+    volumes.filter_map(|it| it.operation()).any(|it| it.phase == OperationPhase::Stopping)
 }
 
 /// Desired and observed state of a task never decrease.

@@ -1,6 +1,7 @@
 //! A history that can be played again, as a file keeps it: `seed 17 nodes 4 steps 250`, or
 //! `seed 17 managers 3 nodes 4 steps 250`; with `churn` behind it, nodes come and go. With `api`, the
 //! control API updates services. With `even`, the cluster moves tasks to nodes with fewer tasks.
+//! With `volumes`, services mount volumes, which users move, save and restore.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,6 +28,8 @@ pub struct Scenario {
     pub api: bool,
     /// Whether the cluster moves tasks to nodes with fewer tasks. Only for histories without managers.
     pub even: bool,
+    /// Whether services mount volumes. Only for histories with managers.
+    pub volumes: bool,
 }
 
 /// A text that is no scenario.
@@ -69,7 +72,8 @@ impl fmt::Display for Scenario {
         write!(f, "nodes {} steps {}", self.nodes, self.steps)?;
         f.write_str(if self.churn { " churn" } else { "" })?;
         f.write_str(if self.api { " api" } else { "" })?;
-        f.write_str(if self.even { " even" } else { "" })
+        f.write_str(if self.even { " even" } else { "" })?;
+        f.write_str(if self.volumes { " volumes" } else { "" })
     }
 }
 
@@ -79,7 +83,9 @@ impl FromStr for Scenario {
     fn from_str(text: &str) -> Result<Self, InvalidScenario> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let ends_with = |words: &[&str], last| words.last() == Some(&last);
-        let even = ends_with(&words, "even");
+        let volumes = ends_with(&words, "volumes");
+        let words = &words[..words.len() - usize::from(volumes)];
+        let even = ends_with(words, "even");
         let words = &words[..words.len() - usize::from(even)];
         let api = ends_with(words, "api");
         let words = &words[..words.len() - usize::from(api)];
@@ -95,6 +101,15 @@ impl FromStr for Scenario {
         let number = |text: &str| text.parse::<u64>().map_err(|_| InvalidScenario);
         let count = |text: &str| usize::try_from(number(text)?).map_err(|_| InvalidScenario);
         let (managers, nodes) = (count(managers)?, count(nodes)?);
-        Ok(Self { seed: number(seed)?, managers, nodes, steps: number(steps)?, churn, api, even })
+        Ok(Self {
+            seed: number(seed)?,
+            managers,
+            nodes,
+            steps: number(steps)?,
+            churn,
+            api,
+            even,
+            volumes,
+        })
     }
 }

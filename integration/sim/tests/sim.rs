@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use sim::{InvalidScenario, Scenario};
+use sim::{Fleet, InvalidScenario, Scenario};
+use swarm_types::object::volume_operation::OperationKind;
 
 /// Fresh histories of a lone driver.
 const DRIVERS: u64 = 30;
+/// Fresh histories with volumes, unless `SWARM_SIM_VOLUMES` has another number.
+const VOLUMES: u64 = 6;
 /// For how many seconds fresh histories of several managers are begun, one a seed from 0 on;
 /// `SWARM_SIM_SECONDS` and `SWARM_SIM_FIRST` say otherwise, `SWARM_SIM_MOST` how many at most.
 const SECONDS: u64 = 5;
@@ -18,7 +21,21 @@ const SECONDS: u64 = 5;
 fn fresh(seed: u64, managers: usize) -> Scenario {
     let is_lone = managers == 0;
     let even = is_lone && seed % 2 == 1;
-    Scenario { seed, managers, nodes: 4, steps: 250, churn: true, api: is_lone, even }
+    Scenario {
+        seed,
+        managers,
+        nodes: 4,
+        steps: 250,
+        churn: true,
+        api: is_lone,
+        even,
+        volumes: false,
+    }
+}
+
+/// Operations need time, and most would fail if nodes were always being removed.
+fn with_volumes(seed: u64) -> Scenario {
+    Scenario { steps: 800, churn: seed % 4 == 3, volumes: true, ..fresh(seed, 3) }
 }
 
 /// Plays histories on all processors until one breaks a rule, and says how many.
@@ -72,6 +89,28 @@ fn whatever_fails_several_managers_speak_with_one_voice() {
 }
 
 #[test]
+fn tasks_write_alone_on_the_current_copy_and_moves_lose_no_write() {
+    let first = setting("SWARM_SIM_FIRST", 0);
+
+    play_all((first..first + setting("SWARM_SIM_VOLUMES", VOLUMES)).map(with_volumes));
+}
+
+#[test]
+fn histories_with_volumes_complete_each_kind_of_operation() {
+    use OperationKind::{Backup, Failover, Move, Restore, Standby};
+    let mut missing = vec![Move, Standby, Failover, Backup, Restore];
+
+    let is_complete = (0..20).map(with_volumes).any(|scenario| {
+        let mut fleet = Fleet::new(&scenario);
+        (0..scenario.steps).for_each(|_| fleet.step());
+        missing.retain(|kind| !fleet.has_completed(*kind));
+        missing.is_empty()
+    });
+
+    assert!(is_complete, "no history completes {missing:?}");
+}
+
+#[test]
 fn past_failing_scenarios_pass() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect();
@@ -84,9 +123,11 @@ fn past_failing_scenarios_pass() {
 
 #[test]
 fn one_seed_gives_one_history() {
-    for text in
-        ["seed 99 nodes 3 steps 100 churn api even", "seed 99 managers 3 nodes 4 steps 100 churn"]
-    {
+    for text in [
+        "seed 99 nodes 3 steps 100 churn api even",
+        "seed 99 managers 3 nodes 4 steps 100 churn",
+        "seed 99 managers 3 nodes 4 steps 200 volumes",
+    ] {
         let scenario: Scenario = text.parse().unwrap();
 
         assert_eq!(scenario.play(), scenario.play());

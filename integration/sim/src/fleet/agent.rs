@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_agent::pure::{AppliedIndex, Assignment, AssignmentStream, Extent, RejectedAssignment};
 use swarm_proto::v1::AssignmentsMessage;
-use swarm_types::{NodeId, SessionId, Task, TaskId, TaskState};
+use swarm_proto::v1::assignments_message::Kind;
+use swarm_types::{CopyId, IdSource, NodeId, SessionId, Task, TaskId, TaskState};
 
+use super::volumes::{Disk, Jobs, Provided};
 use crate::dice::Dice;
 
 /// A node.
@@ -18,6 +20,8 @@ pub(crate) struct Agent {
     pub(crate) session: Option<Session>,
     pub(crate) obeyed: AppliedIndex,
     pub(crate) containers: BTreeMap<TaskId, Container>,
+    pub(crate) disk: Disk,
+    pub(crate) jobs: Jobs,
     /// Stopped and removed tasks, which must never start again.
     ended: BTreeSet<TaskId>,
 }
@@ -38,6 +42,8 @@ pub(crate) struct Container {
     pub(crate) state: TaskState,
     /// True once a manager acknowledged that.
     pub(crate) is_reported: bool,
+    /// The copies on which it has started.
+    pub(crate) copies: Vec<CopyId>,
     /// True once the managers gave it up: it goes when it has ended.
     removed: bool,
 }
@@ -51,6 +57,23 @@ impl Container {
     fn reach(&mut self, state: TaskState) {
         if self.state < state && !self.state.is_terminal() {
             (self.state, self.is_reported) = (state, false);
+        }
+    }
+
+    /// Takes the next step if its volumes allow that. Stopping tasks still write to the `busy` ones.
+    fn advance(&mut self, next: TaskState, disk: &mut Disk, busy: &[String], ids: &mut IdSource) {
+        if self.state >= TaskState::Starting || self.state >= next {
+            return self.reach(next);
+        }
+        match disk.provide(&self.task, ids) {
+            Provided::Missing => self.reach(TaskState::Rejected),
+            Provided::Unrecorded => {}
+            Provided::Recorded if next < TaskState::Starting => self.reach(next),
+            Provided::Recorded if busy.iter().any(|name| self.task.mounts_volume(name)) => {}
+            Provided::Recorded => {
+                self.copies = disk.mount(&self.task);
+                self.reach(next);
+            }
         }
     }
 
@@ -72,6 +95,8 @@ impl Agent {
             session: None,
             obeyed: AppliedIndex::default(),
             containers: BTreeMap::new(),
+            disk: Disk::default(),
+            jobs: Jobs::default(),
             ended: BTreeSet::new(),
         }
     }
@@ -84,7 +109,7 @@ impl Agent {
 
     /// The machine loses power: nothing runs any more, what was obeyed is kept.
     pub(crate) fn power_off(&mut self) {
-        (self.up, self.session) = (false, None);
+        (self.up, self.session, self.jobs) = (false, None, Jobs::default());
         let running = self.containers.values_mut().filter(|it| it.runs());
         running.for_each(|it| it.reach(TaskState::Failed));
     }
@@ -97,13 +122,16 @@ impl Agent {
     /// Obeys a message, or says why not.
     pub(crate) fn apply_assignments(
         &mut self,
-        message: AssignmentsMessage,
+        mut message: AssignmentsMessage,
     ) -> Result<(), RejectedAssignment> {
         let Some(session) = &mut self.session else { return Ok(()) };
         let before = self.obeyed;
+        let is_complete = message.kind() == Kind::Complete;
+        let jobs = message.volume_jobs.take().or_else(|| is_complete.then(Default::default));
         let assignment = session.orders.read(message, &mut self.obeyed)?;
         assert!(before <= self.obeyed, "{:?} after {before:?} is obeyed", self.obeyed);
         self.take(assignment);
+        jobs.into_iter().for_each(|jobs| self.jobs.take(jobs));
         Ok(())
     }
 
@@ -130,8 +158,13 @@ impl Agent {
             if !wanted {
                 self.ended.insert(id);
             }
-            let fresh =
-                || Container { task: task.clone(), state, is_reported: true, removed: false };
+            let fresh = || Container {
+                task: task.clone(),
+                state,
+                is_reported: true,
+                copies: Vec::new(),
+                removed: false,
+            };
             let container = self.containers.entry(id).or_insert_with(fresh);
             (container.task, container.removed) = (task, false);
         }
@@ -140,8 +173,11 @@ impl Agent {
     }
 
     /// Time passes for its containers. With `failing`, some end by themselves.
-    pub(crate) fn run(&mut self, dice: &mut Dice, failing: bool) {
+    pub(crate) fn run(&mut self, dice: &mut Dice, ids: &mut IdSource, failing: bool) {
         use TaskState::{Complete, Failed, Ready, Rejected, Running, Shutdown, Starting};
+        let stopping = self.containers.values().filter(|it| it.runs() && it.stops());
+        let busy: Vec<String> =
+            stopping.flat_map(|it| &it.task.volumes).map(|it| it.mount.name.clone()).collect();
         for container in self.containers.values_mut() {
             if container.stops() {
                 // A stop signal takes a while to be followed.
@@ -154,10 +190,15 @@ impl Agent {
             } else if dice.roll(2) == 0 {
                 let next = if container.state < Ready { Ready } else { Starting };
                 let next = if container.state >= Starting { Running } else { next };
-                container.reach(next.min(container.task.desired));
+                container.advance(next.min(container.task.desired), &mut self.disk, &busy, ids);
             }
         }
         self.containers.retain(|_, it| !(it.removed && it.is_done()));
+    }
+
+    /// True while a running container mounts the volume.
+    pub(crate) fn uses(&self, volume: &str) -> bool {
+        self.containers.values().any(|it| it.runs() && it.task.mounts_volume(volume))
     }
 
     /// States that no manager has acknowledged.

@@ -95,6 +95,9 @@ impl Fleet {
         let services: Vec<ServiceId> = view.services().map(|service| service.id).collect();
         let service = self.dice.pick(&services);
         match self.dice.roll(12) {
+            0..=1 if services.len() < SERVICES && self.cluster.has_volumes => {
+                self.service_with_volumes()
+            }
             0..=2 if services.len() < SERVICES => {
                 let (kind, replicas) = (self.dice.roll(KINDS), self.dice.roll(6));
                 Some(self.cluster.service(kind, replicas))
@@ -107,6 +110,9 @@ impl Fleet {
             kind => {
                 let mut spec = view.service(&service?)?.spec.clone();
                 let replicas = self.dice.roll(8);
+                // Several replicas would be meant to share their volumes.
+                let has_volumes = spec.task.container().is_some_and(|it| !it.mounts.is_empty());
+                let replicas = if has_volumes { replicas.min(1) } else { replicas };
                 match spec.mode {
                     ServiceMode::Replicated { .. } if kind < 9 => {
                         spec.mode = ServiceMode::Replicated { replicas };
@@ -136,6 +142,7 @@ mod tests {
                 churn: true,
                 api: false,
                 even: false,
+                volumes: false,
             };
             let mut fleet = Fleet::new(&scenario);
             (0..scenario.steps).any(|_| {

@@ -16,12 +16,16 @@ impl Fleet {
         self.find(agent);
         self.beat(agent);
         self.receive(agent);
-        self.agents[agent].run(&mut self.dice, self.faults);
+        self.agents[agent].run(&mut self.dice, &mut self.cluster.ids, self.faults);
+        if self.cluster.has_volumes {
+            self.ledger.write(&self.cluster.view(), &mut self.agents[agent]);
+            self.work_on_volumes(agent);
+        }
         self.report(agent);
     }
 
     /// Where the node's session is, while it reaches that manager.
-    fn session(&self, agent: usize) -> Option<(usize, SessionId)> {
+    pub(super) fn session(&self, agent: usize) -> Option<(usize, SessionId)> {
         let agent = &self.agents[agent];
         let session = agent.session.as_ref().filter(|_| !agent.cut)?;
         self.managers[session.at].up.then_some((session.at, session.id))
@@ -57,7 +61,7 @@ impl Fleet {
         }
     }
 
-    fn is_lost(&mut self, one_in: u64) -> bool {
+    pub(super) fn is_lost(&mut self, one_in: u64) -> bool {
         self.faults && self.dice.roll(one_in) == 0
     }
 

@@ -93,6 +93,13 @@ impl Manager {
             }
             Event::Updated { new: Object::Node(node), .. } => {
                 self.carried.retain(|id, it| *id != node.id || is_valid(Some(node), it.id));
+                self.mark_volumes(node.id);
+            }
+            Event::Updated { old: Object::Volume(old), new: Object::Volume(new) } => {
+                for volume in [old, new] {
+                    let nodes = volume.node.into_iter().chain(volume.operation().map(|it| it.node));
+                    nodes.for_each(|node| self.mark_volumes(node));
+                }
             }
             Event::Removed(Object::Node(node)) => {
                 self.carried.remove(&node.id);
@@ -100,6 +107,10 @@ impl Manager {
             }
             _ => {}
         }
+    }
+
+    fn mark_volumes(&mut self, node: NodeId) {
+        self.carried.get_mut(&node).into_iter().for_each(|it| it.marks.volumes = true);
     }
 
     /// Carries a session, unless it was superseded already.

@@ -11,6 +11,7 @@ mod fault;
 mod link;
 mod manager;
 mod truth;
+mod volumes;
 
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use crate::rules::{Rules, Step};
 use agent::Agent;
 use manager::Manager;
 use truth::Truth;
+use volumes::Ledger;
 
 /// Time from one step to the next, as often as managers judge nodes and report heartbeats.
 const TICK: Duration = Duration::from_millis(500);
@@ -48,6 +50,7 @@ pub struct Fleet {
     cluster: Cluster,
     rules: Rules,
     truth: Truth,
+    ledger: Ledger,
     managers: Vec<Manager>,
     agents: Vec<Agent>,
     seat: Option<Seat>,
@@ -78,8 +81,11 @@ impl Fleet {
     /// The managers and nodes of a scenario, to which nothing has happened yet.
     #[must_use]
     pub fn new(scenario: &Scenario) -> Self {
-        let Scenario { seed, managers, nodes, churn, .. } = *scenario;
+        let Scenario { seed, managers, nodes, churn, volumes, .. } = *scenario;
         let mut cluster = Cluster::new(nodes);
+        if volumes {
+            cluster.allow_volumes();
+        }
         let ids: Vec<NodeId> = cluster.view().nodes().map(|node| node.id).collect();
         let managers = (0..managers).map(|_| Manager::new(cluster.ids.draw())).collect();
         let wall = cluster.now;
@@ -88,6 +94,7 @@ impl Fleet {
             cluster,
             rules: Rules::new(false),
             truth: Truth::default(),
+            ledger: Ledger::default(),
             managers,
             agents: ids.into_iter().map(Agent::new).collect(),
             seat: None,
@@ -108,6 +115,9 @@ impl Fleet {
         if self.faults {
             self.fault();
         }
+        if self.cluster.has_volumes {
+            self.use_volumes();
+        }
         self.elect();
         self.follow();
         self.retry_user_requests();
@@ -117,6 +127,7 @@ impl Fleet {
         self.judge();
         self.decide();
         self.truth.check(&self.cluster.view(), &self.agents);
+        self.ledger.check(&self.cluster.view(), &self.agents);
     }
 
     /// Entries and steps so far.
@@ -286,6 +297,7 @@ impl Fleet {
         // Cluster time, which follows the clocks of changing leaders.
         let (batch, now) = (&applied.events, after.at());
         self.rules.check(&Step { before: &before, after: &after, batch, now, clock: at });
+        self.ledger.note(&before, &after);
         self.truth.check_cancellations(&after, batch, at, &self.agents);
         let results = applied.results.into_iter();
         results.map(|it| it.map(|_| ()).map_err(ProposeError::Refused)).collect()

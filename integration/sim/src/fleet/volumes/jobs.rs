@@ -1,0 +1,208 @@
+//! A node's part of the operations on volumes, and its reports.
+
+use std::collections::BTreeMap;
+
+use swarm_planner::{JobReport, report_job};
+use swarm_proto::v1;
+use swarm_types::object::volume_operation::{
+    OperationKind, OperationPhase, PhaseResult, VolumeJob,
+};
+use swarm_types::{Change, OperationId, Volume};
+
+use super::Writes;
+use crate::Fleet;
+
+/// The work that the managers have listed for a node. A restart of the daemon forgets it.
+#[derive(Default)]
+pub(crate) struct Jobs {
+    listed: Vec<VolumeJob>,
+    adopted: Vec<Volume>,
+    moved: Vec<Volume>,
+    stages: BTreeMap<OperationId, Stage>,
+}
+
+/// How far a job is.
+#[derive(Clone, Default)]
+enum Stage {
+    #[default]
+    Starting,
+    /// A move waits for the phase `Finishing`.
+    Precopied,
+    /// The receiver must report its new copies.
+    Sent(OperationPhase),
+    /// The report is repeated until the managers have committed it.
+    Reporting(JobReport),
+    Ended,
+}
+
+impl Jobs {
+    /// Replaces the list. A job that it lacks is stopped.
+    pub(crate) fn take(&mut self, list: v1::VolumeJobs) {
+        let decode = |all: Vec<v1::Volume>| all.into_iter().map(|it| it.try_into().unwrap());
+        self.listed = list.jobs.into_iter().map(|it| it.try_into().unwrap()).collect();
+        (self.adopted, self.moved) = (decode(list.adopted).collect(), decode(list.moved).collect());
+        self.stages.retain(|id, _| self.listed.iter().any(|job| job.id == *id));
+    }
+}
+
+impl Fleet {
+    /// A node renames copies, takes a step in some of its jobs, and reports its volumes.
+    pub(crate) fn work_on_volumes(&mut self, agent: usize) {
+        self.rename_copies(agent);
+        for job in self.agents[agent].jobs.listed.clone() {
+            if job.is_receiver || self.is_lost(2) {
+                continue;
+            }
+            let stage = self.agents[agent].jobs.stages.remove(&job.id).unwrap_or_default();
+            let next = self.advance(agent, &job, stage);
+            let next = next.unwrap_or_else(|why| Stage::Reporting(JobReport::Failed(why.into())));
+            self.agents[agent].jobs.stages.insert(job.id, next);
+        }
+        self.report_volumes(agent);
+    }
+
+    fn rename_copies(&mut self, agent: usize) {
+        let agent = &mut self.agents[agent];
+        for volume in &agent.jobs.moved {
+            let (name, sources) = (volume.name(), &volume.activity.moved_from);
+            let id = agent.disk.copies.get(name).map(|copy| copy.mark.id);
+            if sources.iter().any(|it| Some(it.copy) == id) && !agent.uses(name) {
+                agent.disk.set_aside(name);
+            }
+        }
+        for volume in &agent.jobs.adopted {
+            agent.disk.provide_copy(
+                volume.name(),
+                &volume.required_copy().unwrap(),
+                &mut self.cluster.ids,
+            );
+        }
+    }
+
+    fn advance(
+        &mut self,
+        agent: usize,
+        job: &VolumeJob,
+        stage: Stage,
+    ) -> Result<Stage, &'static str> {
+        use OperationKind::{Backup, Move, Restore, Standby};
+        use OperationPhase::{Copying, Finishing};
+        let operation = job.volumes[0].operation().unwrap();
+        Ok(match (stage, operation.kind, operation.phase) {
+            (Stage::Starting | Stage::Precopied, ..) if self.is_lost(40) => {
+                return Err("the disk is full");
+            }
+            (Stage::Starting, Move, Copying) => {
+                self.sources(agent, job)?;
+                done(Copying, Vec::new())
+            }
+            (Stage::Starting | Stage::Precopied, Move, Finishing) => {
+                if job.volumes.iter().any(|volume| self.agents[agent].uses(volume.name())) {
+                    return Err("a container still runs on the volume");
+                }
+                self.send(agent, job, Finishing)?
+            }
+            (Stage::Starting | Stage::Precopied, Move, _) => Stage::Precopied,
+            (Stage::Starting, Standby, _) => self.send(agent, job, Copying)?,
+            (Stage::Starting, Backup, _) => {
+                let sources = self.sources(agent, job)?.into_iter();
+                done(Copying, sources.map(|writes| self.ledger.back_up(writes)).collect())
+            }
+            (Stage::Starting, Restore, _) => {
+                self.publish(agent, &job.volumes[0], self.ledger.snapshot(&operation.snapshot));
+                done(Copying, Vec::new())
+            }
+            // Checks of repositories and cleanups are due only after a week.
+            (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
+            (Stage::Sent(phase), ..) => match self.receiver(agent, job) {
+                Some(it) if self.agents[it].disk.is_reported() => done(phase, Vec::new()),
+                _ => Stage::Sent(phase),
+            },
+            (Stage::Reporting(report), kind, _) => match report {
+                _ if !self.report_job(agent, job.id, &report) => Stage::Reporting(report),
+                JobReport::Done(it) if (kind, it.phase) == (Move, Copying) => Stage::Precopied,
+                _ => Stage::Ended,
+            },
+            (stage, ..) => stage,
+        })
+    }
+
+    /// The content of each volume. Fails unless the node has the current copies.
+    fn sources(&self, agent: usize, job: &VolumeJob) -> Result<Vec<Writes>, &'static str> {
+        let read = |volume: &Volume| {
+            let copy = self.agents[agent].disk.accepted(volume.name(), &volume.required_copy()?);
+            copy.map(|copy| copy.writes.clone())
+        };
+        job.volumes.iter().map(read).collect::<Option<_>>().ok_or("the current copy is gone")
+    }
+
+    /// The peer of a job, while the managers grant it the transfer.
+    fn receiver(&self, sender: usize, job: &VolumeJob) -> Option<usize> {
+        let sender = Some(self.agents[sender].node);
+        let grants = |it: &VolumeJob| it.id == job.id && it.is_receiver && it.peer == sender;
+        let mut agents = self.agents.iter();
+        agents.position(|it| Some(it.node) == job.peer && it.jobs.listed.iter().any(grants))
+    }
+
+    /// Copies one moment of the volumes to the peer.
+    fn send(
+        &mut self,
+        agent: usize,
+        job: &VolumeJob,
+        phase: OperationPhase,
+    ) -> Result<Stage, &'static str> {
+        let sources = self.sources(agent, job)?;
+        let Some(receiver) = self.receiver(agent, job) else { return Ok(Stage::Starting) };
+        for (volume, writes) in job.volumes.iter().zip(sources) {
+            let copies = &mut self.agents[receiver].disk.copies;
+            if let Some(standby) = &volume.activity.standby
+                && phase == OperationPhase::Copying
+                && copies.contains_key(&standby.name)
+            {
+                copies.remove(&standby.spare);
+            }
+            self.publish(receiver, volume, writes);
+        }
+        Ok(Stage::Sent(phase))
+    }
+
+    fn publish(&mut self, agent: usize, volume: &Volume, writes: Writes) {
+        let (name, disk) = (&volume.operation().unwrap().copy, &mut self.agents[agent].disk);
+        disk.publish(name, volume.id, self.cluster.ids.draw(), writes);
+        self.ledger.note_published(name, &disk.copies[name].writes);
+    }
+
+    /// True once the managers have answered. They decide on a linearizable read.
+    fn report_job(&mut self, agent: usize, id: OperationId, report: &JobReport) -> bool {
+        let Some((at, session)) = self.session(agent) else { return false };
+        let node = self.agents[agent].node;
+        let is_live = self.managers[at].session(node, session).is_some();
+        if !is_live || !self.agents[agent].disk.is_reported() {
+            return false;
+        }
+        let (view, now) = (self.cluster.view(), self.cluster.now);
+        let decision = report_job(&view, (node, id), report, &mut self.cluster.ids, now);
+        let group = self.group_of(decision);
+        (group.changes.is_empty() || self.propose(at, &group).is_ok()) && !self.is_lost(10)
+    }
+
+    fn report_volumes(&mut self, agent: usize) {
+        let Some((at, session)) = self.session(agent) else { return };
+        let (node, disk) = (self.agents[agent].node, &self.agents[agent].disk);
+        let report = (session, disk.report());
+        if disk.reported.as_ref() == Some(&report) || self.is_lost(3) {
+            return;
+        }
+        // Reports stay in order: an unanswered one never overtakes the next.
+        let is_earlier =
+            |it: &Change| matches!(it, Change::ReportVolumes { node: of, .. } if *of == node);
+        self.late.retain(|(_, group)| !group.changes.iter().any(is_earlier));
+        let change = Change::ReportVolumes { node, session, volumes: report.1.clone() };
+        self.agents[agent].disk.reported = self.change(at, change).ok().map(|()| report);
+    }
+}
+
+fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
+    let (pause, age, warning) = Default::default();
+    Stage::Reporting(JobReport::Done(PhaseResult { phase, pause, age, snapshots, warning }))
+}

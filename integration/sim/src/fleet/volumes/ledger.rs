@@ -1,0 +1,103 @@
+//! All writes to volumes, and the invariants that follow from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::{TaskId, Volume, VolumeId};
+
+use super::Writes;
+use crate::fleet::agent::Agent;
+
+/// The data that users may rely on.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// The writes that the current copy of each volume must have.
+    acknowledged: BTreeMap<VolumeId, Writes>,
+    /// The content of the copies that jobs have made, by name.
+    published: BTreeMap<String, Writes>,
+    /// The backup repository. The id of a snapshot is its index.
+    snapshots: Vec<Writes>,
+    /// Tasks on nodes that were down at a forced switch. They may write to the old copy.
+    given_up: BTreeSet<TaskId>,
+    last_write: u64,
+}
+
+impl Ledger {
+    /// Returns the id of the snapshot.
+    pub(super) fn back_up(&mut self, writes: Writes) -> String {
+        self.snapshots.push(writes);
+        (self.snapshots.len() - 1).to_string()
+    }
+
+    pub(super) fn snapshot(&self, id: &str) -> Writes {
+        self.snapshots[id.parse::<usize>().unwrap()].clone()
+    }
+
+    pub(super) fn note_published(&mut self, name: &str, writes: &Writes) {
+        self.published.insert(name.to_owned(), writes.clone());
+    }
+
+    /// Follows an entry. Only a restore and a failover may give up writes.
+    pub(crate) fn note(&mut self, before: &Snapshot, after: &Snapshot) {
+        for old in before.volumes() {
+            let is_switched = after.volume(&old.id).unwrap().generation != old.generation;
+            let switch = old.operation().filter(|it| is_switched && it.kind != OperationKind::Move);
+            let Some(operation) = switch else { continue };
+            self.acknowledged.insert(old.id, self.published[&operation.copy].clone());
+            let lost = before.tasks_mounting(old.name()).filter(|task| before.is_lost(task));
+            self.given_up.extend(lost.filter(|_| operation.force).map(|task| task.id));
+        }
+    }
+
+    /// Lets each running container of a node write. It must be the only one of its service on its
+    /// copy, which is the current one and has all writes.
+    pub(crate) fn write(&mut self, view: &Snapshot, agent: &mut Agent) {
+        let mut writers = BTreeMap::new();
+        for container in agent.containers.values().filter(|it| it.runs()) {
+            let task = &container.task;
+            for id in &container.copies {
+                let other = writers.insert((*id, task.service()), task.id);
+                assert_eq!(other, None, "{task:?} is a second writer");
+                let copy = agent.disk.copies.values_mut().find(|it| it.mark.id == *id).unwrap();
+                let volume = view.volume(&copy.mark.volume).unwrap();
+                self.last_write += 1;
+                copy.writes.push(self.last_write);
+                if matches!(volume.copy, CurrentCopy::Recorded { id: it, .. } if it == *id) {
+                    let acknowledged = self.acknowledged.entry(volume.id).or_default();
+                    acknowledged.push(self.last_write);
+                    assert!(copy.writes == *acknowledged, "{task:?} runs without its data");
+                } else {
+                    let may = self.given_up.contains(&task.id) || view.node(&agent.node).is_none();
+                    assert!(may, "{task:?} does not run on the current copy of {volume:?}");
+                }
+            }
+        }
+    }
+
+    /// The current copy of each volume has all writes, during a move and after it. Only a wiped disk
+    /// may lack the copy.
+    pub(crate) fn check(&self, view: &Snapshot, agents: &[Agent]) {
+        for (id, acknowledged) in &self.acknowledged {
+            let volume = view.volume(id).unwrap();
+            assert!(volume.copy.has_data(), "{volume:?} would start empty");
+            let Some(agent) = agents.iter().find(|it| Some(it.node) == volume.node) else {
+                continue;
+            };
+            match current_writes(agent, volume) {
+                Some(found) => assert!(found == acknowledged, "{volume:?} has lost writes"),
+                None => assert!(agent.disk.was_wiped, "{volume:?} has no copy"),
+            }
+        }
+    }
+}
+
+fn current_writes<'a>(agent: &'a Agent, volume: &Volume) -> Option<&'a Writes> {
+    let named = agent.disk.accepted(volume.name(), &volume.required_copy()?);
+    let copy = match &volume.copy {
+        CurrentCopy::Adopted(source) => named.or_else(|| agent.disk.copies.get(source)),
+        _ => named,
+    };
+    copy.map(|copy| &copy.writes)
+}

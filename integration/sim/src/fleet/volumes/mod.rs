@@ -1,0 +1,111 @@
+//! Services with `single` volumes, and a user who moves, saves and restores them.
+//!
+//! [`disk`] has the copies of a node, and [`jobs`] carries out the work that the managers list for
+//! it. Both follow the rules of the agent. [`ledger`] knows all writes, and has the invariants.
+
+mod disk;
+mod jobs;
+mod ledger;
+
+use std::collections::BTreeMap;
+
+use swarm_planner::{OperationRequest, VolumeDecision, cancel_operation, start_operation};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::mount::{Mount, VolumeOptions};
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::volume_policy::STANDBY_LABEL;
+use swarm_types::{Change, Group, Volume};
+
+use super::Fleet;
+use crate::cluster::{PLAIN, ROLLS_BACK, STARTS_FIRST};
+pub(super) use disk::{Disk, Provided};
+pub(super) use jobs::Jobs;
+pub(super) use ledger::Ledger;
+
+/// The volumes that a service may mount. The second set links two others to a group.
+const MOUNTS: [&[&str]; 4] = [&["v1"], &["v1", "v2"], &["v2"], &["v3"]];
+
+/// The content of a copy. Each write is a unique number.
+type Writes = Vec<u64>;
+
+impl Fleet {
+    /// True if an operation of that kind has succeeded, and is the last of its kind for a volume.
+    #[must_use]
+    pub fn has_completed(&self, kind: OperationKind) -> bool {
+        let view = self.cluster.view();
+        view.volumes().filter_map(|it| it.activity.outcome(kind)).any(|it| it.error.is_empty())
+    }
+
+    /// A new service with one replica and volumes.
+    pub(super) fn service_with_volumes(&mut self) -> Option<Change> {
+        let kind = self.dice.pick(&[PLAIN, STARTS_FIRST, ROLLS_BACK])?;
+        let mut change = self.cluster.service(kind, 1);
+        if let Change::CreateService(service) = &mut change
+            && let TaskRuntime::Container(container) = &mut service.spec.task.runtime
+        {
+            container.mounts = self.dice.pick(&MOUNTS)?.iter().copied().map(mount).collect();
+        }
+        Some(change)
+    }
+
+    /// A user may ask for something, and a node may lose its jobs or its disk.
+    pub(super) fn use_volumes(&mut self) {
+        use OperationKind::{Backup, Failover, Move, Restore};
+        let view = self.cluster.view();
+        let volumes: Vec<&Volume> = view.volumes().map(AsRef::as_ref).collect();
+        if !self.faults {
+            // A cluster with standby rounds never comes to rest.
+            for volume in volumes.iter().filter(|it| !it.annotations.labels.is_empty()) {
+                self.ask(Change::SetVolumeLabels(volume.id, BTreeMap::new()));
+            }
+            return;
+        }
+        let Some(volume) = self.dice.pick(&volumes) else { return };
+        let agent = usize::try_from(self.dice.roll(self.agents.len() as u64)).unwrap();
+        match self.dice.roll(100) {
+            0..=5 => self.operate(Move, volume, agent),
+            6..=7 => self.operate(Backup, volume, agent),
+            8..=9 if volume.activity.last_backup.is_some() => self.operate(Restore, volume, agent),
+            10..=13 => self.operate(Failover, volume, agent),
+            14..=15 => self.ask_for(cancel_operation(&view, volume, self.cluster.now)),
+            16..=17 => {
+                let labels = [(STANDBY_LABEL.to_owned(), "10s".to_owned())].into();
+                self.ask(Change::SetVolumeLabels(volume.id, labels));
+            }
+            // The daemon restarts.
+            18..=19 => {
+                (self.agents[agent].session, self.agents[agent].jobs) = (None, Jobs::default());
+            }
+            20 if !self.agents[agent].up => self.agents[agent].disk.wipe(),
+            _ => {}
+        }
+    }
+
+    fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {
+        let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, volume.name());
+        (request.node, request.force) = (Some(self.agents[target].node), self.dice.roll(2) == 0);
+        if let Some(backup) = &volume.activity.last_backup {
+            request.snapshot.clone_from(&backup.snapshot);
+        }
+        let (view, now) = (self.cluster.view(), self.cluster.now);
+        let decision = start_operation(&view, &request, &mut self.cluster.ids, now);
+        self.ask_for(decision);
+    }
+
+    /// A user gives up a request that is refused.
+    fn ask_for(&mut self, decision: Result<VolumeDecision, String>) {
+        let group = decision.ok().map(|it| self.group_of(it));
+        self.unanswered.extend(group);
+    }
+
+    fn group_of(&mut self, VolumeDecision { expect, changes, .. }: VolumeDecision) -> Group {
+        Group { request: self.cluster.ids.draw(), expect, changes }
+    }
+}
+
+fn mount(name: &str) -> Mount {
+    let labels = [(SCOPE_LABEL.to_owned(), VolumeScope::Single.as_str().to_owned())].into();
+    let volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+    Mount { source: name.to_owned(), target: format!("/{name}"), volume, ..Mount::default() }
+}
