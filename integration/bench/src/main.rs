@@ -22,6 +22,7 @@ mod start;
 mod tasks;
 mod throughput;
 mod updates;
+mod volumes;
 mod writes;
 
 use std::process::ExitCode;
@@ -45,7 +46,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 16] = [
+const BENCHES: [Bench; 17] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -53,6 +54,7 @@ const BENCHES: [Bench; 16] = [
     Bench { name: "updates", run: updates::run },
     Bench { name: "cluster", run: cluster::run },
     Bench { name: "networks", run: networks::run },
+    Bench { name: "volumes", run: volumes::run },
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
     Bench { name: "docker", run: docker::run },

@@ -15,8 +15,21 @@ pub(crate) fn cpu(pid: u32) -> std::io::Result<Duration> {
 
 /// Resident memory of a process in bytes.
 pub(crate) fn resident(pid: u32) -> std::io::Result<u64> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// Highest resident memory of a process in bytes, since its start or [`reset_peak`].
+pub(crate) fn peak_resident(pid: u32) -> std::io::Result<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+pub(crate) fn reset_peak(pid: u32) -> std::io::Result<()> {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5")
+}
+
+fn status_bytes(pid: u32, key: &str) -> std::io::Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse().unwrap_or_default();
     Ok(kib * 1024)
 }

@@ -14,7 +14,23 @@ pub enum App {
     Nginx,
     /// Python's own web server on 8000/tcp; user `nobody`, serves `/srv`.
     Python,
+    /// PostgreSQL 15 on 5432/tcp, with `pgbench` and `sqlite3`; user `postgres`, trusts every client,
+    /// creates its database in the volume `/data` unless it is there.
+    Postgres,
 }
+
+/// The database gets its name last, so that a start that was killed leaves no half of one.
+const POSTGRES_START: &str = r#"#!/bin/sh
+set -e
+if [ ! -e "$PGDATA" ]; then
+    rm -rf "$PGDATA.new"
+    initdb --auth=trust --data-checksums --no-instructions $INITDB_OPTIONS "$PGDATA.new"
+    echo "host all all all trust" >>"$PGDATA.new/pg_hba.conf"
+    printf '%s\n' "listen_addresses = '*'" "jit = off" >>"$PGDATA.new/postgresql.conf"
+    mv "$PGDATA.new" "$PGDATA"
+fi
+exec postgres "$@"
+"#;
 
 const NGINX: &str = r#"
 error_log /dev/stderr;
@@ -50,6 +66,9 @@ impl App {
             Self::Redis => &["redis-server", "redis-tools"],
             Self::Nginx => &["nginx", "nginx-common"],
             Self::Python => &["python3-minimal", "python3.11-minimal", "libpython3.11-stdlib"],
+            Self::Postgres => {
+                &["postgresql-15", "postgresql-client-15", "libpam0g", "tzdata", "sqlite3"]
+            }
         }
     }
 
@@ -57,7 +76,7 @@ impl App {
     /// takes 0.5 s of CPU time instead of 0.1 s when its modules are not compiled.
     const fn installed(self) -> &'static [&'static str] {
         match self {
-            Self::Redis | Self::Nginx => &[],
+            Self::Redis | Self::Nginx | Self::Postgres => &[],
             Self::Python => &[
                 "/usr/bin/python3.11",
                 "-m",
@@ -94,6 +113,14 @@ impl App {
                 files.add_directory("var/log/nginx", 0o755);
             }
             Self::Python => files.add_file("srv/index.html", 0o644, "it works\n".into()),
+            Self::Postgres => {
+                let passwd = "root:x:0:0:root:/root:/bin/sh\npostgres:x:999:999::/data:/bin/sh\n";
+                files.add_file("etc/passwd", 0o644, passwd.into());
+                files.add_file("etc/group", 0o644, "root:x:0:\npostgres:x:999:\n".into());
+                files.add_file("usr/bin/start-postgres", 0o755, POSTGRES_START.into());
+                files.add_directory("var/run/postgresql", 0o777);
+                files.add_directory("data", 0o777);
+            }
         }
         files
     }
@@ -130,6 +157,17 @@ impl App {
                 healthcheck: words(&["CMD", "python3", "-c", PYTHON_CHECK]),
                 ..Config::default()
             },
+            Self::Postgres => Config {
+                entrypoint: words(&["start-postgres"]),
+                env: words(&["PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin", "PGDATA=/data/pg"]),
+                user: "postgres".into(),
+                dir: "/data".into(),
+                // After SIGTERM, the server waits until all clients have left.
+                stop_signal: "SIGINT".into(),
+                volumes: words(&["/data"]),
+                exposed: words(&["5432/tcp"]),
+                ..Config::default()
+            },
         }
     }
 }
@@ -150,10 +188,12 @@ fn closure(packages: &[&str]) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Without those that only the installers of packages use.
+/// Without those that only the installers of packages use, and without PostgreSQL's compiler for
+/// queries, which has 130 MB.
 fn is_library(name: &str) -> bool {
     let other =
         ["libperl", "libpam", "libnewt", "libslang", "libtextwrap", "libdebian", "libsemanage"];
+    let other = [&other[..], &["libllvm", "libz3"]].concat();
     (name.starts_with("lib") || name == "zlib1g")
         && !name.ends_with("-perl")
         && !other.iter().any(|it| name.starts_with(it))

@@ -52,3 +52,16 @@ fn python_finds_its_libraries() {
         &[&["python3", "-c", "import http.server, ssl, json"], &["sh", "-c", "true"]],
     );
 }
+
+#[test]
+fn postgres_and_sqlite_find_their_libraries() {
+    starts(
+        App::Postgres,
+        &[
+            &["/usr/lib/postgresql/15/bin/postgres", "--version"],
+            &["/usr/lib/postgresql/15/bin/pgbench", "--version"],
+            &["/usr/lib/postgresql/15/bin/psql", "--version"],
+            &["sqlite3", "--version"],
+        ],
+    );
+}

@@ -228,6 +228,45 @@ impl Cluster {
         pids
     }
 
+    /// The cgroups of this cluster that are frozen, or about to be.
+    #[must_use]
+    pub fn frozen_groups(&self) -> Vec<PathBuf> {
+        let top = format!("swarm-dev-{}", self.name);
+        let mut pending: Vec<_> = hierarchies().iter().map(|root| root.join(&top)).collect();
+        let mut frozen = Vec::new();
+        while let Some(group) = pending.pop() {
+            let below = fs::read_dir(&group).into_iter().flatten().flatten();
+            pending.extend(below.map(|it| it.path()).filter(|it| it.is_dir()));
+            let read = |file| fs::read_to_string(group.join(file)).unwrap_or_default();
+            if read("freezer.state").starts_with('F') || read("cgroup.freeze").starts_with('1') {
+                frozen.push(group);
+            }
+        }
+        frozen
+    }
+
+    /// The folder with the volumes of a node.
+    #[must_use]
+    pub fn volume_dir(&self, node: &str) -> PathBuf {
+        self.dir().join(node).join("state/volumes")
+    }
+
+    /// The field `Cluster` of `volume inspect`. Waits until m1 answers.
+    ///
+    /// # Panics
+    ///
+    /// When it does not answer in time.
+    #[track_caller]
+    #[must_use]
+    pub fn volume_status(&self, name: &str) -> Value {
+        until(&format!("m1 shows volume {name}"), || {
+            let format = "{{json .Cluster}}";
+            let ran = self.swarm("m1", &["volume", "inspect", "--format", format, name]);
+            let status = serde_json::from_str(&ran.stdout).ok().filter(Value::is_object);
+            status.ok_or_else(|| ran.to_string())
+        })
+    }
+
     /// Keeps the nodes' logs for who looks into a failure.
     fn keep_logs(&self) {
         let logs_dir = Path::new(FAILED_LOGS_DIR).join(&self.name);

@@ -4,15 +4,21 @@
 //! [`Traces`] says what of one is left on this machine.
 
 mod cluster;
+mod database;
+mod disk;
 mod dns;
 mod http;
 mod load;
 mod probe;
+mod repository;
 mod traces;
 
 pub use cluster::Cluster;
+pub use database::{Database, POSTGRES_IMAGE};
+pub use disk::{Disk, FileSystem, Filler};
 pub use dns::resolve;
 pub use http::{get, http_server};
 pub use load::Load;
 pub use probe::Probe;
+pub use repository::Repository;
 pub use traces::Traces;

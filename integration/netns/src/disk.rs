@@ -1,0 +1,99 @@
+//! A small disk of its own for the volumes of a node.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::process::Command;
+
+use node_test::Ran;
+
+use crate::Cluster;
+
+/// The file system of a [`Disk`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FileSystem {
+    /// Has no reflinks.
+    Ext4,
+    /// Has reflinks.
+    Xfs,
+}
+
+/// A file system on a sparse loop file. It ends with its cluster.
+#[derive(Debug)]
+pub struct Disk {
+    mount: PathBuf,
+}
+
+impl Disk {
+    /// Gives a node without volumes a disk of that size, and restarts its daemon.
+    ///
+    /// # Panics
+    ///
+    /// When the disk cannot be made, or the node has a volume.
+    #[must_use]
+    pub fn attach(cluster: &Cluster, node: &str, kind: FileSystem, bytes: u64) -> Self {
+        // A power cut unmounts everything in the node's folder, so that folder has only a link.
+        let mount = cluster.dir().join(format!("{node}-disk"));
+        let image = mount.with_extension("img");
+        let created = File::create(&image).and_then(|file| file.set_len(bytes));
+        created.and_then(|()| fs::create_dir(&mount)).unwrap_or_else(|why| panic!("{why}"));
+        let format: &[&str] = match kind {
+            FileSystem::Ext4 => &["mkfs.ext4", "-q", "-m", "0"],
+            FileSystem::Xfs => &["mkfs.xfs", "-q", "-m", "reflink=1"],
+        };
+        run(Command::new(format[0]).args(&format[1..]).arg(&image));
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount));
+
+        let _ = cluster.dev(&["kill", node]).ok();
+        let (link, volumes) = (cluster.volume_dir(node), mount.join("volumes"));
+        run(Command::new("mv").arg(&link).arg(&volumes));
+        symlink(&volumes, &link).unwrap_or_else(|why| panic!("link the disk of {node}: {why}"));
+        let _ = cluster.dev(&["start", node]).ok();
+        Self { mount }
+    }
+
+    /// Takes all free space.
+    ///
+    /// # Panics
+    ///
+    /// When the disk is not mounted.
+    #[must_use]
+    pub fn fill(&self) -> Filler {
+        // Otherwise the filler would take the disk of this machine.
+        run(Command::new("mountpoint").arg(&self.mount));
+        let path = self.mount.join("filler");
+        let file = File::options().create(true).append(true).open(&path);
+        let mut file = file.unwrap_or_else(|why| panic!("fill the disk: {why}"));
+        // Allocated space needs no writes, so the loop file stays sparse.
+        for piece in [256_u64 << 20, 16 << 20, 1 << 20] {
+            while let Ok(end) = file.metadata().map(|it| it.len()) {
+                let range = [format!("--offset={end}"), format!("--length={piece}")];
+                let allocated = Command::new("fallocate").args(range).arg(&path).output();
+                if !allocated.is_ok_and(|it| it.status.success()) {
+                    break;
+                }
+            }
+        }
+        while file.write_all(&[0; 4096]).is_ok() {}
+        Filler(path)
+    }
+}
+
+/// Keeps a [`Disk`] full until it is dropped.
+#[derive(Debug)]
+pub struct Filler(PathBuf);
+
+impl Drop for Filler {
+    fn drop(&mut self) {
+        // A test that fails removes the whole disk.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Runs a program of this machine, and returns its output.
+#[track_caller]
+pub(crate) fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|why| panic!("run {command:?}: {why}"));
+    Ran::new(format!("{command:?}"), &output).ok().to_owned()
+}

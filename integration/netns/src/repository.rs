@@ -1,0 +1,52 @@
+//! The backup repository of a cluster, in a folder.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::Cluster;
+use crate::disk::run;
+
+const PASSWORD: &str = "password";
+
+/// A folder that all nodes use for backups. It ends with its cluster.
+#[derive(Debug)]
+pub struct Repository {
+    dir: PathBuf,
+}
+
+impl Repository {
+    /// Creates the folder and the secret, and sets both in the cluster.
+    ///
+    /// # Panics
+    ///
+    /// When the cluster refuses them.
+    #[must_use]
+    pub fn set_up(cluster: &Cluster) -> Self {
+        let (dir, secret) = (cluster.dir().join("repository"), cluster.dir().join("backup.env"));
+        let written = fs::write(&secret, format!("RESTIC_PASSWORD={PASSWORD}\n"));
+        written.and_then(|()| fs::create_dir(&dir)).unwrap_or_else(|why| panic!("{why}"));
+        let (address, secret) = (dir.display().to_string(), secret.display().to_string());
+        let _ = cluster.swarm("m1", &["secret", "create", "backup", &secret]).ok();
+        let update = ["update", "--backup-repository", &address, "--backup-secret", "backup"];
+        let _ = cluster.swarm("m1", &update).ok();
+        Self { dir }
+    }
+
+    /// Restores a snapshot with plain `restic`, as a user without Swarm does. The files of the
+    /// volume are then in `target/data`.
+    ///
+    /// # Panics
+    ///
+    /// When `restic` fails.
+    #[track_caller]
+    pub fn restore(&self, volume: &str, snapshot: &str, target: &Path) {
+        let path = format!("volumes/{volume}");
+        let derive = format!("printf %s {path} | openssl dgst -sha256 -hmac {PASSWORD} -r");
+        let digest = run(Command::new("sh").args(["-c", &derive]));
+        let mut restic = Command::new("restic");
+        restic.env("RESTIC_PASSWORD", digest.split(' ').next().unwrap_or_default());
+        restic.args(["--no-cache", "--no-lock", "--repo"]).arg(self.dir.join(path));
+        run(restic.args(["restore", snapshot, "--target"]).arg(target));
+    }
+}

@@ -1,0 +1,357 @@
+//! PostgreSQL and SQLite in one group of volumes, and one round with them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use netns_test::{Cluster, Database, Disk, FileSystem, Repository};
+use node_test::{Ran, until};
+use serde_json::Value;
+
+use crate::cut::Cut;
+use crate::ledger::{ENGINES, Ledger, Tokens, assert_contains};
+
+/// Copies take both paths: w1 has no reflinks, w2 has them.
+const WORKERS: [(&str, FileSystem); 2] = [("w1", FileSystem::Ext4), ("w2", FileSystem::Xfs)];
+/// Holds some copies of both volumes, and the reserve of 512 MiB.
+const DISK_BYTES: u64 = 2 << 30;
+/// Transactions of `pgbench` per second.
+const RATE: u32 = 30;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Operation {
+    Move,
+    Backup,
+    Restore,
+    Standby,
+    Failover,
+    /// A failover while the source is cut off, and its tasks still write.
+    ForcedFailover,
+}
+
+impl Operation {
+    /// In an order in which a backup precedes the restore.
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Move,
+        Self::Backup,
+        Self::Restore,
+        Self::Standby,
+        Self::Failover,
+        Self::ForcedFailover,
+    ];
+
+    pub(crate) const fn has_target(self) -> bool {
+        !matches!(self, Self::Backup | Self::Restore)
+    }
+
+    const fn is_failover(self) -> bool {
+        matches!(self, Self::Failover | Self::ForcedFailover)
+    }
+
+    /// Its last outcome in the status of a volume; null without one.
+    fn outcome(self, status: &Value) -> Value {
+        let kind = match self {
+            Self::Move => "move",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+            Self::Standby => "standby copy",
+            Self::Failover | Self::ForcedFailover => "failover",
+        };
+        let mut outcomes = status["Outcomes"].as_array().into_iter().flatten();
+        outcomes.find(|it| it["Kind"] == kind).cloned().unwrap_or_default()
+    }
+}
+
+/// The result of an operation.
+pub(crate) struct Ended {
+    pub(crate) duration: Duration,
+    pub(crate) error: Option<String>,
+}
+
+/// A snapshot or a standby copy that has been opened.
+#[derive(Default)]
+struct Verified {
+    name: String,
+    tokens: Tokens,
+}
+
+pub(crate) struct Rig<'a> {
+    cluster: &'a Cluster,
+    disks: [Disk; 2],
+    database: Database<'a>,
+    repository: Repository,
+    /// This array and the next two have the order of [`ENGINES`].
+    ledgers: [Ledger; 2],
+    backups: [Verified; 2],
+    standbys: [Verified; 2],
+    opened_copies: usize,
+    restores: usize,
+}
+
+impl<'a> Rig<'a> {
+    pub(crate) fn new(cluster: &'a Cluster) -> Self {
+        let disks = WORKERS.map(|(node, kind)| Disk::attach(cluster, node, kind, DISK_BYTES));
+        let database = Database::start(cluster, &WORKERS.map(|(node, _)| node), RATE);
+        database.fill(1);
+        let mounts = "--mount source=lite,target=/data --mount source=pg,target=/pg,readonly";
+        database.create_service("lite", mounts, include_str!("sqlite.sh"));
+        let rig = Self {
+            cluster,
+            disks,
+            database,
+            repository: Repository::set_up(cluster),
+            ledgers: [&ENGINES[0], &ENGINES[1]].map(Ledger::new),
+            backups: Default::default(),
+            standbys: Default::default(),
+            opened_copies: 0,
+            restores: 0,
+        };
+        rig.settle();
+        for engine in &ENGINES {
+            // On a busy machine, the default limit would fail copies without any cut.
+            rig.run(&format!(
+                "volume update --label-add swarm.volume.max-pause=30s {}",
+                engine.volume
+            ));
+        }
+        rig
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let inserts = ENGINES.iter().map(|it| self.database.acknowledged(it.volume).len());
+        format!("{} inserts, {} copies opened", inserts.sum::<usize>(), self.opened_copies)
+    }
+
+    /// Runs an operation and checks everything. Without a cut, the operation must succeed.
+    pub(crate) fn round(&mut self, operation: Operation, cut: Option<&Cut>) -> Ended {
+        if operation.is_failover() && self.status("pg")["Standby"].is_null() {
+            self.round(Operation::Standby, None);
+        }
+        self.restores += usize::from(operation == Operation::Restore);
+        let subject = if operation == Operation::Restore { self.restores % 2 } else { 0 };
+        let required = self.ledgers.each_ref().map(|it| it.required(&self.database));
+        let source = self.home();
+
+        let ended = self.carry_out(operation, subject, cut);
+        assert!(cut.is_some() || ended.error.is_none(), "{operation:?}: {:?}", ended.error);
+        self.settle();
+
+        let succeeded = ended.error.is_none();
+        let has_moved = succeeded && (operation == Operation::Move || operation.is_failover());
+        assert_eq!(self.home() != source, has_moved, "{operation:?}: {:?}", ended.error);
+        for (index, ledger) in self.ledgers.iter_mut().enumerate() {
+            match operation {
+                Operation::Restore if succeeded && index == subject => {
+                    ledger.rewind(&self.database, &self.backups[index].tokens);
+                }
+                Operation::Failover | Operation::ForcedFailover if succeeded => {
+                    ledger.rewind(&self.database, &self.standbys[index].tokens);
+                }
+                _ => ledger.check(&self.database),
+            }
+        }
+        for (index, required) in required.iter().enumerate() {
+            self.check_backup(index, required, succeeded && operation == Operation::Backup);
+            self.check_standby(index, required, succeeded && operation == Operation::Standby);
+        }
+        self.remove_old_copies();
+        if operation == Operation::Backup && cut.is_some() {
+            // A killed restic leaves a lock in the repository.
+            self.round(Operation::Backup, None);
+        }
+        ended
+    }
+
+    fn carry_out(&self, operation: Operation, subject: usize, cut: Option<&Cut>) -> Ended {
+        let (volume, source) = (ENGINES[subject].volume, self.home());
+        let (previous, target) = (operation.outcome(&self.status(volume)), 1 - source);
+        if operation == Operation::ForcedFailover {
+            let _ = self.cluster.dev(&["partition", WORKERS[source].0]).ok();
+            self.await_status(volume, "the source is down", |it| it["State"] == "unavailable");
+        }
+        self.run(&match operation {
+            Operation::Move => format!("volume move --detach pg {}", WORKERS[target].0),
+            Operation::Backup => "volume backup --detach pg".to_owned(),
+            Operation::Restore => {
+                format!(
+                    "volume restore --detach --only --snapshot {} {volume}",
+                    self.backups[subject].name
+                )
+            }
+            Operation::Standby => {
+                "volume update --label-add swarm.volume.standby=10s pg".to_owned()
+            }
+            Operation::Failover => "volume failover --detach pg".to_owned(),
+            Operation::ForcedFailover => "volume failover --detach --force pg".to_owned(),
+        });
+        if operation == Operation::Standby {
+            self.await_status(volume, "the standby round starts", |it| {
+                !it["Operation"].is_null() || operation.outcome(it) != previous
+            });
+        }
+        let start = Instant::now();
+        if let Some(cut) = cut {
+            let victim = if cut.hits_target { target } else { source };
+            cut.strike(self.cluster, WORKERS[victim].0, &self.disks[victim]);
+        }
+        let status =
+            self.await_status(volume, "the operation ends", |it| operation.outcome(it) != previous);
+        if operation.is_failover() {
+            // The switch is one write. The nodes do most of the work after it.
+            until("a task runs on the new copy", || {
+                let has_failed = operation.outcome(&status)["Error"] != "";
+                let runs = !self.cluster.tasks(WORKERS[target].0).is_empty();
+                (runs || has_failed).then_some(()).ok_or_else(|| self.swarm("ps").to_string())
+            });
+        }
+        if operation == Operation::ForcedFailover {
+            let _ = self.cluster.dev(&["heal"]).ok();
+        }
+        let duration = start.elapsed();
+        if operation == Operation::Standby {
+            until("the label is removed", || {
+                let ran = self.swarm("volume update --label-rm swarm.volume.standby pg");
+                if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
+            });
+        }
+        let error = operation.outcome(&status)["Error"].as_str().map(str::to_owned);
+        Ended { duration, error: error.filter(|it| !it.is_empty()) }
+    }
+
+    /// Waits until the cluster is whole and idle, and both databases write on one node.
+    fn settle(&self) {
+        until("all nodes are ready", || {
+            let ran = self.swarm("node ls --format {{.Status}}{{.ManagerStatus}}");
+            let is_fit = |it: &&str| ["Ready", "ReadyLeader", "ReadyReachable"].contains(it);
+            if ran.stdout.lines().filter(is_fit).count() == 5 {
+                Ok(())
+            } else {
+                Err(ran.to_string())
+            }
+        });
+        for engine in &ENGINES {
+            let is_idle = |it: &Value| it["Operation"].is_null() && it["State"] == "ready";
+            self.await_status(engine.volume, "the volume is ready", is_idle);
+        }
+        let other = WORKERS[1 - self.home()].0;
+        await_none("processes on the other worker", || self.cluster.tasks(other));
+        await_none("frozen containers", || self.cluster.frozen_groups());
+        self.await_writes();
+        await_none("staging folders", || {
+            WORKERS
+                .iter()
+                .flat_map(|(node, _)| entries(&self.cluster.volume_dir(node).join(".work")))
+        });
+    }
+
+    fn await_writes(&self) {
+        for volume in ENGINES.map(|it| it.volume) {
+            let before = self.database.progress(volume);
+            until(&format!("the database on {volume} acknowledges an insert"), || {
+                let (has_written, events) =
+                    (self.database.progress(volume) > before, self.database.events());
+                assert!(
+                    "empty start on pg\nempty start on lite\n".starts_with(&events),
+                    "{events}"
+                );
+                has_written.then_some(()).ok_or_else(|| self.swarm("ps --no-trunc").to_string())
+            });
+        }
+    }
+
+    /// Opens the recorded snapshot of a volume, if it is new.
+    fn check_backup(&mut self, index: usize, required: &Tokens, must_be_new: bool) {
+        let engine = &ENGINES[index];
+        let status = self.status(engine.volume);
+        let name = status["LastBackup"]["Snapshot"].as_str().unwrap_or_default().to_owned();
+        assert_eq!(name != self.backups[index].name, must_be_new, "{status:#}");
+        if must_be_new {
+            let scratch = tempfile::tempdir_in(self.cluster.dir()).unwrap();
+            self.repository.restore(engine.volume, &name, scratch.path());
+            let tokens = engine.read_copy(self.cluster, &scratch.path().join("data"));
+            assert_contains(&tokens, required, &format!("snapshot {name} of {}", engine.volume));
+            self.backups[index] = Verified { name, tokens };
+            self.opened_copies += 1;
+        }
+    }
+
+    /// Opens the recorded standby copy of a volume. A failed round must leave the old copy as it was.
+    fn check_standby(&mut self, index: usize, required: &Tokens, must_be_new: bool) {
+        let engine = &ENGINES[index];
+        let status = self.status(engine.volume);
+        let (node, name) = (&status["Standby"]["Node"], &status["Standby"]["Name"]);
+        let is_new = name.as_str().is_some_and(|name| name != self.standbys[index].name);
+        assert!(is_new || !must_be_new, "{status:#}");
+        let (Some(node), Some(name)) = (node.as_str(), name.as_str()) else { return };
+        let scratch = tempfile::tempdir_in(self.cluster.dir()).unwrap();
+        let files = self.cluster.volume_dir(node).join(name).join("_data");
+        let copied = Command::new("cp").arg("-a").arg(files).arg(scratch.path()).status();
+        assert!(copied.unwrap().success(), "{node} lacks the standby copy {name}");
+        let tokens = engine.read_copy(self.cluster, &scratch.path().join("_data"));
+        let required = if is_new { required } else { &self.standbys[index].tokens };
+        assert_contains(&tokens, required, name);
+        self.standbys[index] = Verified { name: name.to_owned(), tokens };
+        self.opened_copies += 1;
+    }
+
+    /// Frees the disks. An old copy under the volume's own name stays, so that the next move meets it.
+    fn remove_old_copies(&self) {
+        let has_standby = !self.status("pg")["Standby"].is_null();
+        for (node, _) in WORKERS {
+            let names = self.swarm(&format!("volume ls --quiet --node {node}"));
+            let is_old = |it: &&str| it.contains('.') && !(has_standby && it.contains(".standby-"));
+            for name in names.ok().lines().filter(is_old) {
+                // The container of an ended task may hold the copy for a moment.
+                until(&format!("{name} is removed"), || {
+                    let ran = self.swarm(&format!("volume rm --force --node {node} {name}"));
+                    if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
+                });
+            }
+        }
+    }
+
+    /// Index of the worker that has both volumes.
+    #[track_caller]
+    fn home(&self) -> usize {
+        let [node, other] = ENGINES.map(|it| self.status(it.volume)["Node"].clone());
+        assert_eq!(node, other, "the volumes of one group are on two nodes");
+        WORKERS.iter().position(|(name, _)| node == *name).unwrap()
+    }
+
+    #[track_caller]
+    fn status(&self, volume: &str) -> Value {
+        self.cluster.volume_status(volume)
+    }
+
+    #[track_caller]
+    fn await_status(&self, volume: &str, wanted: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+        until(wanted, || match self.status(volume) {
+            status if is_met(&status) => Ok(status),
+            status => Err(format!("{status:#}")),
+        })
+    }
+
+    /// Runs a command line on m1. Its words are separated by spaces.
+    #[track_caller]
+    fn swarm(&self, line: &str) -> Ran {
+        self.cluster.swarm("m1", &line.split(' ').collect::<Vec<_>>())
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) {
+        let _ = self.swarm(line).ok();
+    }
+}
+
+#[track_caller]
+fn await_none<I: IntoIterator<Item: std::fmt::Debug>>(what: &str, look: impl Fn() -> I) {
+    until(&format!("no {what}"), || {
+        let left = Vec::from_iter(look());
+        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+    });
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
