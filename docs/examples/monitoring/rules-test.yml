@@ -132,3 +132,31 @@ tests:
       - expr: count(ALERTS{alertname="CertificateExpires",alertstate="firing"})
         eval_time: 65m
         exp_samples: [{value: 1}]
+
+  - name: a backup that fails, and is overdue later
+    interval: 1m
+    input_series:
+      - series: swarm_volume_backup_failed{instance="m1",stack="shop",volume="shop_pg"}
+        values: 0x5 1x20
+      - series: swarm_volume_backup_overdue{instance="m1",stack="shop",volume="shop_pg"}
+        values: 0x15 1x10
+    promql_expr_test:
+      - expr: count(ALERTS{alertname=~"VolumeBackup.*"}) or vector(0)
+        eval_time: 4m
+        exp_samples: [{value: 0}]
+      - expr: count(ALERTS{alertname="VolumeBackupFailed",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{value: 1}]
+      - expr: count(ALERTS{alertname="VolumeBackupOverdue",alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+
+  - name: a backup of the cluster that fails
+    interval: 1m
+    input_series:
+      - series: swarm_cluster_backup_healthy{instance="m1"}
+        values: 1x5 0x30
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="ClusterBackupFails",alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{value: 1}]

@@ -41,6 +41,21 @@ groups:
           summary: Task {{ $labels.task }} ran out of memory
           description: Raise the memory limit of service {{ $labels.service }}, or find the leak.
 
+  - name: volumes
+    rules:
+      - alert: VolumeBackupFailed
+        expr: max by (stack, volume) (swarm_volume_backup_failed) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup of volume {{ $labels.volume }} has failed
+          description: '`swarm doctor` shows why.'
+      - alert: VolumeBackupOverdue
+        expr: max by (stack, volume) (swarm_volume_backup_overdue) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The scheduled backup of volume {{ $labels.volume }} is more than an hour late
+          description: Run `swarm volume backup {{ $labels.volume }}`.
+
   - name: nodes
     rules:
       - alert: NodeDown
@@ -87,6 +102,13 @@ groups:
         annotations:
           summary: The cluster stops accepting changes if one more manager fails
           description: '`swarm node ls` shows which managers are unreachable. Use three or five.'
+      - alert: ClusterBackupFails
+        expr: min(swarm_cluster_backup_healthy) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of the cluster has failed, is overdue or is paused
+          description: '`swarm doctor` says why.'
       - alert: CertificateExpires
         # Nodes renew their certificates long before that. With `--cert-expiry` below 30 days, use less.
         expr: swarm_certificate_expiry_timestamp_seconds - time() < 7 * 86400
