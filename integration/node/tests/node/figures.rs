@@ -48,8 +48,20 @@ fn manager_exports_prometheus_metrics() {
             assert!(before.contains_key(&series), "{series} is not in {before:?}");
         }
     }
-    node.serve("web", &["--replicas", "2", "--network", "host"], &["sleep", "100000"]);
+    let mount = "source=data,target=/data,volume-label=swarm.volume.scope=single";
+    node.serve(
+        "web",
+        &["--replicas", "2", "--network", "host", "--mount", mount],
+        &["sleep", "100000"],
+    );
     let _ = node.running("web", 2);
+    // The metrics of backups need a volume and a repository.
+    let folder = tempfile::tempdir().unwrap();
+    let (repository, env_file) = (folder.path().to_str().unwrap(), folder.path().join("env"));
+    std::fs::write(&env_file, "RESTIC_PASSWORD=secret").unwrap();
+    let _ = node.swarm(&["secret", "create", "env", env_file.to_str().unwrap()]).ok();
+    let _ =
+        node.swarm(&["update", "--backup-repository", repository, "--backup-secret", "env"]).ok();
 
     let grown = |names: &[&str]| {
         let now = samples(&node);
@@ -80,6 +92,11 @@ fn manager_exports_prometheus_metrics() {
     assert!(now["swarm_certificate_expiry_timestamp_seconds{certificate=\"root\"}"] > 1.8e9);
     assert_eq!(now["swarm_raft_quorum"], 1.0);
     texts_name_metrics(&now);
+    assert_eq!(now["swarm_volume_backup_failed{stack=\"\",volume=\"data\"}"], 0.0);
+    assert_eq!(
+        (now["swarm_volumes_without_backup"], now["swarm_cluster_backup_healthy"]),
+        (1.0, 1.0)
+    );
     assert_eq!(now["swarm_dispatcher_sessions"], 1.0);
     assert!(now["swarm_dispatcher_reports_queued"] >= 0.0);
     assert_eq!(now["swarm_raft_leader_changes_total"], 1.0);
