@@ -59,11 +59,11 @@ impl Rig {
         outcomes.find(|it| it["Kind"] == kind).cloned().unwrap_or_default()
     }
 
-    /// Removes the source of a move, so that the next move to that node starts without files.
+    /// Removes the source of a move, to free the disk.
     fn remove_copy(&self, volume: &str, node: &str) {
-        until(&format!("{node} removes its copy of {volume}"), || {
-            let ran =
-                self.cluster.swarm("m1", &["volume", "rm", "--force", "--node", node, volume]);
+        let copy = format!("{volume}.stale-1");
+        until(&format!("{node} removes {copy}"), || {
+            let ran = self.cluster.swarm("m1", &["volume", "rm", "--node", node, &copy]);
             if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
         });
     }

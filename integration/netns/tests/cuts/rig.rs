@@ -295,7 +295,7 @@ impl<'a> Rig<'a> {
         self.opened_copies += 1;
     }
 
-    /// Frees the disks. An old copy under the volume's own name stays, so that the next move meets it.
+    /// Frees the disks. The old copy of a failover keeps its name and stays, so that a move meets it.
     fn remove_old_copies(&self) {
         let has_standby = !self.status("pg")["Standby"].is_null();
         for (node, _) in WORKERS {
