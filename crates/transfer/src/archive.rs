@@ -34,7 +34,7 @@ const BUFFER_SIZE: usize = 64 << 10;
 const READ_INPUT: &str = "read the archive";
 const WRITE_OUTPUT: &str = "write the archive";
 
-/// Writes `folder` to `output` and flushes it. No process may write to the folder meanwhile.
+/// Writes `folder` to `output` and flushes it. No process may write to the folder during the export.
 ///
 /// # Errors
 ///

@@ -52,8 +52,8 @@ pub fn export_volume<'a>(
     })
 }
 
-/// Unpacks a tar archive into a new volume beside the volume `name`, and returns the name of the new
-/// one. Call [`sweep_archives`] afterwards.
+/// Unpacks a tar archive into a new volume `NAME.incoming-ID`, and returns that name.
+/// Call [`sweep_archives`] afterwards.
 ///
 /// # Errors
 ///

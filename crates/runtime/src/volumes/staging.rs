@@ -104,7 +104,7 @@ impl StagingDir {
         self.change(move |_, _| remove(&staged).map_err(Error::io("remove a staged volume"))).await
     }
 
-    /// Takes the node's volume `old` as the staged volume `name`, and returns its mark. Returns `None`
+    /// Renames the node's volume `old` to the staged volume `name`, and returns its mark. Returns `None`
     /// and changes nothing if `name` is staged already, or if `old` has no mark or has containers.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! The managers list the jobs in the assignments. A job runs while it is listed, and starts again from
 //! its beginning after a restart of the daemon. [`sender`] and [`receiver`] are the two sides of a move
-//! or a standby copy, and [`backup`] and [`restore`] use restic. [`job`] has what they share.
+//! or a standby copy, and [`backup`] and [`restore`] use restic. [`job`] reports progress and results.
 
 mod backup;
 mod job;

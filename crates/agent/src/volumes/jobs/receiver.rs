@@ -26,7 +26,7 @@ use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// Maximum number of bytes in one message.
 const PIECE: usize = 128 << 10;
-/// Maximum number of messages that wait for the other node.
+/// Maximum number of in-flight messages to the peer.
 pub(super) const IN_FLIGHT: usize = 4;
 /// How long a call waits for its first message, and for a grant that has not arrived yet.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -33,7 +33,7 @@ use crate::volumes::mounters::{LocalSnapshot, Mounters};
 const MAX_ROUNDS: usize = 4;
 /// A round that is shorter than this ends the rounds.
 const SHORT_ROUND: Duration = Duration::from_secs(1);
-/// How often a move begins again after a broken connection, as when the other daemon restarts.
+/// Maximum number of retries of a move after a broken connection, such as a restart of the peer.
 const MAX_RETRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the receiver may take to pull images, or to sync a copy.
@@ -137,7 +137,7 @@ pub(super) async fn update_standby(job: &Job) -> Result<PhaseResult, CopyFailure
     Ok(PhaseResult { pause, age: taken_at.elapsed(), ..done(OperationPhase::Copying) })
 }
 
-/// Lets the receiver prepare each volume. Leaves out those that an earlier attempt has completed.
+/// Lets the receiver prepare each volume. Skips volumes that an earlier attempt has completed.
 async fn prepare(
     job: &Job,
     link: &Link,
