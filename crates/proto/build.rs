@@ -18,10 +18,11 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 25] = [
+const BOXED: [&str; 27] = [
     "Change.change.assign_task",
     "Change.change.create_cluster",
     "Change.change.create_config",
+    "Change.change.create_deployment",
     "Change.change.create_network",
     "Change.change.create_node",
     "Change.change.create_secret",
@@ -36,6 +37,7 @@ const BOXED: [&str; 25] = [
     "CreateTask.template.attachment",
     "OpenSession.description",
     "RollbackService.status",
+    "SetDeploymentStatus.status",
     "SetEndpoint.endpoint",
     "SetUpdateStatus.status",
     "SetVolumeActivity.activity",

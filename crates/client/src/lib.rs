@@ -74,7 +74,7 @@ pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdi
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    Deployed, Deployment, ServicePreview, SpecChange, StackChange, StackError, StackRemoval,
+    DeployOutcome, ImageLookup, PlannedObject, SpecChange, StackChange, StackError, StackRemoval,
     StackStep,
 };
 pub use swarm_proto::RefusalCode;

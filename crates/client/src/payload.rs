@@ -15,19 +15,12 @@ use crate::{Client, ClientError, Consistency};
 
 /// A secret or config.
 pub(crate) trait Payload: Sized + Send {
-    /// `secret` or `config`.
-    const KIND: &'static str;
     type Id: Copy + PartialEq + FreshId + Send;
     type Spec: Sync;
 
     fn id(&self) -> Self::Id;
     fn annotations(&self) -> &Annotations;
-    fn annotations_of(spec: &Self::Spec) -> &Annotations;
     fn all(client: &Client) -> impl Future<Output = Result<Vec<Self>, ClientError>> + Send;
-    fn create(
-        client: &Client,
-        spec: &Self::Spec,
-    ) -> impl Future<Output = Result<Self, ClientError>> + Send;
     /// As [`Client::rotate_secret`].
     fn rotate(
         &self,
@@ -41,9 +34,8 @@ pub(crate) trait Payload: Sized + Send {
 }
 
 macro_rules! payload {
-    ($kind:ident $id:ident $spec:ident $name:literal $all:ident $create:ident $rotate:ident $remove:ident) => {
+    ($kind:ident $id:ident $spec:ident $all:ident $rotate:ident $remove:ident) => {
         impl Payload for $kind {
-            const KIND: &'static str = $name;
             type Id = $id;
             type Spec = $spec;
 
@@ -53,14 +45,8 @@ macro_rules! payload {
             fn annotations(&self) -> &Annotations {
                 &self.spec.annotations
             }
-            fn annotations_of(spec: &$spec) -> &Annotations {
-                &spec.annotations
-            }
             async fn all(client: &Client) -> Result<Vec<Self>, ClientError> {
                 Ok(client.$all(Consistency::Linearizable).await?.value)
-            }
-            async fn create(client: &Client, spec: &$spec) -> Result<Self, ClientError> {
-                client.$create(spec).await
             }
             async fn rotate(
                 &self,
@@ -81,8 +67,8 @@ macro_rules! payload {
     };
 }
 
-payload! { Secret SecretId SecretSpec "secret" secrets create_secret rotate_secret remove_secret }
-payload! { Config ConfigId ConfigSpec "config" configs create_config rotate_config remove_config }
+payload! { Secret SecretId SecretSpec secrets rotate_secret remove_secret }
+payload! { Config ConfigId ConfigSpec configs rotate_config remove_config }
 
 impl Client {
     /// Gives a secret other data, and updates all services that use it. Returns these services.
@@ -164,7 +150,7 @@ impl Client {
     /// to. Those that a task still uses stay until the next call.
     ///
     /// `is_meant` limits this to the caller's own objects: the rollback of another stack may need the others.
-    pub(crate) async fn remove_old_versions<T: Payload>(
+    async fn remove_old_versions<T: Payload>(
         &self,
         is_meant: impl Fn(&Annotations) -> bool + Send,
     ) -> Result<(), ClientError> {
@@ -192,7 +178,7 @@ impl Client {
 }
 
 /// Names and ids of the secrets, or of the configs, that a service uses.
-pub(crate) fn references<T: Payload>(spec: &mut ServiceSpec) -> Vec<(&str, &mut T::Id)> {
+fn references<T: Payload>(spec: &mut ServiceSpec) -> Vec<(&str, &mut T::Id)> {
     match &mut spec.task.runtime {
         TaskRuntime::Container(container) => T::references(container),
         _ => Vec::new(),
@@ -200,7 +186,7 @@ pub(crate) fn references<T: Payload>(spec: &mut ServiceSpec) -> Vec<(&str, &mut 
 }
 
 /// The ids of the secrets, or of the configs, that a service uses, by name.
-pub(crate) fn ids<T: Payload>(spec: &ServiceSpec) -> BTreeMap<String, T::Id> {
+fn ids<T: Payload>(spec: &ServiceSpec) -> BTreeMap<String, T::Id> {
     let mut spec = spec.clone();
     references::<T>(&mut spec).into_iter().map(|(name, id)| (name.to_owned(), *id)).collect()
 }

@@ -3,7 +3,7 @@
 //! [`load`] reads files to a [`Project`]: [`tree`] parses YAML, [`interpolate`] fills in
 //! variables, [`decode`] brings every short form into the long form of [`model`], [`merge`] puts
 //! later files on top. [`Project::stack`] converts that to specs, with Docker's names and labels.
-//! [`change`] says for each service whether a deploy creates, updates or leaves it. [`Objects`] writes
+//! [`Stack::into_spec`] makes the request for the managers. [`Objects`] writes
 //! files for services that exist.
 //!
 //! Pure: files and variables come from a [`ClientHost`], and this crate never calls a cluster.
@@ -13,7 +13,6 @@
 mod convert;
 mod decode;
 mod demands;
-mod deploy;
 mod dialect;
 mod dotenv;
 mod error;
@@ -32,19 +31,16 @@ use std::io;
 use std::path::Path;
 
 pub use convert::{Attachment, Ids, MissingObject, Object, Stack, StackService};
-pub use deploy::{ServiceChange, change};
 pub use dialect::Dialect;
 pub use dotenv::dotenv;
 pub use error::ComposeError;
 pub use swarm_types::spec::NAMESPACE_LABEL;
+pub use swarm_types::spec::stack::IMAGE_LABEL;
 pub use write::{CONFIGS, Objects, file_name};
 
 use decode::Context;
 use error::Fault;
 use model::Config;
-
-/// Label of a service: the image as the file names it.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// Files and variables of the client.
 pub trait ClientHost {

@@ -69,13 +69,13 @@ pub use relay::{CALL_WINDOW, FOR_NODE, MAX_CALLS};
 
 /// The decisions of managers, without clock and I/O, for the simulator.
 pub mod pure {
-    pub use crate::control::rollback_target::update as update_service;
     pub use crate::dispatcher::assignments::Sent;
     pub use crate::dispatcher::networks::NetworkChanges;
     pub use crate::dispatcher::session_check::{is_recent, is_valid};
     pub use crate::dispatcher::sessions::ChangeSet;
     pub use crate::leader::eviction_limiter::{EvictionLimiter, Verdicts, lost};
     pub use crate::leader::node_liveness::{Liveness, MISSED, Observation, Silent};
+    pub use swarm_planner::update_service;
 }
 
 /// Largest accepted request in bytes.

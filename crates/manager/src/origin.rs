@@ -29,6 +29,11 @@ pub(crate) fn change() -> Option<Change> {
     ORIGIN.try_with(|origin| Change::Origin(Box::new(origin.clone()))).ok()
 }
 
+/// The caller of the present call, for people.
+pub(crate) fn caller() -> String {
+    ORIGIN.try_with(|origin| origin.caller.clone()).unwrap_or_default()
+}
+
 /// The origin of a request to the manager on the node `own`.
 pub(crate) fn of<T>(
     caller: Caller,

@@ -63,6 +63,12 @@ pub struct Dirty {
     volumes: BTreeSet<VolumeId>,
     all_volumes: bool,
     volume_wakes: BTreeMap<VolumeId, Timestamp>,
+    // A deployment may go on or end.
+    deployments: bool,
+    // When to plan the deployments without an event; `None` if none is active.
+    deployment_wake: Option<Timestamp>,
+    // Stacks with a new deployment, which may release their cancelled jobs.
+    stacks: BTreeSet<String>,
     pub(crate) comparison: Comparison,
     node_set: Option<NodeSet>,
     failures: Failures,
@@ -96,6 +102,8 @@ pub(crate) struct Work {
     pub(crate) balance: bool,
     /// Volumes whose operation may go on or start.
     pub(crate) volumes: BTreeSet<VolumeId>,
+    /// Whether to drive the active deployments.
+    pub(crate) deployments: bool,
 }
 
 impl Dirty {
@@ -125,6 +133,7 @@ impl Dirty {
         }
         if !batch.events.is_empty() {
             self.comparison.request();
+            self.deployments |= self.deployment_wake.is_some();
         }
         for event in &batch.events {
             self.follow_globals(event);
@@ -134,6 +143,10 @@ impl Dirty {
                 Event::Removed(Object::Service(service)) => {
                     self.gone.insert(service.id);
                     self.services.insert(service.id);
+                }
+                Event::Created(Object::Deployment(it)) => {
+                    self.deployments = true;
+                    self.stacks.insert(it.stack().to_owned());
                 }
                 Event::Created(object) | Event::Removed(object) => self.appeared(object),
                 Event::Updated { old: Object::Task(old), new: Object::Task(new) } => {
@@ -229,6 +242,7 @@ impl Dirty {
             ObjectId::Network(network) => _ = self.networks.insert(network),
             ObjectId::Node(node) => _ = self.unaddressed.insert(node),
             ObjectId::Volume(volume) => _ = self.volumes.insert(volume),
+            ObjectId::Deployment(_) => self.deployments = true,
             _ => {}
         }
     }
@@ -247,6 +261,8 @@ impl Dirty {
             || !self.unaddressed.is_empty()
             || self.wakes.values().any(|at| *at <= now)
             || self.all_volumes
+            || self.deployments
+            || self.deployment_wake.is_some_and(|at| at <= now)
             || !self.volumes.is_empty()
             || self.volume_wakes.values().any(|at| *at <= now)
             || self.comparison.due_at().is_some_and(|at| at <= now)
@@ -346,7 +362,15 @@ impl Dirty {
             awaited: BTreeMap::new(),
             balance: false,
             volumes: std::mem::take(&mut self.volumes),
+            deployments: std::mem::take(&mut self.deployments)
+                || self.all
+                || self.deployment_wake.is_some_and(|at| at <= now),
         };
+        let stacks = std::mem::take(&mut self.stacks);
+        if !stacks.is_empty() {
+            let own = view.services().filter(|it| stacks.contains(it.spec.annotations.stack()));
+            work.services.extend(own.map(|service| service.id));
+        }
         if std::mem::take(&mut self.all_volumes) || self.all {
             work.volumes.extend(view.volumes().map(|volume| volume.id));
         }
@@ -423,10 +447,15 @@ impl Dirty {
         self.volume_wakes.extend(wakes);
     }
 
+    /// Stores the time at which the deployments must be planned again; `None` if none is active.
+    pub(crate) fn wake_deployments(&mut self, at: Option<Timestamp>) {
+        self.deployment_wake = at;
+    }
+
     /// The earliest time at which something must be planned again.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         let wakes = self.wakes.values().chain(self.volume_wakes.values());
-        wakes.copied().chain(self.comparison.due_at()).min()
+        wakes.copied().chain(self.comparison.due_at()).chain(self.deployment_wake).min()
     }
 
     /// The node set for the snapshot, and the number of tasks that were counted to build it.

@@ -8,11 +8,12 @@
 //! [`round`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
 //! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
-//! service, including updates; schedule. Each task is decided on at most once in a round. A round with
+//! service, including updates; schedule; drive deployments. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
 //! tasks that an update would replace. [`review_volumes`] checks a new spec against the volumes.
+//! [`plan_deploy`] and [`plan_rollback`] turn a request for a stack into one group of changes.
 //!
 //! The leader's driver proposes the changes, retries and waits.
 
@@ -20,6 +21,7 @@
 
 mod allocate;
 mod comparison;
+mod deployment;
 mod dirty;
 mod ended;
 mod evict;
@@ -28,15 +30,23 @@ mod plan;
 mod plan_builder;
 mod reap;
 mod rebalance;
+mod rollback_target;
 mod round;
 mod schedule;
+mod versions;
 mod volumes;
 
+pub use deployment::{
+    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, KEPT_DEPLOYMENTS, PlannedObject,
+    RollbackTarget, deployment_view, plan_deploy, plan_rollback, upload_payload,
+};
 pub use dirty::{Dirty, Scope};
 pub use orchestrate::replaced_tasks;
 pub use plan::{MAX_CHANGES, Plan, Why};
+pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
+pub use versions::{Rotation, Version, rotation};
 pub use volumes::{
     JobReport, NO_REPOSITORY, OperationRequest, Removal, VolumeDecision, VolumeReview, VolumeState,
     VolumeStatus, adopted_copies, cancel_operation, image_volumes, missing_repository,

@@ -159,6 +159,11 @@ impl<'a> PlanBuilder<'a> {
         self.evicted.contains(&task)
     }
 
+    /// The source of new ids.
+    pub(crate) fn ids(&mut self) -> &mut IdSource {
+        self.ids
+    }
+
     /// Draws the id of a new task.
     pub(crate) fn task_id(&mut self) -> TaskId {
         self.ids.draw()

@@ -10,7 +10,9 @@ use crate::dirty::Work;
 use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
-use crate::{Dirty, Plan, Scope, allocate, evict, orchestrate, reap, schedule, volumes};
+use crate::{
+    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, reap, schedule, volumes,
+};
 
 /// Plans a part of the cluster from a snapshot alone.
 ///
@@ -73,6 +75,9 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
         let (context, counted) = dirty.scheduler_context(view);
         builder.examined += counted + waiting.len();
         schedule::place(&mut builder, context, waiting);
+    }
+    if work.deployments {
+        dirty.wake_deployments(deployment::drive::plan(&mut builder));
     }
     rest.loose.extend(builder.take_left());
     rest.short = builder.take_short();
@@ -182,7 +187,10 @@ fn plan_tasks(
             Allocated::Missing(missing) => builder.lack(ObjectId::Service(service), missing),
             Allocated::Ready => {}
         }
-        if let Some(unmet) = orchestrate::unmet_dependency(builder.view, &found) {
+        let cancelled = deployment::jobs::cancellation(builder.view, &found);
+        if let Some(unmet) =
+            cancelled.or_else(|| orchestrate::unmet_dependency(builder.view, &found))
+        {
             builder.hold_back(service, unmet);
         }
     }

@@ -159,6 +159,7 @@ pub(crate) fn write_object(object: &Object) -> Wire {
         Object::Secret(it) => Wire::Secret(it.as_ref().into()),
         Object::Config(it) => Wire::Config(it.as_ref().into()),
         Object::Volume(it) => Wire::Volume(it.as_ref().into()),
+        Object::Deployment(it) => Wire::Deployment(it.as_ref().into()),
     }
 }
 
@@ -255,6 +256,7 @@ impl RecordDecoder {
             Wire::Secret(it) => Object::Secret(shared(it, "secret")?),
             Wire::Config(it) => Object::Config(shared(it, "config")?),
             Wire::Volume(it) => Object::Volume(shared(it, "volume")?),
+            Wire::Deployment(it) => Object::Deployment(shared(it, "deployment")?),
         };
         Ok(Some(Record::Object(object)))
     }

@@ -146,7 +146,7 @@ fn present(tables: &Tables, object: ObjectId) -> Option<Vec<u8>> {
         ObjectId::Network(id) => find::<Network>(tables, id),
         ObjectId::Secret(id) => find::<Secret>(tables, id),
         ObjectId::Config(id) => find::<Config>(tables, id),
-        ObjectId::Task(_) | ObjectId::Volume(_) => None,
+        ObjectId::Task(_) | ObjectId::Volume(_) | ObjectId::Deployment(_) => None,
     }?)
 }
 
@@ -184,7 +184,7 @@ fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
             | Object::Service(_)
             | Object::Network(_)
             | Object::Config(_) => true,
-            Object::Task(_) | Object::Volume(_) => false,
+            Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => false,
         },
         _ => false,
     }
@@ -242,7 +242,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
             Object::Config(config.into())
         }
         Object::Network(_) => object.clone(),
-        Object::Task(_) | Object::Volume(_) => return None,
+        Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return None,
     };
     Some(encode_object(&object))
 }

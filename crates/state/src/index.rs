@@ -14,8 +14,9 @@ use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::{
-    Cluster, ClusterId, Config, ConfigId, Network, NetworkId, Node, NodeId, ObjectId, Refusal,
-    Secret, SecretId, Service, ServiceId, Task, TaskId, TaskState, Template, Volume, VolumeId,
+    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node,
+    NodeId, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task, TaskId, TaskState,
+    Template, Volume, VolumeId,
 };
 
 use crate::event::Event;
@@ -42,6 +43,7 @@ pub(crate) struct Tables {
     pub(crate) secrets: Table<SecretId, Secret>,
     pub(crate) configs: Table<ConfigId, Config>,
     pub(crate) volumes: Table<VolumeId, Volume>,
+    pub(crate) deployments: Table<DeploymentId, Deployment>,
     /// Templates in use, by service and spec version.
     pub(crate) templates: Map<TemplateKey, SharedTemplate, CHUNK>,
     /// Values that only one object may hold, each with its holder.
@@ -83,6 +85,8 @@ pub(crate) enum Claim {
     Vni(u32),
     /// Being the network of the routing mesh.
     Ingress,
+    /// A revision of a stack.
+    Revision(String, u64),
 }
 
 /// Kinds whose names are unique.
@@ -131,6 +135,9 @@ impl Claim {
             }
             Self::Vni(vni) => {
                 Refusal::Taken(format!("VXLAN network identifier {vni} is held by {owner}"))
+            }
+            Self::Revision(stack, revision) => {
+                Refusal::Invalid(format!("revision {revision} of stack {stack} is {owner}"))
             }
             Self::Ingress => {
                 Refusal::Invalid(format!("ingress network is already present: {owner}"))
@@ -247,6 +254,18 @@ impl Tables {
         })
     }
 
+    /// The deployments of a stack, oldest first.
+    pub(crate) fn deployments_of<'t>(
+        &'t self,
+        stack: &str,
+    ) -> impl Iterator<Item = &'t Arc<Deployment>> + use<'t> {
+        let [first, last] = [0, u64::MAX].map(|it| Claim::Revision(stack.to_owned(), it));
+        range(self.claims.root(), first, last).filter_map(|(_, holder)| match holder {
+            ObjectId::Deployment(id) => self.deployments.get(id),
+            _ => None,
+        })
+    }
+
     /// Tasks on all nodes that mount a volume of that name, and may run. Reads all tasks.
     pub(crate) fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
         let tasks = self.tasks.into_iter().map(|(_, task)| task);
@@ -271,7 +290,7 @@ impl Tables {
     /// Something that refers to the object.
     pub(crate) fn user_of(&self, object: ObjectId) -> Option<ObjectId> {
         let first = ObjectId::Cluster(ClusterId::MIN);
-        let last = ObjectId::Volume(VolumeId::MAX);
+        let last = ObjectId::Deployment(DeploymentId::MAX);
         let mut users = range(self.links.root(), (object, first), (object, last));
         users.next().map(|((_, user), ())| *user)
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::{
-    Cluster, ClusterId, Config, ConfigId, Meta, Network, NetworkId, Node, NodeId, Object, ObjectId,
-    Secret, SecretId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Meta, Network, NetworkId, Node,
+    NodeId, Object, ObjectId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
 use crate::index::{Claim, NameOf, PortKey, Tables};
@@ -119,6 +119,16 @@ stored! {
     Volume VolumeId volumes {
         fn holdings(&self) -> Holdings {
             Holdings { claims: vec![Claim::volume(self.name())], ..Holdings::default() }
+        }
+    }
+    Deployment DeploymentId deployments {
+        fn holdings(&self) -> Holdings {
+            let mut links: Vec<_> = self.retained_specs().flat_map(service_references).collect();
+            links.extend(self.versions.iter().map(|it| it.before));
+            links.sort_unstable();
+            links.dedup();
+            let claims = vec![Claim::Revision(self.stack().to_owned(), self.revision)];
+            Holdings { claims, links, ports: Vec::new() }
         }
     }
     Config ConfigId configs {

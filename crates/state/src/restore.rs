@@ -154,6 +154,7 @@ fn load(tables: &mut Tables, object: Object) -> Result<(), RestoreError> {
         Object::Secret(it) => enter(tables, &it),
         Object::Config(it) => enter(tables, &it),
         Object::Volume(it) => enter(tables, &it),
+        Object::Deployment(it) => enter(tables, &it),
     }
 }
 

@@ -9,12 +9,13 @@ use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
-    Cluster, Config, ConfigId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, Record,
-    RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader, Task,
-    TaskId, Template, Timestamp, Volume, VolumeId, known_level,
+    Change, Cluster, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node, NodeId,
+    Object, ObjectId, Origin, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId,
+    Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, Volume, VolumeId,
+    known_level,
 };
 
-use crate::apply::exists;
+use crate::apply::{self, Txn, exists};
 use crate::hash::Sum;
 use crate::history::{self, HistoryEntry};
 use crate::index::{Claim, NameOf, PortKey, Tables};
@@ -107,6 +108,7 @@ impl Snapshot {
         secret, secrets, Secret, SecretId, "secret";
         config, configs, Config, ConfigId, "config";
         volume, volumes, Volume, VolumeId, "volume";
+        deployment, deployments, Deployment, DeploymentId, "deployment";
     }
 
     names! {
@@ -114,6 +116,39 @@ impl Snapshot {
         network_by_name, network, Network, "network";
         secret_by_name, secret, Secret, "secret";
         config_by_name, config, Config, "config";
+    }
+
+    /// The deployments of a stack that are kept, oldest first.
+    pub fn deployments_of<'s>(
+        &'s self,
+        stack: &str,
+    ) -> impl Iterator<Item = &'s Arc<Deployment>> + use<'s> {
+        self.0.tables.deployments_of(stack)
+    }
+
+    /// The newest deployment of each stack, in no particular order.
+    pub fn newest_deployments(&self) -> impl Iterator<Item = &Arc<Deployment>> {
+        self.deployments()
+            .filter(|it| self.deployments_of(it.stack()).all(|other| other.revision <= it.revision))
+    }
+
+    /// Whether a service, task or deployment refers to the object, so that it cannot be removed.
+    #[must_use]
+    pub fn is_in_use(&self, object: ObjectId) -> bool {
+        self.0.tables.user_of(object).is_some()
+    }
+
+    /// The objects as they would be if the next entry had one group with these changes. The result
+    /// is for planning only: its hash, history and requests are not updated.
+    ///
+    /// # Errors
+    ///
+    /// The refusal that the group would get.
+    pub fn after(&self, changes: &[Change]) -> Result<Self, Refusal> {
+        let (applied, at) = (self.applied() + 1, self.at());
+        let mut txn = Txn::new(self.0.tables.clone(), applied, at, self.level());
+        apply::changes(&mut txn, changes)?;
+        Ok(Self::new(View { tables: txn.tables, requests: self.0.requests.clone(), applied, at }))
     }
 
     /// The volume of exactly that name.
@@ -293,7 +328,8 @@ impl Snapshot {
         let cluster = self.cluster().map(|it| Object::Cluster(Arc::clone(it)));
         let few = cluster.into_iter().chain(nodes).chain(networks).chain(secrets).chain(configs);
         let volumes = self.volumes().map(|it| Object::Volume(Arc::clone(it)));
-        few.chain(volumes).chain(services).chain(tasks)
+        let deployments = self.deployments().map(|it| Object::Deployment(Arc::clone(it)));
+        few.chain(volumes).chain(services).chain(deployments).chain(tasks)
     }
 }
 

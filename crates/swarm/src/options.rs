@@ -48,7 +48,7 @@ pub(crate) struct Global {
 }
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 84] = [
+const UNUSED: [(&str, &[&str]); 85] = [
     ("backup", &["format", "quiet"]),
     ("backup-key", &["format", "quiet"]),
     ("config rotate", &["format"]),
@@ -108,6 +108,7 @@ const UNUSED: [(&str, &[&str]); 84] = [
     ("stack config", &["format", "quiet", "socket"]),
     ("stack deploy", &["format"]),
     ("stack diff", &["format", "quiet"]),
+    ("stack forget", &["format", "quiet"]),
     ("stack history", &["quiet"]),
     ("stack logs", &["format", "quiet"]),
     ("stack rollback", &["format"]),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::object::cluster::Cluster;
+use crate::object::deployment::{Deployment, DeploymentStatus};
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::secret::{Config, Secret};
@@ -27,8 +28,8 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    ClusterId, ConfigId, ID_LEN, NetworkId, NodeId, OperationId, Origin, Reason, RequestId,
-    SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, VolumeId,
+    ClusterId, ConfigId, DeploymentId, ID_LEN, NetworkId, NodeId, OperationId, Origin, Reason,
+    RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, VolumeId,
 };
 
 /// One entry of the log.
@@ -149,6 +150,8 @@ pub enum ObjectId {
     Config(ConfigId),
     /// A volume.
     Volume(VolumeId),
+    /// A deployment.
+    Deployment(DeploymentId),
 }
 
 /// One change. `Create*` carry whole objects whose `meta` is ignored; `apply` stamps it.
@@ -326,6 +329,13 @@ pub enum Change {
     SetVolumeActivity(VolumeId, Box<VolumeActivity>),
     /// A node reports how far an operation has come. Ignored if the operation has ended.
     ReportVolumeProgress(VolumeId, OperationId, OperationProgress),
+
+    /// A user deploys a stack. The same group writes its services.
+    CreateDeployment(Box<Deployment>),
+    /// A deployment goes on or ends; refused after its end.
+    SetDeploymentStatus(DeploymentId, Box<DeploymentStatus>),
+    /// The managers forget a deployment.
+    RemoveDeployment(DeploymentId),
 }
 
 /// Part of [`Change::OpenSession`].
@@ -433,6 +443,8 @@ pub enum Object {
     Config(Arc<Config>),
     /// A volume.
     Volume(Arc<Volume>),
+    /// A deployment.
+    Deployment(Arc<Deployment>),
 }
 
 impl Object {
@@ -448,6 +460,7 @@ impl Object {
             Self::Secret(it) => ObjectId::Secret(it.id),
             Self::Config(it) => ObjectId::Config(it.id),
             Self::Volume(it) => ObjectId::Volume(it.id),
+            Self::Deployment(it) => ObjectId::Deployment(it.id),
         }
     }
 
@@ -475,6 +488,7 @@ impl Object {
             Self::Secret(it) => &it.spec.annotations,
             Self::Config(it) => &it.spec.annotations,
             Self::Volume(it) => &it.annotations,
+            Self::Deployment(it) => &it.annotations,
         }
     }
 }
@@ -548,6 +562,7 @@ impl ObjectId {
             Self::Secret(id) => ("secret", id.bytes()),
             Self::Config(id) => ("config", id.bytes()),
             Self::Volume(id) => ("volume", id.bytes()),
+            Self::Deployment(id) => ("deployment", id.bytes()),
         }
     }
 }

@@ -38,6 +38,8 @@ pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// How long a new task is watched after it runs.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
+/// How long a deployment may make no progress before it fails.
+pub const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 /// Tasks kept per slot, the live one included.
 pub const TASK_HISTORY_LIMIT: i64 = 5;
 /// Time between a node's heartbeats. Docker has 5 s; a node is down after three missed.

@@ -113,6 +113,8 @@ ids! {
     ConfigId;
     /// A volume.
     VolumeId;
+    /// A deployment of a stack.
+    DeploymentId;
     /// A copy of a volume on a node.
     CopyId;
     /// An operation on volumes, such as a move or a backup.

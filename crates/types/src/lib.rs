@@ -16,6 +16,7 @@ mod id;
 pub mod image;
 pub mod log;
 pub mod object;
+mod principal;
 mod reason;
 mod record;
 pub mod schedule;
@@ -38,17 +39,19 @@ pub use change::{
 };
 pub use history::{Origin, PastChange};
 pub use id::{
-    ClusterId, ConfigId, CopyId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId, NodeId,
-    OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, VolumeId,
+    ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId,
+    NodeId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, VolumeId,
 };
 pub use object::Meta;
 pub use object::cluster::Cluster;
+pub use object::deployment::Deployment;
 pub use object::network::Network;
 pub use object::node::{Node, StopNotice};
 pub use object::secret::{Config, Secret};
 pub use object::service::Service;
 pub use object::task::{ContainerRef, Task, TaskStatus, Template};
 pub use object::volume::Volume;
+pub use principal::Principal;
 pub use reason::Reason;
 pub use record::{Record, RememberedRequest, SnapshotHeader};
 pub use sensitive::Sensitive;

@@ -2,7 +2,6 @@
 
 use std::mem::discriminant;
 
-use crate::Validated;
 use crate::spec::service::ServiceSpec;
 
 /// Why a service cannot become what an update asks for. Make another service instead.
@@ -22,7 +21,7 @@ pub enum NotUpdatable {
 /// # Errors
 ///
 /// The first part that may not change. Nothing may be stored then.
-pub fn may_update(old: &ServiceSpec, new: &Validated<ServiceSpec>) -> Result<(), NotUpdatable> {
+pub fn may_update(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), NotUpdatable> {
     if old.annotations.name != new.annotations.name {
         return Err(NotUpdatable::Name);
     }
@@ -37,7 +36,7 @@ mod tests {
     use super::*;
     use crate::spec::service::ServiceMode::{self, Global, GlobalJob, Replicated, ReplicatedJob};
     use crate::validate::Spec;
-    use crate::{IdSource, validate};
+    use crate::{IdSource, Validated, validate};
 
     fn spec(name: &str, mode: ServiceMode) -> Validated<ServiceSpec> {
         let mut spec = ServiceSpec { mode, ..ServiceSpec::least() };

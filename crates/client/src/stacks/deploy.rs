@@ -1,407 +1,212 @@
-//! Creates and updates the objects of a stack according to its compose files.
+//! Sends a stack to the managers, which deploy it as a whole, and asks them to roll one back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use swarm_compose::{IMAGE_LABEL, Ids, MissingObject, Object, ServiceChange, Stack, change};
-use swarm_types::object::volume::VolumeScope;
-use swarm_types::spec::Annotations;
-use swarm_types::spec::network::NetworkSpec;
+use swarm_compose::{IMAGE_LABEL, Stack};
+use swarm_proto::{DecodeError, field, v1};
+use swarm_types::object::deployment::{DeployAction, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Config, IdSource, Network, NetworkId, Secret, Sensitive, Service, ServiceId};
+use swarm_types::{IdSource, Sensitive, TaskId};
 
-use super::order::{completions, in_order, postpone_ports};
-use super::{StackError, StackStep, conflicts, ended, is_of, volumes, without_repeats};
-use crate::payload::Payload;
-use crate::{Client, Consistency, ResolveImage, TaskFilter, VolumeState};
+use crate::retry::call;
+use crate::services::request_id;
+use crate::{Client, ClientError, Consistency, ResolveImage};
 
 /// Maximum number of parallel requests to registries.
 const LOOKUPS: usize = 16;
 
-/// Options of a deployment.
+/// How the images of a stack are looked up.
 #[derive(Clone, Debug, Default)]
-pub struct Deployment {
-    /// Removes services of the stack that are missing in its files. Services with an inactive
-    /// profile stay.
-    pub prune: bool,
-    /// When to look up the digests of images.
+pub struct ImageLookup {
+    /// When to look up their digests.
     pub resolve: ResolveImage,
     /// Logins for registries, by the image name in the files. The format is that of
     /// [`Client::pull_image`].
     pub logins: BTreeMap<String, Sensitive>,
     /// Stores the logins with the services, so that each node can pull the images.
     pub with_registry_auth: bool,
-    /// Starts ended services again, as `docker compose up` does.
-    pub run_ended: bool,
-    /// Only reports the steps of the deployment.
-    pub dry_run: bool,
 }
 
-/// A service of a deployed stack.
+/// The managers' answer to a deploy or a rollback.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Deployed {
-    /// The service.
-    pub service: Service,
-    /// Whether the deployment created or changed it.
-    pub is_changed: bool,
-    /// Whether it must complete, because another service waits for that.
-    pub ends: bool,
+pub struct DeployOutcome {
+    /// The new deployment; `None` after a dry run, if nothing has changed, and with `blocked_by`.
+    pub deployment: Option<DeploymentView>,
+    /// Networks, secrets and configs that change, and then all services.
+    pub objects: Vec<PlannedObject>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+    /// A migration that must end first, for people. Nothing was written: repeat the call later.
+    pub blocked_by: Option<String>,
+    /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
+    pub target_revision: u64,
 }
 
-type Told<'a> = &'a mut dyn FnMut(StackStep);
+/// What a deploy does with an object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedObject {
+    /// `network`, `secret`, `config` or `service`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// What happens to it.
+    pub action: DeployAction,
+    /// Whether the deploy orders a run of this job or migration.
+    pub runs_job: bool,
+    /// Only in a dry run: the spec that a service would have, without credentials.
+    pub spec: Option<ServiceSpec>,
+    /// Only in a dry run: the tasks that would be replaced.
+    pub replaced_tasks: Vec<TaskId>,
+}
 
 impl Client {
-    /// Creates the missing objects of a stack, and updates changed ones. `told` receives each step.
-    /// Unchanged services are not touched.
+    /// The request for a stack, with the digests of its images. Also returns warnings for the user.
     ///
     /// # Errors
     ///
-    /// [`StackError`] names the failed step. Earlier steps are not undone.
-    pub async fn deploy_stack(
-        &self,
+    /// A registry lacks an image, or the cluster does not answer.
+    pub fn prepare_stack<'a>(
+        &'a self,
         mut stack: Stack,
-        how: &Deployment,
-        told: impl FnMut(StackStep),
-    ) -> Result<Vec<Deployed>, StackError> {
-        let told: Told<'_> = &mut without_repeats(told);
-        self.leave_out_forbidden(&mut stack, told).await?;
-        let ids = Ids {
-            networks: self.deploy_networks(&stack, how.dry_run, told).await?,
-            secrets: self.deploy_payloads::<Secret>(&stack.secrets, how.dry_run, told).await?,
-            configs: self.deploy_payloads::<Config>(&stack.configs, how.dry_run, told).await?,
-        };
-        let present = self.stack_services(&stack.name).await;
-        let present: BTreeMap<String, Service> = present
-            .map_err(StackError::at("list services"))?
-            .into_iter()
-            .map(|row| (row.service.spec.annotations.name.clone(), row.service))
-            .collect();
-        let ended = if how.run_ended { self.ended(&present).await? } else { BTreeSet::new() };
-        let mut specs = Vec::new();
-        for service in &stack.services {
-            let missing = |it: MissingObject| StackError::Missing { kind: it.kind, name: it.name };
-            let present = present.get(&service.spec.annotations.name).map(|it| &it.spec);
-            specs.push(service.bind(&ids, present).map_err(missing)?);
-        }
-        self.label_volumes(&mut specs, &present).await?;
-        if how.dry_run {
-            let all = self.services(Consistency::Linearizable).await;
-            let all = all.map_err(StackError::at("list services"))?.value;
-            let all: Vec<Service> = all.into_iter().map(|row| row.service).collect();
-            let is_pruned = |name: &str| how.prune && !stack.defines(name);
-            conflicts::check_services(&stack.name, &specs, &all, is_pruned)?;
-        }
-        if how.prune {
-            for (name, service) in present.iter().filter(|(name, _)| !stack.defines(name)) {
-                told(StackStep::Remove("service", name.clone()));
-                if how.dry_run {
-                    continue;
-                }
-                let removed = self.remove_service(service.id).await;
-                removed.map_err(StackError::at(format!("remove service {name}")))?;
+        images: &'a ImageLookup,
+    ) -> BoxFuture<'a, Result<(StackSpec, Vec<String>), ClientError>> {
+        Box::pin(async move {
+            let mut warnings = Vec::from_iter(self.leave_out_forbidden(&mut stack).await?);
+            let mut spec = stack.into_spec(&mut IdSource::system());
+            let present = match images.resolve {
+                ResolveImage::Always => Vec::new(),
+                _ => self.stack_services(&spec.name).await?,
+            };
+            let mut lookups = Vec::new();
+            for service in &mut spec.services {
+                let name = &service.spec.annotations.name;
+                let stored = present.iter().find(|row| super::name(row) == name);
+                lookups.push(self.pin(
+                    &mut service.spec,
+                    stored.map(|it| &it.service.spec),
+                    images,
+                ));
             }
-        }
-        let awaited: BTreeSet<String> = specs.iter().flat_map(completions).collect();
-        let specs = in_order(specs, &present);
-        let (mut deployed, mut postponed) = (Vec::new(), Vec::new());
-        let mut left: Vec<String> = specs.iter().map(|it| name(it).to_owned()).collect();
-        for (mut spec, warning) in self.pinned(specs, &present, how).await? {
-            warning.into_iter().for_each(|warning| told(StackStep::Warn(warning)));
-            left.retain(|it| it != name(&spec));
-            let service = present.get(name(&spec));
-            let has_ended = service.is_some_and(|it| ended.contains(&it.id));
-            if how.dry_run {
-                let preview =
-                    self.preview_service(service, planned(service, has_ended, spec)?).await;
-                let preview = preview.map_err(StackError::at("look at the tasks"))?;
-                told(StackStep::Preview(Box::new(preview)));
-                continue;
-            }
-            let complete = postpone_ports(&mut spec, &left, &present);
-            postponed.extend(complete.map(|spec| (deployed.len(), spec)));
-            let ends = awaited.contains(name(&spec));
-            let (service, is_changed) = self.deploy_service(service, has_ended, spec, told).await?;
-            deployed.push(Deployed { service, is_changed, ends });
-        }
-        for (index, spec) in postponed {
-            let deployed = &mut deployed[index];
-            let present = Some(&deployed.service);
-            let (service, is_changed) = self.deploy_service(present, false, spec, told).await?;
-            (deployed.service, deployed.is_changed) = (service, deployed.is_changed || is_changed);
-        }
-        if !how.dry_run {
-            let is_own = |it: &Annotations| it.stack() == stack.name;
-            let removed = self.remove_old_versions::<Secret>(is_own).await;
-            removed.map_err(StackError::at("remove old versions of secrets"))?;
-            let removed = self.remove_old_versions::<Config>(is_own).await;
-            removed.map_err(StackError::at("remove old versions of configs"))?;
-        }
-        Ok(deployed)
+            // A registry without an answer costs 3 s.
+            let pinned: Vec<_> = stream::iter(lookups).buffered(LOOKUPS).try_collect().await?;
+            warnings.extend(pinned.into_iter().flatten());
+            Ok((spec, warnings))
+        })
     }
 
-    /// Adds the labels of [`volumes`].
-    async fn label_volumes(
-        &self,
-        specs: &mut [ServiceSpec],
-        present: &BTreeMap<String, Service>,
-    ) -> Result<(), StackError> {
-        let mut per_node = volumes::of_global_services(specs);
-        if !per_node.is_empty() {
-            let tracked = self.cluster_volumes(Consistency::Linearizable).await;
-            // The label would let a database start empty on another node. Without it, the managers
-            // refuse the global service and say why.
-            for it in tracked.map_err(StackError::at("list volumes"))?.value {
-                if it.volume.scope == VolumeScope::Single && it.state != VolumeState::New {
-                    per_node.remove(it.volume.name());
-                }
-            }
-        }
-        volumes::keep_rules(specs, present);
-        volumes::label_per_node(specs, &per_node);
-        volumes::label_groups(specs);
-        Ok(())
+    /// Deploys a stack in one write, or with `dry_run` only checks it. The managers drive the
+    /// deployment from then on: see [`Self::follow_deployment`].
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] names the first object that the managers refuse. Then none was written.
+    pub fn deploy_stack<'a>(
+        &'a self,
+        stack: &'a StackSpec,
+        options: &'a DeployOptions,
+        dry_run: bool,
+    ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
+        Box::pin(async move {
+            let request = v1::DeployStackRequest {
+                request_id: request_id(),
+                stack: Some(stack.into()),
+                options: Some(options.into()),
+                dry_run,
+                allow_port_conflict: self.allow_port_conflict,
+            };
+            outcome(call!(self.control().deploy_stack(request))?).map_err(|it| self.unreadable(it))
+        })
     }
 
-    /// Removes settings that no node allows. Docker ignores these settings in all stacks.
-    async fn leave_out_forbidden(
-        &self,
-        stack: &mut Stack,
-        told: Told<'_>,
-    ) -> Result<(), StackError> {
+    /// Returns a stack to a revision; without one, to the newest one before the present that completed.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if there is no such revision, or the cluster refuses its specs.
+    pub fn rollback_stack<'a>(
+        &'a self,
+        stack: &'a str,
+        revision: Option<u64>,
+        progress_deadline: Duration,
+    ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
+        Box::pin(async move {
+            let request = v1::RollbackStackRequest {
+                request_id: request_id(),
+                stack: stack.to_owned(),
+                revision: revision.unwrap_or_default(),
+                progress_deadline_ns: progress_deadline.as_nanos().try_into().unwrap_or(u64::MAX),
+            };
+            outcome(call!(self.control().rollback_stack(request))?)
+                .map_err(|it| self.unreadable(it))
+        })
+    }
+
+    fn pin<'a>(
+        &'a self,
+        spec: &'a mut ServiceSpec,
+        stored: Option<&'a ServiceSpec>,
+        images: &'a ImageLookup,
+    ) -> BoxFuture<'a, Result<Option<String>, ClientError>> {
+        Box::pin(async move {
+            let image = spec.annotations.labels.get(IMAGE_LABEL);
+            let login = image.and_then(|it| images.logins.get(it)).cloned().unwrap_or_default();
+            if let TaskRuntime::Container(container) = &mut spec.task.runtime
+                && images.with_registry_auth
+            {
+                container.pull.registry_auth = login.clone();
+            }
+            self.pin_image(spec, stored, images.resolve, &login).await
+        })
+    }
+
+    /// Removes settings that no node allows, and returns a warning about them. Docker ignores these
+    /// settings in all stacks.
+    async fn leave_out_forbidden(&self, stack: &mut Stack) -> Result<Option<String>, ClientError> {
         let containers = stack.services.iter().filter_map(|it| it.spec.task.container());
         if containers.flat_map(|it| it.restricted_settings()).next().is_none() {
-            return Ok(());
+            return Ok(None);
         }
-        let nodes = self.nodes(Consistency::Linearizable).await;
-        let nodes = nodes.map_err(StackError::at("list nodes"))?.value;
+        let nodes = self.nodes(Consistency::Linearizable).await?.value;
         let allowed: BTreeSet<&str> =
             nodes.iter().flat_map(|node| &node.spec.allow).map(String::as_str).collect();
         let dropped = drop_forbidden(stack, &allowed);
         let first = nodes.iter().max_by_key(|node| node.spec.allow.len());
-        if let Some(node) = first.filter(|_| !dropped.is_empty()) {
-            told(StackStep::Warn(format!(
+        Ok(first.filter(|_| !dropped.is_empty()).map(|node| {
+            format!(
                 "Ignoring unsupported options: {} (no node allows them; to allow them on {}, run \
                  `{}`)",
                 Vec::from_iter(dropped.iter().copied()).join(", "),
                 node.description.hostname,
                 node.allow_command(dropped)
-            )));
-        }
-        Ok(())
-    }
-
-    async fn deploy_networks(
-        &self,
-        stack: &Stack,
-        dry_run: bool,
-        told: Told<'_>,
-    ) -> Result<BTreeMap<String, NetworkId>, StackError> {
-        let all = self.networks(Consistency::Linearizable).await;
-        let all = all.map_err(StackError::at("list networks"))?.value;
-        let find = |name: &str| all.iter().find(|it| it.spec.annotations.name == name);
-        let mut ids = BTreeMap::new();
-        for network in &stack.networks {
-            let (name, id) = match network {
-                Object::External(name) => match find(name) {
-                    Some(found) => (name, found.id),
-                    None => {
-                        return Err(StackError::Missing { kind: "network", name: name.clone() });
-                    }
-                },
-                Object::Own(spec) => {
-                    let name = &spec.annotations.name;
-                    let own = find(name).filter(|it| is_of(&it.spec.annotations, &stack.name));
-                    match own {
-                        Some(found) => {
-                            if differs(found, spec) {
-                                told(StackStep::Warn(format!(
-                                    "network {name} keeps its settings, which differ from the \
-                                     file: remove the stack to change them"
-                                )));
-                            }
-                            (name, found.id)
-                        }
-                        None if dry_run => {
-                            conflicts::check_network(name, &all)?;
-                            told(StackStep::Create("network", name.clone()));
-                            (name, IdSource::system().draw())
-                        }
-                        None => {
-                            told(StackStep::Create("network", name.clone()));
-                            let created = self.create_network(spec).await;
-                            let step = format!("create network {name}");
-                            let created = created.map_err(StackError::at(step))?;
-                            created.warnings.into_iter().for_each(|it| told(StackStep::Warn(it)));
-                            (name, created.network.id)
-                        }
-                    }
-                }
-            };
-            ids.insert(name.clone(), id);
-        }
-        Ok(ids)
-    }
-
-    /// Managers compare the data, because no call returns that of a secret. If the data differs, they create
-    /// a new version, which gets the name. The name of an object that is not part of the stack stays with its
-    /// data.
-    async fn deploy_payloads<T: Payload>(
-        &self,
-        objects: &[Object<T::Spec>],
-        dry_run: bool,
-        told: Told<'_>,
-    ) -> Result<BTreeMap<String, T::Id>, StackError> {
-        if objects.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let kind = T::KIND;
-        let all = T::all(self).await.map_err(StackError::at(format!("list {kind}s")))?;
-        let find = |name: &str| all.iter().find(|it| it.annotations().name == name);
-        let missing = |name: &String| StackError::Missing { kind, name: name.clone() };
-        let mut ids = BTreeMap::new();
-        for object in objects {
-            let (name, id) = match object {
-                Object::External(name) => (name, find(name).ok_or_else(|| missing(name))?.id()),
-                Object::Own(spec) => {
-                    let wanted = T::annotations_of(spec);
-                    let name = &wanted.name;
-                    let failed = || StackError::at(format!("write {kind} {name}"));
-                    let (next, step) = match find(name) {
-                        None if dry_run => (None, Some(StackStep::Create(kind, name.clone()))),
-                        None => {
-                            told(StackStep::Create(kind, name.clone()));
-                            (Some(T::create(self, spec).await.map_err(failed())?), None)
-                        }
-                        Some(present) => {
-                            if present.annotations().stack() != wanted.stack() {
-                                let next = present.rotate(self, Some(spec), true).await;
-                                let next = next.map_err(failed())?;
-                                if next.is_none_or(|it| it.id() != present.id()) {
-                                    return Err(StackError::Foreign { kind, name: name.clone() });
-                                }
-                            }
-                            let next =
-                                present.rotate(self, Some(spec), dry_run).await.map_err(failed())?;
-                            let is_same = next.as_ref().is_some_and(|it| it.id() == present.id())
-                                && present.annotations() == wanted;
-                            let step = (!is_same).then(|| StackStep::Update(kind, name.clone()));
-                            (next, step)
-                        }
-                    };
-                    step.into_iter().for_each(&mut *told);
-                    // A dry run does not create the object. A random id shows that services would get another one.
-                    (name, next.map_or_else(|| IdSource::system().draw(), |it| it.id()))
-                }
-            };
-            ids.insert(name.clone(), id);
-        }
-        Ok(ids)
-    }
-
-    /// Looks up the digests of all images in parallel, because a registry without an answer costs 3
-    /// s. Returns the specs in the same order, each with an optional warning.
-    async fn pinned(
-        &self,
-        specs: Vec<ServiceSpec>,
-        present: &BTreeMap<String, Service>,
-        how: &Deployment,
-    ) -> Result<Vec<(ServiceSpec, Option<String>)>, StackError> {
-        let pin = |mut spec: ServiceSpec| async move {
-            let image = spec.annotations.labels.get(IMAGE_LABEL);
-            let login = image.and_then(|image| how.logins.get(image)).cloned().unwrap_or_default();
-            let stored = present.get(name(&spec)).map(|service| &service.spec);
-            let warning = self.pin_image(&mut spec, stored, how.resolve, &login).await;
-            let warning = warning.map_err(StackError::at("look up the digests of images"))?;
-            if let TaskRuntime::Container(container) = &mut spec.task.runtime
-                && how.with_registry_auth
-            {
-                container.pull.registry_auth = login;
-            }
-            Ok((spec, warning))
-        };
-        stream::iter(specs.into_iter().map(pin)).buffered(LOOKUPS).try_collect().await
-    }
-
-    /// The services of a stack that have ended and will not restart on their own.
-    async fn ended(
-        &self,
-        present: &BTreeMap<String, Service>,
-    ) -> Result<BTreeSet<ServiceId>, StackError> {
-        let all = present.values().filter(|service| !service.waits_for_schedule());
-        let ids: Vec<ServiceId> = all.map(|service| service.id).collect();
-        if ids.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        let filter = TaskFilter { services: ids.clone(), ..TaskFilter::default() };
-        let tasks = self.tasks(&filter, Consistency::Linearizable).await;
-        let tasks = tasks.map_err(StackError::at("list tasks"))?.value;
-        let has_ended = |id: &ServiceId| {
-            let own = tasks.iter().filter(|task| task.service() == Some(*id));
-            ended::has_ended(&own.collect::<Vec<_>>())
-        };
-        Ok(ids.into_iter().filter(has_ended).collect())
-    }
-
-    /// Updates a service if it differs from `spec`. If it `has_ended`, makes it run again. Returns
-    /// whether it was changed.
-    async fn deploy_service(
-        &self,
-        present: Option<&Service>,
-        has_ended: bool,
-        spec: ServiceSpec,
-        told: Told<'_>,
-    ) -> Result<(Service, bool), StackError> {
-        let name = name(&spec).to_owned();
-        let changed = match (planned(present, has_ended, spec)?, present) {
-            (ServiceChange::Keep, Some(present)) => {
-                return Ok((present.clone(), false));
-            }
-            (ServiceChange::Update(spec), Some(present)) => {
-                let id: ServiceId = present.id;
-                told(StackStep::Update("service", format!("{name} (id: {id})")));
-                let updated = self.update_service(present, &spec).await;
-                updated.map_err(StackError::at(format!("update service {name}")))?
-            }
-            (ServiceChange::Create(spec) | ServiceChange::Update(spec), _) => {
-                told(StackStep::Create("service", name.clone()));
-                let created = self.create_service(&spec).await;
-                created.map_err(StackError::at(format!("create service {name}")))?
-            }
-            (ServiceChange::Keep, None) => unreachable!("a missing service is created"),
-        };
-        changed.warnings.into_iter().for_each(|warning| told(StackStep::Warn(warning)));
-        Ok((changed.service, true))
+            )
+        }))
     }
 }
 
-/// How a service changes that is deployed with `spec`, or that `has_ended` and has to run again.
-fn planned(
-    present: Option<&Service>,
-    has_ended: bool,
-    spec: ServiceSpec,
-) -> Result<ServiceChange, StackError> {
-    let name = name(&spec).to_owned();
-    let change = change(present.map(|it| &it.spec), spec);
-    let change = change.map_err(|source| StackError::Invalid { name, source })?;
-    let Some(present) = present.filter(|_| has_ended) else { return Ok(change) };
-    let mut again = match change {
-        ServiceChange::Keep => present.spec.clone(),
-        ServiceChange::Create(spec) | ServiceChange::Update(spec) => spec,
+fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError> {
+    let object = |it: v1::PlannedObject| {
+        let replaced = it.replaced_tasks.iter().map(|id| field::id(id, "replaced_tasks"));
+        Ok(PlannedObject {
+            replaced_tasks: replaced.collect::<Result<_, DecodeError>>()?,
+            kind: it.kind,
+            name: it.name,
+            action: field::word(it.action, "action")?,
+            runs_job: it.runs_job,
+            spec: it.spec.map(ServiceSpec::try_from).transpose()?,
+        })
     };
-    // Without this, an update that suits the present tasks would not run them again.
-    again.task.force_update += 1;
-    Ok(ServiceChange::Update(again))
-}
-
-fn name(spec: &ServiceSpec) -> &str {
-    &spec.annotations.name
-}
-
-/// Whether a network differs from the file. The settings of a network cannot be changed.
-fn differs(present: &Network, wanted: &NetworkSpec) -> bool {
-    let wanted = swarm_types::validate(wanted.clone(), &mut IdSource::seeded(0));
-    wanted.is_ok_and(|wanted| *wanted != present.spec)
+    Ok(DeployOutcome {
+        deployment: answer.deployment.map(DeploymentView::try_from).transpose()?,
+        objects: answer.objects.into_iter().map(object).collect::<Result<_, DecodeError>>()?,
+        warnings: answer.warnings,
+        blocked_by: Some(answer.blocked_by).filter(|migration| !migration.is_empty()),
+        target_revision: answer.target_revision,
+    })
 }
 
 /// Resets restricted settings that no node allows. Returns their names.
@@ -438,6 +243,7 @@ mod tests {
             configs: Vec::new(),
             uses_local_files: false,
             keeps_scale: false,
+            names_failure_action: false,
         };
         let mut stack = Stack {
             name: "shop".to_owned(),

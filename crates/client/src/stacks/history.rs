@@ -76,25 +76,6 @@ impl Client {
     }
 }
 
-impl StackChange {
-    /// Whether `stack rollback` undoes it. Scaling, another run of the same spec, the rotation of a secret, and
-    /// rollbacks by managers make no other version of the stack.
-    #[must_use]
-    pub fn is_deploy(&self) -> bool {
-        let is_version = |change: &SpecChange| match change.services() {
-            (None, None) => false,
-            (Some(old), Some(new)) => {
-                let mut same = ServiceSpec { mode: new.mode, ..old.clone() };
-                same.task.force_update = new.task.force_update;
-                same != *new
-            }
-            _ => true,
-        };
-        let is_own = !self.origin.caller.is_empty() && !self.origin.command.ends_with(" rotate");
-        is_own && self.specs.iter().any(is_version)
-    }
-}
-
 impl SpecChange {
     /// The specs of a service before and after. Both are `None` for other kinds.
     #[must_use]
@@ -222,22 +203,5 @@ mod tests {
         let times = grouped(entries).into_iter().map(|it| it.at.0 / 1_000_000_000);
 
         assert_eq!(times.collect::<Vec<_>>(), [41, 33]);
-    }
-
-    #[test]
-    fn scaling_reruns_rotation_and_the_managers_rollbacks_are_no_deploys() {
-        let change =
-            |origin, before, after| grouped(vec![entry(1, &origin, before, after)])[0].is_deploy();
-        let (old, new) = (Some(object(1, 1)), Some(object(1, 2)));
-
-        assert!(change(origin("ann", "", 0), old.clone(), new.clone()));
-        assert!(change(origin("ann", "stack deploy", 1), None, new.clone()));
-        assert!(!change(origin("ann", "", 0), old.clone(), Some(object(5, 1))));
-        let (first, mut again) = (service(1), service(1));
-        again.spec.task.force_update = 1;
-        let [first, again] = [first, again].map(|it| Some(Object::Service(it.into())));
-        assert!(!change(origin("ann", "up", 1), first, again));
-        assert!(!change(origin("ann", "secret rotate", 1), old.clone(), new.clone()));
-        assert!(!change(Origin::default(), new, old));
     }
 }

@@ -10,13 +10,15 @@ mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_types::spec::Annotations;
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::{
     ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec,
 };
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::{StackNetwork, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
-use swarm_types::{ConfigId, NetworkId, SecretId};
+use swarm_types::{ConfigId, IdSource, NetworkId, SecretId};
 
 use crate::fields::Read;
 use crate::model::{Config, Labels};
@@ -46,11 +48,39 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// Whether the files define a service of that name, in a chosen profile or another one.
+    /// The request for the managers. Its references have random ids, which the managers replace.
     #[must_use]
-    pub fn defines(&self, service: &str) -> bool {
-        let mut services = self.services.iter();
-        self.disabled.contains(service) || services.any(|it| it.spec.annotations.name == service)
+    pub fn into_spec(self, source: &mut IdSource) -> StackSpec {
+        let mut ids = Ids::default();
+        for service in &self.services {
+            let networks = service.networks.iter().filter(|it| !is_predefined(&it.network));
+            ids.networks.extend(networks.map(|it| (it.network.clone(), source.draw())));
+            ids.secrets.extend(service.secrets.iter().map(|it| (it.0.clone(), source.draw())));
+            ids.configs.extend(service.configs.iter().map(|it| (it.0.clone(), source.draw())));
+        }
+        let network = |network: Object<NetworkSpec>| {
+            let (spec, is_external) = match network {
+                Object::Own(spec) => (spec, false),
+                Object::External(name) => {
+                    let annotations = Annotations { name, ..Annotations::default() };
+                    (NetworkSpec { annotations, ..NetworkSpec::default() }, true)
+                }
+            };
+            Some(StackNetwork { id: *ids.networks.get(&spec.annotations.name)?, spec, is_external })
+        };
+        let service = |it: &StackService| StackServiceSpec {
+            spec: it.bind(&ids).unwrap_or_else(|_| unreachable!("each reference has an id")),
+            keeps_scale: it.keeps_scale,
+            names_failure_action: it.names_failure_action,
+        };
+        StackSpec {
+            name: self.name,
+            networks: self.networks.into_iter().filter_map(network).collect(),
+            secrets: self.secrets.into_iter().filter_map(Object::own).collect(),
+            configs: self.configs.into_iter().filter_map(Object::own).collect(),
+            services: self.services.iter().map(service).collect(),
+            inactive_services: self.disabled.into_iter().collect(),
+        }
     }
 }
 
@@ -61,6 +91,15 @@ pub enum Object<S> {
     Own(S),
     /// Not created by the stack: an object with this name must exist.
     External(String),
+}
+
+impl<S> Object<S> {
+    fn own(self) -> Option<S> {
+        match self {
+            Self::Own(spec) => Some(spec),
+            Self::External(_) => None,
+        }
+    }
 }
 
 /// A service whose references are still names.
@@ -78,6 +117,8 @@ pub struct StackService {
     pub uses_local_files: bool,
     /// The files say nothing about the number of replicas.
     pub keeps_scale: bool,
+    /// The files name a `failure_action` for updates.
+    pub names_failure_action: bool,
 }
 
 /// A network by name.
@@ -120,21 +161,13 @@ impl MissingObject {
 }
 
 impl StackService {
-    /// The whole spec, with ids in place of names. If the files name no number of replicas, the number
-    /// of `present`, the spec of the existing service, stays.
+    /// The whole spec, with ids in place of names.
     ///
     /// # Errors
     ///
     /// For the first object that `ids` does not know.
-    pub fn bind(
-        &self,
-        ids: &Ids,
-        present: Option<&ServiceSpec>,
-    ) -> Result<ServiceSpec, MissingObject> {
+    pub fn bind(&self, ids: &Ids) -> Result<ServiceSpec, MissingObject> {
         let mut spec = self.spec.clone();
-        if let Some(present) = present.filter(|_| self.keeps_scale) {
-            spec.keep_scale(present);
-        }
         for attachment in &self.networks {
             spec.task.networks.extend(attachment.bind(ids)?);
         }

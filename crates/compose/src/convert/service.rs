@@ -83,6 +83,11 @@ pub(super) fn service(
         configs: references(&service.configs, &config.configs, "config", namespace, &path)?,
         uses_local_files: false,
         keeps_scale: service.deploy.replicas.is_none(),
+        names_failure_action: service
+            .deploy
+            .update_config
+            .as_ref()
+            .is_some_and(|it| !it.failure_action.is_empty()),
     })
 }
 

@@ -273,16 +273,15 @@ networks: {lan: {driver: macvlan, ipam: {config: [{subnet: 192.0.2.0/24}]}}}";
 }
 
 #[test]
-fn a_number_of_replicas_that_the_file_does_not_name_stays() {
-    let stack = stack("services: {a: {image: a}, b: {image: b, deploy: {replicas: 2}}}");
-    let mut present = stack.services[0].spec.clone();
-    present.mode = ServiceMode::Replicated { replicas: 4 };
-    let ids =
-        Ids { networks: [("shop_default".to_owned(), NetworkId::MIN)].into(), ..Ids::default() };
+fn request_says_which_settings_the_file_names() {
+    let text =
+        "services: {a: {image: a, deploy: {update_config: {delay: 1s}}}, b: {image: b, deploy:
+        {replicas: 2, update_config: {failure_action: pause}}}}";
 
-    let modes = [0, 1].map(|index| stack.services[index].bind(&ids, Some(&present)).unwrap().mode);
+    let spec = stack(text).into_spec(&mut IdSource::seeded(1));
 
-    assert_eq!(modes, [4, 2].map(|replicas| ServiceMode::Replicated { replicas }));
-    let first = stack.services[0].bind(&ids, None).unwrap().mode;
-    assert_eq!(first, ServiceMode::Replicated { replicas: 1 });
+    let named = spec.services.iter().map(|it| (it.keeps_scale, it.names_failure_action));
+    assert_eq!(named.collect::<Vec<_>>(), [(true, false), (false, true)]);
+    let network = NetworkTarget::Network(spec.networks[0].id);
+    assert!(spec.services.iter().all(|it| it.spec.task.networks[0].target == network));
 }

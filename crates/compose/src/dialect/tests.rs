@@ -180,7 +180,7 @@ networks: {n: {ipam: {config: [{subnet: 10.5.0.0/24}]}}}";
         crate::Ids { networks: [("s_n".to_owned(), NetworkId::MIN)].into(), ..Default::default() };
     for (dialect, expected) in [(Dialect::Compose, vec!["10.5.0.53"]), (Dialect::Stack, vec![])] {
         let stack = read_as(text, dialect).unwrap().stack("s", &client()).unwrap();
-        let spec = stack.services[0].bind(&ids, None).unwrap();
+        let spec = stack.services[0].bind(&ids).unwrap();
         assert_eq!(spec.task.networks[0].addresses, expected);
     }
 }

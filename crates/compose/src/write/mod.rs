@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_yaml::Value;
 use swarm_types::NetworkId;
 use swarm_types::defaults::NETWORK_DRIVER;
-use swarm_types::object::volume::GROUP_LABEL;
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, FileTarget, SecretSpec};
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
@@ -116,7 +115,7 @@ fn escape(value: &mut Value) {
 
 /// Labels without those that a deploy adds.
 fn own_labels(labels: &Labels) -> Labels {
-    let added = [NAMESPACE_LABEL, IMAGE_LABEL, GROUP_LABEL];
+    let added = [NAMESPACE_LABEL, IMAGE_LABEL];
     let own = labels.iter().filter(|(key, _)| !added.contains(&key.as_str()));
     own.map(|(key, value)| (key.clone(), value.clone())).collect()
 }

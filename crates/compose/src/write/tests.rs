@@ -39,7 +39,7 @@ fn deployed(stack: &Stack) -> Objects {
         }
     }
     let services = stack.services.iter();
-    objects.services = services.map(|it| it.bind(&names, None).unwrap()).collect();
+    objects.services = services.map(|it| it.bind(&names).unwrap()).collect();
     objects
 }
 

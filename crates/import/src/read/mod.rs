@@ -237,7 +237,7 @@ impl Import {
         for service in &deployed.services {
             let name = &service.spec.annotations.name;
             let mut warn = |what: String| warnings.push(format!("service {name}: {what}"));
-            match service.bind(&self.ids, None) {
+            match service.bind(&self.ids) {
                 Ok(spec) => {
                     let answered = self.answered.get(name).unwrap_or(&Value::Null);
                     lost::lost(answered, &specs::service_json(&spec))

@@ -1,5 +1,6 @@
 //! Configs: create, list, get, update their labels, remove.
 
+use swarm_planner::{Version, rotation};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::spec::VERSION_OF_LABEL;
@@ -10,7 +11,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::versions::{Version, name_of, rotation};
+use super::versions::name_of;
 use super::{Control, invalid, object_id};
 
 impl Control {

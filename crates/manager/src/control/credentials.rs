@@ -2,9 +2,6 @@
 //! its image.
 
 use swarm_proto::v1;
-use swarm_types::image::ImageRef;
-use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::TaskRuntime;
 
 /// A service without its credentials.
 pub(super) fn without(mut service: v1::Service) -> v1::Service {
@@ -29,21 +26,10 @@ pub(super) fn without_of(mut task: v1::Task) -> v1::Task {
     task
 }
 
-/// Adds the stored credentials to an update without credentials. Credentials are never reused for
-/// an image from another registry.
-pub(super) fn carry_over(stored: &ServiceSpec, mut update: ServiceSpec) -> ServiceSpec {
-    if let TaskRuntime::Container(new) = &mut update.task.runtime
-        && new.pull.registry_auth.expose().is_empty()
-        && let Some(old) = stored.task.container()
-        && registry(&new.image).is_some_and(|new| Some(new) == registry(&old.image))
-    {
-        new.pull.clone_from(&old.pull);
-    }
-    update
-}
-
-fn registry(image: &str) -> Option<String> {
-    image.parse().ok().map(|image: ImageRef| image.domain().to_owned())
+/// A spec without its credentials.
+pub(super) fn without_in_spec(mut spec: v1::ServiceSpec) -> v1::ServiceSpec {
+    blank(spec.task.as_mut());
+    spec
 }
 
 fn blank(task: Option<&mut v1::TaskSpec>) {
@@ -52,37 +38,5 @@ fn blank(task: Option<&mut v1::TaskSpec>) {
         && let Some(pull) = &mut container.pull
     {
         pull.registry_auth = Some(v1::Sensitive::default());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_types::Sensitive;
-
-    use super::*;
-
-    #[test]
-    fn a_login_stays_with_its_registry() {
-        let spec = |image: &str, auth: &str| {
-            let mut spec = ServiceSpec::default();
-            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
-                image.clone_into(&mut container.image);
-                container.pull.registry_auth = Sensitive::new(auth.into());
-            }
-            spec
-        };
-        let stored = spec("r.example/web:1", "login");
-        for (image, auth, expected) in [
-            ("r.example/web:2", "", "login"),
-            ("r.example/other/web:1", "", "login"),
-            ("r.example/web:2", "new", "new"),
-            ("other.example/web:1", "", ""),
-            ("r.example:5000/web:1", "", ""),
-            ("web:1", "", ""),
-        ] {
-            let carry_over = carry_over(&stored, spec(image, auth));
-            let auth = &carry_over.task.container().unwrap().pull.registry_auth;
-            assert_eq!(auth.expose(), expected.as_bytes(), "{image}");
-        }
     }
 }

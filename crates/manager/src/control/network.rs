@@ -1,7 +1,5 @@
 //! Networks: create, list, get, remove.
 
-use std::collections::BTreeMap;
-
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
@@ -9,8 +7,7 @@ use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
 use swarm_types::spec::service::Protocol;
 use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Expect, Expected, IdSource, Meta, Network, NetworkId, ObjectId, RequestId, Task,
-    defaults,
+    Change, Expect, Expected, IdSource, Network, NetworkId, ObjectId, RequestId, Task, defaults,
 };
 use tonic::Status;
 
@@ -22,31 +19,15 @@ impl Control {
         request: RequestId,
         spec: Option<v1::NetworkSpec>,
     ) -> Result<v1::CreateNetworkResponse, Status> {
-        let spec: NetworkSpec = field::part(spec, "spec").map_err(invalid)?;
-        let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
-        if let Some(field) = unsupported(&spec) {
-            return Err(Status::unimplemented(format!("not supported yet: {field}")));
-        }
+        let spec = accepted(field::part(spec, "spec").map_err(invalid)?)?;
         let snapshot = self.core.raft.snapshot();
-        // Check the subnets only for a new request. A repeated one must succeed like the first,
-        // even if a node uses the subnet now.
-        let mut warnings = Vec::new();
-        if snapshot.request(&request).is_none() {
-            check_port(&snapshot, &spec)?;
-            warnings = host_conflicts::check_subnets(&snapshot, &spec)?;
-        }
-        warnings.extend(host_conflicts::kernels(&snapshot, &spec));
-        let id: NetworkId = request.created();
-        let network = Network {
-            id,
-            meta: Meta::default(),
-            // Reserve the subnets now, so that this call fails if one of them overlaps another
-            // network.
-            ipam: spec.ipam.as_ref().map(|ipam| ipam.configs.clone()).unwrap_or_default(),
-            vnis: Vec::new(),
-            driver_options: BTreeMap::new(),
-            spec,
+        // A repeated request must succeed like the first, even if a node uses the subnet now.
+        let warnings = match snapshot.request(&request) {
+            None => check_hosts(&snapshot, &spec)?,
+            Some(_) => Vec::from_iter(host_conflicts::kernels(&snapshot, &spec)),
         };
+        let id: NetworkId = request.created();
+        let network = Network::new(id, spec);
         let expect = vec![Expect { object: ObjectId::Network(id), what: Expected::Absent }];
         self.change(request, expect, Change::CreateNetwork(Box::new(network))).await?;
         let snapshot = self.core.raft.snapshot();
@@ -95,6 +76,23 @@ impl Control {
         self.change(request, Vec::new(), Change::RemoveNetwork(id)).await?;
         Ok(v1::RemoveNetworkResponse {})
     }
+}
+
+/// The complete, valid spec to store. Fails if it has unsupported options.
+pub(super) fn accepted(spec: NetworkSpec) -> Result<NetworkSpec, Status> {
+    let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
+    match unsupported(&spec) {
+        Some(field) => Err(Status::unimplemented(format!("not supported yet: {field}"))),
+        None => Ok(spec),
+    }
+}
+
+/// Checks a new network against the ports, subnets and kernels of the hosts. Returns warnings.
+pub(super) fn check_hosts(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, Status> {
+    check_port(snapshot, spec)?;
+    let mut warnings = host_conflicts::check_subnets(snapshot, spec)?;
+    warnings.extend(host_conflicts::kernels(snapshot, spec));
+    Ok(warnings)
 }
 
 /// Why a network that no service names is still in use, and how to free it. `None` if it is unused,

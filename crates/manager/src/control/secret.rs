@@ -1,6 +1,7 @@
 //! Secrets: create, list, get, update labels, remove. These calls never return the content of a
 //! secret.
 
+use swarm_planner::{Version, rotation};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::spec::VERSION_OF_LABEL;
@@ -11,7 +12,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::versions::{Version, name_of, rotation};
+use super::versions::name_of;
 use super::{Control, invalid, object_id};
 
 impl Control {
@@ -20,11 +21,7 @@ impl Control {
         request: RequestId,
         spec: Option<v1::SecretSpec>,
     ) -> Result<v1::CreateSecretResponse, Status> {
-        let spec: SecretSpec = field::part(spec, "spec").map_err(invalid)?;
-        let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
-        if spec.driver.is_some() {
-            return Err(Status::unimplemented("not supported yet: Driver"));
-        }
+        let spec = accepted(field::part(spec, "spec").map_err(invalid)?)?;
         let id: SecretId = request.created();
         let secret = Secret { id, meta: Meta::default(), spec, internal: false };
         let expect = vec![Expect { object: ObjectId::Secret(id), what: Expected::Absent }];
@@ -132,6 +129,15 @@ impl Control {
         let removal = (ObjectId::Secret(id), Change::RemoveSecret(id));
         let warnings = self.remove_unneeded(request, removal, name).await?;
         Ok(v1::RemoveSecretResponse { warnings })
+    }
+}
+
+/// The complete, valid spec to store. Fails if it has unsupported options.
+pub(super) fn accepted(spec: SecretSpec) -> Result<SecretSpec, Status> {
+    let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
+    match spec.driver {
+        Some(_) => Err(Status::unimplemented("not supported yet: Driver")),
+        None => Ok(spec),
     }
 }
 

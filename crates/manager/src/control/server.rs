@@ -48,12 +48,56 @@ impl v1::control_server::Control for Control {
         .await
     }
 
-    async fn preview_update(
+    async fn deploy_stack(
         &self,
-        request: Request<v1::PreviewUpdateRequest>,
-    ) -> Answer<v1::PreviewUpdateResponse> {
+        request: Request<v1::DeployStackRequest>,
+    ) -> Answer<v1::DeployStackResponse> {
+        self.audited(
+            "DeployStack",
+            request,
+            |it| {
+                (
+                    request_id(&it.request_id),
+                    Ok(it.stack.as_ref().map(|it| it.name.clone()).unwrap_or_default()),
+                )
+            },
+            |id, _, request| self.deploy(id, request),
+        )
+        .await
+    }
+
+    async fn rollback_stack(
+        &self,
+        request: Request<v1::RollbackStackRequest>,
+    ) -> Answer<v1::DeployStackResponse> {
+        self.audited(
+            "RollbackStack",
+            request,
+            |it| (request_id(&it.request_id), Ok(it.stack.clone())),
+            |id, _, request| self.roll_back_stack(id, request),
+        )
+        .await
+    }
+
+    async fn list_deployments(
+        &self,
+        request: Request<v1::ListDeploymentsRequest>,
+    ) -> Answer<v1::ListDeploymentsResponse> {
         self.caller(&request)?;
-        self.preview(request.into_inner()).await.map(Response::new)
+        self.deployments(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn forget_deployments(
+        &self,
+        request: Request<v1::ForgetDeploymentsRequest>,
+    ) -> Answer<v1::ForgetDeploymentsResponse> {
+        self.audited(
+            "ForgetDeployments",
+            request,
+            |it| (request_id(&it.request_id), Ok(it.stack.clone())),
+            |id, stack, _| self.forget(id, stack),
+        )
+        .await
     }
 
     async fn restart_task(

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use swarm_planner::{VolumeReview, replaced_tasks, review_volumes};
+use swarm_planner::{VolumeReview, review_volumes, update_service};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::defaults::{SHUTDOWN_DELAY_LABEL, STOP_AFTER_DISCONNECT_LABEL};
-use swarm_types::object::service::{Endpoint, UpdateState, UpdateStatus};
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
@@ -14,16 +14,12 @@ use swarm_types::unsupported::unsupported;
 use swarm_types::update::may_update;
 use swarm_types::validate::{Validated, validate};
 use swarm_types::{
-    Change, Expect, Expected, IdSource, LEVEL, Meta, ObjectId, RequestId, Service, ServiceId,
-    TaskState,
+    Change, Expect, Expected, IdSource, LEVEL, ObjectId, RequestId, Service, ServiceId, TaskState,
 };
 use tonic::Status;
 
 use super::task_counts::{self, TaskCounts};
-use super::{
-    Control, credentials, disconnect, host_conflicts, invalid, object_id, placeholders,
-    rollback_target,
-};
+use super::{Control, credentials, disconnect, host_conflicts, invalid, object_id, placeholders};
 
 impl Control {
     pub(crate) async fn create(
@@ -39,12 +35,11 @@ impl Control {
         }
 
         let expect = vec![Expect { object: ObjectId::Service(id), what: Expected::Absent }];
-        let mut warnings = host_conflicts::firewalls(&snapshot, &spec);
-        warnings.extend(shared_ports(&spec));
-        warnings.extend(spec_warnings(&spec));
+        let mut warnings = warnings(&snapshot, None, &spec);
         let volumes = reviewed(&snapshot, &request, id, &spec)?;
         warnings.extend(volumes.warnings);
-        let mut changes = vec![Change::CreateService(Box::new(fresh(id, spec.into_inner())))];
+        let mut changes =
+            vec![Change::CreateService(Box::new(Service::new(id, spec.into_inner())))];
         changes.extend(volumes.changes);
         self.change_all(request, expect, changes).await?;
 
@@ -61,7 +56,8 @@ impl Control {
         let snapshot = self.spec_seen(&request, &id, update.spec_version).await?;
         let spec = match snapshot.service(&id) {
             Some(stored) => {
-                let mut spec = credentials::carry_over(&stored.spec, spec);
+                let mut spec = spec;
+                spec.keep_credentials(&stored.spec);
                 drop_times_of_labels(&stored.spec, &mut spec);
                 self.accepted(spec)?
             }
@@ -80,42 +76,17 @@ impl Control {
         let what = Expected::SpecVersion(update.spec_version);
         let expect = vec![Expect { object: ObjectId::Service(id), what }];
         let spec = spec.into_inner();
-        let mut warnings = shared_ports(&spec);
+        let mut warnings = warnings(&snapshot, snapshot.service(&id).map(|it| &it.spec), &spec);
         let volumes = reviewed(&snapshot, &request, id, &spec)?;
         warnings.extend(volumes.warnings);
         let mut changes = match snapshot.service(&id) {
-            Some(stored) => {
-                let known = spec_warnings(&stored.spec);
-                warnings.extend(spec_warnings(&spec).into_iter().filter(|it| !known.contains(it)));
-                warnings.extend(changed_volumes(&stored.spec, &spec));
-                rollback_target::update(&snapshot, stored, spec)
-            }
+            Some(stored) => update_service(&snapshot, stored, spec),
             None => vec![Change::UpdateService(id, Box::new(spec))],
         };
         changes.extend(volumes.changes);
         self.change_all(request, expect, changes).await?;
 
         Ok(v1::UpdateServiceResponse { service: self.stored(&id)?, warnings })
-    }
-
-    /// The tasks that an update would replace.
-    pub(super) async fn preview(
-        &self,
-        request: v1::PreviewUpdateRequest,
-    ) -> Result<v1::PreviewUpdateResponse, Status> {
-        let id = object_id::<ServiceId>(&request.id)?;
-        let spec: ServiceSpec = field::part(request.spec, "spec").map_err(invalid)?;
-        let snapshot = self.view(false).await?.snapshot;
-        let stored = snapshot.service(&id).ok_or_else(|| not_found(&id))?;
-        let spec = self.accepted(credentials::carry_over(&stored.spec, spec))?;
-        may_update(&stored.spec, &spec)
-            .map_err(|error| Status::unimplemented(error.to_string()))?;
-        review_volumes(&snapshot, id, Some(&stored.spec), &spec).map_err(invalid)?;
-        // No spec has this version yet, so that the specs are compared.
-        let meta = Meta { spec_version: u64::MAX, ..stored.meta };
-        let service = Service { meta, spec: spec.into_inner(), ..Service::clone(stored) };
-        let replaced = replaced_tasks(&snapshot, &service).into_iter().map(field::put_id);
-        Ok(v1::PreviewUpdateResponse { replaced: replaced.collect() })
     }
 
     /// A state that is at least as new as the one on which the caller based the update. This
@@ -188,14 +159,11 @@ impl Control {
 
     fn listed(&self, snapshot: &Snapshot, service: &Service) -> v1::ListedService {
         let TaskCounts { running, desired, .. } = TaskCounts::of(snapshot, service);
-        let connected =
-            task_counts::wanted(snapshot, service).filter(|task| !task.networks.is_empty());
-        let newest = connected.map(|task| task.meta.version).max();
         v1::ListedService {
             service: Some(credentials::without(service.into())),
             running,
             desired,
-            networks_applied: newest.is_none_or(|it| it <= self.core.networks_everywhere()),
+            networks_applied: self.networks_applied(snapshot, service),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);
                 let of_run: Vec<_> =
@@ -209,8 +177,16 @@ impl Control {
         }
     }
 
+    /// Whether every READY node has applied the addresses and ports of the service's tasks.
+    pub(super) fn networks_applied(&self, snapshot: &Snapshot, service: &Service) -> bool {
+        let connected =
+            task_counts::wanted(snapshot, service).filter(|task| !task.networks.is_empty());
+        let newest = connected.map(|task| task.meta.version).max();
+        newest.is_none_or(|it| it <= self.core.networks_everywhere())
+    }
+
     /// The complete, valid spec to store. Fails if it has unsupported options.
-    fn accepted(&self, spec: ServiceSpec) -> Result<Validated<ServiceSpec>, Status> {
+    pub(super) fn accepted(&self, spec: ServiceSpec) -> Result<Validated<ServiceSpec>, Status> {
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         placeholders::checked(&spec)?;
         self.check_ports(&spec)?;
@@ -286,6 +262,22 @@ fn reviewed(
     review_volumes(snapshot, id, snapshot.service(&id).map(|it| &it.spec), spec).map_err(invalid)
 }
 
+/// The warnings about a spec, except those about its volumes. `stored` is the present spec; `None` for a
+/// new service.
+pub(super) fn warnings(
+    snapshot: &Snapshot,
+    stored: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Vec<String> {
+    let known = stored.map(spec_warnings).unwrap_or_default();
+    let mut warnings =
+        stored.map_or_else(|| host_conflicts::firewalls(snapshot, spec), |_| Vec::new());
+    warnings.extend(shared_ports(spec));
+    warnings.extend(spec_warnings(spec).into_iter().filter(|it| !known.contains(it)));
+    warnings.extend(stored.into_iter().flat_map(|stored| changed_volumes(stored, spec)));
+    warnings
+}
+
 /// Warns if tasks need the same port on a node, because then only one of them can run there.
 fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
     let starts_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
@@ -300,18 +292,6 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
         )
     });
     warning.into_iter().collect()
-}
-
-fn fresh(id: ServiceId, spec: ServiceSpec) -> Service {
-    Service {
-        id,
-        meta: Meta::default(),
-        spec,
-        previous: None,
-        endpoint: Endpoint::default(),
-        update_status: None,
-        job: None,
-    }
 }
 
 fn not_found(id: &ServiceId) -> Status {

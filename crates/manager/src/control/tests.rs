@@ -1,4 +1,6 @@
 use swarm_proto::{field, v1};
+mod rollback_target;
+
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{
     AssignTask, CreateTask, NewTemplate, ObserveTask, Reason, ServiceId, TaskId, TaskState,

@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 
 use swarm_proto::v1;
 use swarm_state::Snapshot;
-use swarm_types::Service;
 use swarm_types::image::ImageRef;
-use swarm_types::spec::task::TaskSpec;
 use tonic::Status;
 
 /// Maximum number of names in one call. A node with more images asks about the oldest ones.
 const MAX_NAMES: usize = 2_000;
 
-/// Returns the images of the request that the present or previous spec of a service names. The
-/// previous spec counts, because a rollback must not depend on a registry.
+/// Returns the images of the request that the present or previous spec of a service names, or a
+/// deployment that is kept. These count, because a rollback must not depend on a registry.
 pub(super) fn used(
     snapshot: &Snapshot,
     request: v1::UsedImagesRequest,
@@ -21,16 +19,15 @@ pub(super) fn used(
     if request.images.len() > MAX_NAMES {
         return Err(Status::invalid_argument(format!("more than {MAX_NAMES} images in one call")));
     }
-    let wanted: BTreeSet<String> = snapshot.services().flat_map(|it| names(it)).collect();
+    let services = snapshot.services().flat_map(|service| {
+        [&service.spec].into_iter().chain(service.previous.as_ref().map(|it| &it.spec))
+    });
+    let specs = services.chain(snapshot.deployments().flat_map(|it| it.retained_specs()));
+    let images = specs.filter_map(|spec| spec.image().parse::<ImageRef>().ok());
+    let wanted: BTreeSet<String> =
+        images.flat_map(|image| image.local_names().collect::<Vec<_>>()).collect();
     let used = request.images.into_iter().filter(|image| wanted.contains(image)).collect();
     Ok(v1::UsedImagesResponse { used })
-}
-
-fn names(service: &Service) -> Vec<String> {
-    let previous = service.previous.as_ref().map(|previous| &previous.spec.task);
-    let image = |task: &TaskSpec| task.container()?.image.parse::<ImageRef>().ok();
-    let images = [Some(&service.spec.task), previous].into_iter().flatten().filter_map(image);
-    images.flat_map(|image| image.local_names().collect::<Vec<_>>()).collect()
 }
 
 #[cfg(test)]

@@ -100,10 +100,6 @@ fn rolled_back(service: &Service) -> bool {
 }
 
 /// True if another service waits for the completion of this one, so that its tasks must end.
-pub(super) fn is_meant_to_end(view: &Snapshot, service: &Service) -> bool {
-    let name = &service.spec.annotations.name;
-    let awaits = |it: &Dependency| {
-        it.condition == DependencyCondition::Completed && it.service.eq_ignore_ascii_case(name)
-    };
-    view.services().any(|other| other.spec.depends_on.iter().any(awaits))
+pub(crate) fn is_meant_to_end(view: &Snapshot, service: &Service) -> bool {
+    view.services().any(|other| other.spec.awaits_completion_of(&service.spec.annotations.name))
 }

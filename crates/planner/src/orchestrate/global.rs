@@ -3,12 +3,13 @@
 //! A node keeps its task if it is paused or down, or if its daemon was stopped. It gets no new task
 //! during that time, and no other node can run the task instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
-use swarm_types::{Node, NodeId, Reason, Task};
+use swarm_types::{Node, NodeId, Reason, Service, Task};
 
 use super::desired::DesiredService;
 use super::occupants::Occupants;
@@ -75,6 +76,19 @@ pub(super) fn service(
     for task in take(Eligibility::Gone).iter().flat_map(|slot| &slot.tasks) {
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
     }
+}
+
+/// The nodes that should have a task of a global service now. `None` if no node satisfies its
+/// requirements, not even one that is down or paused.
+pub(crate) fn slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeId>> {
+    let desired = DesiredService::of(service, &[]);
+    let with = |wanted: Eligibility| {
+        let desired = &desired;
+        view.nodes().filter(move |node| standing(desired, Some(node)) == wanted)
+    };
+    let serving: BTreeSet<NodeId> = with(Eligibility::Serves).map(|node| node.id).collect();
+    let may_return = || with(Eligibility::Paused).any(|node| desired.constraints.met_by(node));
+    (!serving.is_empty() || may_return()).then_some(serving)
 }
 
 pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {

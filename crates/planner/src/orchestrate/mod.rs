@@ -26,11 +26,13 @@ mod update;
 
 pub use desired::replaced_tasks;
 
-pub(crate) use dependencies::{UnmetDependency, unmet as unmet_dependency};
+pub(crate) use dependencies::{UnmetDependency, is_meant_to_end, unmet as unmet_dependency};
+pub(crate) use global::slots as global_slots;
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
 pub(crate) use restart_delay::fenced_at;
 pub(crate) use scale_up::{Filled, ScaleUpCursor, resume};
+pub(crate) use succession::is_over;
 
 use std::sync::Arc;
 
@@ -43,7 +45,7 @@ use self::occupants::Occupants;
 use self::reconcile_slot::Turn;
 use self::slot::Slot;
 use self::update::Rollout;
-use crate::ended::{drop_changes, is_over};
+use crate::ended::{self, drop_changes};
 use crate::plan_builder::PlanBuilder;
 
 /// Plans one service. `tasks` are all of its tasks, ordered by slot and age. With `only`, they are
@@ -161,7 +163,7 @@ fn remove(builder: &mut PlanBuilder<'_>, task: &Task, reason: Reason, expect: Ve
 fn removal(task: &Task, reason: Reason) -> Vec<Change> {
     let mut changes =
         vec![Change::SetDesired { task: task.id, desired: TaskState::Remove, reason }];
-    if is_over(task) {
+    if ended::is_over(task) {
         changes.extend(drop_changes(task));
     }
     changes

@@ -89,7 +89,11 @@ pub(super) fn progress(
     let old = old.any(|task| desired.is_dirty(builder, task));
     let is_tried = slot.wanted().any(|task| !desired.is_dirty(builder, task));
     let dirty = old && first.is_none() && !is_tried;
-    let due = due(builder, desired, slot, occupants, dirty);
+    let due = match ends && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old))
+    {
+        true => Due::No,
+        false => due(builder, desired, slot, occupants, dirty),
+    };
     // If the new task's node is drained before the task has run, the slot still has no serving task.
     let unserved = occupants.outgoing.filter(|it| due == Due::AtOnce && it.is_idle());
     let is_unserved = unserved.is_some_and(|it| last_served(builder, slot, it.task).is_some());
@@ -116,6 +120,12 @@ fn run(builder: &PlanBuilder<'_>, slot: &Slot<'_>, last: &Task) -> First {
         || last.ended_by_itself() && !restart::allowed(last, &slot.tasks, builder.now, false);
     let arrived = is_over.then_some(done.unwrap_or(last).status.applied_at);
     First { task: last.id, arrived, failed: is_over && !has_succeeded, waits: false }
+}
+
+/// A migration is not moved: it may have started, and on a node that is down it may still run.
+fn must_finish(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, old: Outgoing<'_>) -> bool {
+    let is_updated = old.tenure != Tenure::Away && desired.is_dirty(builder, old.task);
+    old.task.may_run() && old.task.desired > TaskState::Ready && !is_updated
 }
 
 /// When to replace the slot's task, if the update may continue.

@@ -88,7 +88,7 @@ pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<Timestamp> {
 
 /// True if the time `at` has passed. `span` is the longest possible distance to it. If `at` is
 /// further ahead, the clock was set back after `at` was computed, and it counts as passed.
-pub(super) fn is_over(at: Timestamp, span: Duration, now: Timestamp) -> bool {
+pub(crate) fn is_over(at: Timestamp, span: Duration, now: Timestamp) -> bool {
     at <= now || at > now.after(span)
 }
 

@@ -22,6 +22,7 @@ use super::progress::{Due, Progress, is_busy, progress};
 use super::reconcile_slot::Turn;
 use super::slot::Slot;
 use super::succession::is_over;
+use crate::deployment::drive::decides_rollback;
 use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// Progress of the replacements in all slots of a service.
@@ -216,7 +217,8 @@ fn fail(
     let back = desired.service.previous.as_ref();
     let possible =
         back.is_some_and(|previous| builder.view.can_take(desired.service.id, &previous.spec));
-    if config.failure_action == FailureAction::Pause || !possible {
+    let is_deployed = || decides_rollback(builder.view, desired.service);
+    if config.failure_action == FailureAction::Pause || !possible || is_deployed() {
         return set(builder, desired, UpdateState::Paused, format!("update paused {why}"));
     }
     let status = UpdateStatus {

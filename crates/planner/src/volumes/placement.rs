@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::object::volume::{CurrentCopy, GROUP_LABEL, SCOPE_LABEL, VolumeScope};
+use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
@@ -119,13 +119,6 @@ fn rule(
     if let Some(pinned) = pinned(view, &singles, |node| constraints.met_by(node), new)? {
         return Ok(pinned);
     }
-    let is_new = !singles.is_empty() || volumes().count() < mounts.len();
-    if let Some(missing) = missing_service(view, &template.service_annotations).filter(|_| is_new) {
-        return Err(format!(
-            "waits for service {missing}, which shares a volume with it: deploy the stack again, or \
-             remove the label {GROUP_LABEL}"
-        ));
-    }
     if !singles.is_empty() {
         return group(view, slot, singles, new);
     }
@@ -182,12 +175,6 @@ pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) ->
         "volume {first} is on {at} and volume {second} is on {other}, but one node must have both: \
          run `swarm volume move {second} {at}`"
     )
-}
-
-/// A service of the group that a deploy has not created yet.
-fn missing_service<'a>(view: &Snapshot, service: &'a Annotations) -> Option<&'a str> {
-    let mut names = service.labels.get(GROUP_LABEL)?.split(',');
-    names.find(|name| !name.is_empty() && view.service_by_name(name).is_none())
 }
 
 /// The rule for a task whose `single` volumes have no node yet.

@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, reason = "helpers of tests are not recognized as tests")]
 
 mod dependencies;
+mod deployments;
 mod disconnect;
 mod evict;
 mod explain;

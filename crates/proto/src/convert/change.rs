@@ -84,6 +84,7 @@ changes! {
         CreateSecret "create_secret",
         CreateConfig "create_config",
         CreateVolume "create_volume",
+        CreateDeployment "create_deployment",
         Origin "origin",
     }
     ids {
@@ -94,6 +95,7 @@ changes! {
         RemoveConfig "remove_config",
         ResetVolume "reset_volume",
         RemoveVolume "remove_volume",
+        RemoveDeployment "remove_deployment",
     }
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }
@@ -114,6 +116,9 @@ changes! {
         AddTaskVolumes AddTaskVolumes "add_task_volumes" { task: id, volumes: list }
         SetVolumeLabels SetVolumeLabels "set_volume_labels" { volume: id, labels: same }
         SetVolumeActivity SetVolumeActivity "set_volume_activity" { volume: id, activity: boxed }
+        SetDeploymentStatus SetDeploymentStatus "set_deployment_status" {
+            deployment: id, status: boxed
+        }
         ReportVolumeProgress ReportVolumeProgress "report_volume_progress" {
             volume: id, operation: id, progress: need
         }

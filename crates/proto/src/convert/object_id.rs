@@ -18,6 +18,7 @@ impl From<&ObjectId> for v1::ObjectId {
             ObjectId::Secret(it) => Object::Secret(id::enc(it)),
             ObjectId::Config(it) => Object::Config(id::enc(it)),
             ObjectId::Volume(it) => Object::Volume(id::enc(it)),
+            ObjectId::Deployment(it) => Object::Deployment(id::enc(it)),
         };
         Self { object: Some(object) }
     }
@@ -35,6 +36,7 @@ impl TryFrom<v1::ObjectId> for ObjectId {
             Object::Secret(it) => Self::Secret(id::dec(it, "secret")?),
             Object::Config(it) => Self::Config(id::dec(it, "config")?),
             Object::Volume(it) => Self::Volume(id::dec(it, "volume")?),
+            Object::Deployment(it) => Self::Deployment(id::dec(it, "deployment")?),
         })
     }
 }

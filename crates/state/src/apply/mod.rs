@@ -4,6 +4,7 @@
 //! object increase. [`crate::State`] handles whole groups, retries and panics.
 
 mod cluster;
+mod deployment;
 mod hostname;
 mod network;
 mod node;
@@ -21,8 +22,8 @@ use std::sync::Arc;
 
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{
-    Change, Cluster, Config, Expect, Expected, Group, Meta, Network, Node, ObjectId, Refusal,
-    Secret, Service, Task, Timestamp, Volume,
+    Change, Cluster, Config, Deployment, Expect, Expected, Group, Meta, Network, Node, ObjectId,
+    Refusal, Secret, Service, Task, Timestamp, Volume,
 };
 
 use crate::event::Event;
@@ -40,6 +41,8 @@ pub(crate) struct Txn {
     pub(crate) level: u32,
     /// None once a group is through.
     open: Option<Open>,
+    /// Whether the ports of services are checked at the end of the group, and not at each write.
+    defers_ports: bool,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -56,12 +59,29 @@ pub(crate) enum Writer {
 /// Applies a group: first its expectations, then its changes.
 pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
     group.expect.iter().try_for_each(|expect| txn.expect(expect))?;
-    group.changes.iter().try_for_each(|change| {
+    changes(txn, &group.changes)
+}
+
+/// Applies the changes of one group.
+pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> {
+    let first = txn.events.len();
+    txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
+    changes.iter().try_for_each(|change| {
         txn.turn_to(change);
         txn.change(change)
     })?;
     txn.close();
-    Ok(())
+    if txn.defers_ports {
+        txn.check_deferred_ports(first)?;
+    }
+    txn.remove_empty_stacks(first)
+}
+
+const fn writes_spec(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::CreateService(_) | Change::UpdateService(..) | Change::RollbackService(..)
+    )
 }
 
 /// Turns a panic while applying a group into a refusal, and logs it once per replica.
@@ -88,6 +108,7 @@ fn meta<'a>(tables: &'a Tables, object: &ObjectId) -> Option<&'a Meta> {
         ObjectId::Secret(id) => Secret::find(tables, *id).map(|it| &it.meta),
         ObjectId::Config(id) => Config::find(tables, *id).map(|it| &it.meta),
         ObjectId::Volume(id) => Volume::find(tables, *id).map(|it| &it.meta),
+        ObjectId::Deployment(id) => Deployment::find(tables, *id).map(|it| &it.meta),
     }
 }
 
@@ -98,7 +119,7 @@ pub(crate) fn exists(tables: &Tables, object: &ObjectId) -> bool {
 
 impl Txn {
     pub(crate) fn new(tables: Tables, index: u64, at: Timestamp, level: u32) -> Self {
-        Self { tables, events: Vec::new(), index, at, level, open: None }
+        Self { tables, events: Vec::new(), index, at, level, open: None, defers_ports: false }
     }
 
     /// Goes back to the tables before a group, and to as many events.
@@ -157,6 +178,15 @@ impl Txn {
                     format!("service {}", it.spec.annotations.name)
                 })
             }
+            ObjectId::Deployment(id) => {
+                self.tables.deployments.get(&id).map_or(object.to_string(), |it| {
+                    let (stack, revision) = (it.stack(), it.revision);
+                    format!(
+                        "revision {revision} of stack {stack}, for a rollback: to give up its \
+                         revisions, run `swarm stack forget {stack}`"
+                    )
+                })
+            }
             other => other.to_string(),
         }
     }
@@ -167,7 +197,7 @@ impl Txn {
         self.need_absent::<T>(id)?;
         self.stamp_new(object.meta());
         let object = Arc::new(object);
-        self.tables.set(id, Some(&object))?;
+        self.store(id, &object)?;
         self.events.push(Event::Created(T::object(object)));
         Ok(())
     }
@@ -177,10 +207,20 @@ impl Txn {
         let id = object.id();
         self.stamp(object.meta(), writer);
         let new = Arc::new(object);
-        if let Some(old) = self.tables.set(id, Some(&new))? {
+        if let Some(old) = self.store(id, &new)? {
             self.events.push(Event::Updated { old: T::object(old), new: T::object(new) });
         }
         Ok(())
+    }
+
+    /// Writes an object unless another one holds its claims. Returns the old one.
+    fn store<T: Stored>(&mut self, id: T::Id, new: &Arc<T>) -> Result<Option<Arc<T>>, Refusal> {
+        let mut holdings = new.holdings();
+        if self.defers_ports {
+            holdings.ports.clear();
+        }
+        self.tables.check(T::object_id(id), &holdings)?;
+        Ok(self.tables.put(id, Some(new)))
     }
 
     fn stamp_new(&self, meta: &mut Meta) {
@@ -271,6 +311,9 @@ impl Txn {
             Change::AddTaskVolumes(task, mounts) => self.add_task_volumes(*task, mounts),
             Change::SetVolumeLabels(id, labels) => self.set_volume_labels(*id, labels),
             Change::SetVolumeActivity(id, activity) => self.set_volume_activity(*id, activity),
+            Change::CreateDeployment(deployment) => self.create_deployment(deployment),
+            Change::SetDeploymentStatus(id, status) => self.set_deployment_status(*id, status),
+            Change::RemoveDeployment(id) => self.remove_deployment(*id),
             Change::ReportVolumeProgress(id, operation, progress) => {
                 self.report_volume_progress(*id, *operation, *progress)
             }

@@ -9,15 +9,16 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Context;
 use swarm_client::Consistency::Linearizable;
-use swarm_client::{Client, Deployed, Deployment, LocalState, TaskFilter};
+use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
 use swarm_types::NodeId;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
+use swarm_types::spec::stack::DeployOptions;
 
+use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
-use super::stack::{self, Images};
-use super::waiting::Timeout;
+use super::stack::{self, Images, OnFailure};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 
@@ -46,15 +47,14 @@ pub(crate) struct Up {
     images: Images,
     #[command(flatten)]
     port_conflict: PortConflict,
-    /// Return without waiting until the services run
-    #[arg(long, short)]
-    detach: bool,
     #[command(flatten)]
-    timeout: Timeout,
+    on_failure: OnFailure,
+    #[command(flatten)]
+    wait: Wait,
 }
 
 pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    args.timeout.check(args.detach, "leave out --detach")?;
+    args.wait.check()?;
     let (mut project, name, environment) = args.project.load()?;
     if args.ignore_unsupported {
         project.ignore_unsupported();
@@ -78,13 +78,14 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     }
     build::mark(&mut stack, &builds, client).await?;
     let client = &args.port_conflict.apply(client);
-    let how = Deployment { prune: args.prune, run_ended: true, ..Deployment::default() };
-    let deployed = stack::deploy(stack, how, &args.images, client, out).await?;
-    if args.detach {
+    let options = DeployOptions { prune: args.prune, run_ended: true, ..args.on_failure.options() };
+    let stack = stack::prepare(stack, &args.images, client, out).await?;
+    let outcome = stack::submit(&stack, &options, args.wait.timeout, client, out).await?;
+    stack::conclude(&stack, &outcome, args.wait, client, out).await?;
+    if args.wait.detach {
         return Ok(());
     }
-    stack::wait::until_running(&name, &deployed, args.timeout, client, out).await?;
-    for line in addresses(&name, &deployed, client).await? {
+    for line in addresses(&name, client).await? {
         out.line(line)?;
     }
     Ok(())
@@ -98,18 +99,14 @@ fn keep_at_files(stack: &mut Stack, here: NodeId) {
 }
 
 /// Returns a line for each published port of the stack.
-async fn addresses(
-    stack: &str,
-    deployed: &[Deployed],
-    client: &Client,
-) -> anyhow::Result<Vec<String>> {
+async fn addresses(stack: &str, client: &Client) -> anyhow::Result<Vec<String>> {
     let host: Option<IpAddr> = client.info().await?.host().parse().ok();
     let nodes = client.nodes(Linearizable).await?.value;
-    let services = deployed.iter().map(|it| it.service.id).collect();
+    let rows = client.stack_services(stack).await?;
+    let services = rows.iter().map(|row| row.service.id).collect();
     let filter = TaskFilter { services, ..TaskFilter::default() };
     let tasks = client.tasks(&filter, Linearizable).await?.value;
     let mut lines = Vec::new();
-    let rows = client.stack_services(stack).await?;
     let width = rows.iter().map(|row| row.service.spec.annotations.name.len()).max().unwrap_or(0);
     for row in rows {
         let name = format!("{:<width$}", row.service.spec.annotations.name);

@@ -25,7 +25,7 @@ pub(crate) fn spec(object: &Object) -> Value {
         Object::Node(it) => json::node(it, &Managers::default()),
         Object::Network(it) => Value::from_iter([("Spec", json::network(it))]),
         Object::Cluster(it) => Value::from_iter([("Spec", json::cluster_spec(&it.spec))]),
-        Object::Task(_) | Object::Volume(_) => return Value::Null,
+        Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return Value::Null,
     };
     // Only templates need the fields that `inspect` does not show.
     let mut spec = serde_json::to_value(VisibleJson(&rendered["Spec"])).unwrap_or_default();

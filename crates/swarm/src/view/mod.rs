@@ -1,5 +1,6 @@
 //! How objects are shown as text and as JSON.
 
+pub(crate) mod deployment;
 pub(crate) mod differences;
 pub(crate) mod filter;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! state.
 
 pub mod cluster;
+pub mod deployment;
 pub mod host_facts;
 pub mod network;
 pub mod node;

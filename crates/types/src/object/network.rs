@@ -22,3 +22,14 @@ pub struct Network {
     /// Further options its driver worked out.
     pub driver_options: BTreeMap<String, String>,
 }
+
+impl Network {
+    /// A network as a user creates it. It reserves the subnets of its spec at once, so that its creation
+    /// fails if one of them overlaps another network.
+    #[must_use]
+    pub fn new(id: NetworkId, spec: NetworkSpec) -> Self {
+        let ipam = spec.ipam.as_ref().map(|ipam| ipam.configs.clone()).unwrap_or_default();
+        let (meta, driver_options) = (Meta::default(), BTreeMap::new());
+        Self { id, meta, spec, ipam, vnis: Vec::new(), driver_options }
+    }
+}

@@ -26,6 +26,13 @@ pub struct Service {
 }
 
 impl Service {
+    /// A service as a user creates it.
+    #[must_use]
+    pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
+        let (meta, endpoint) = (Meta::default(), Endpoint::default());
+        Self { id, meta, spec, previous: None, endpoint, update_status: None, job: None }
+    }
+
     /// True while an update or a rollback is under way.
     #[must_use]
     pub fn is_updating(&self) -> bool {

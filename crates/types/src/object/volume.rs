@@ -17,9 +17,6 @@ pub const SCOPE_LABEL: &str = "swarm.volume.scope";
 pub const RULES_LABEL: &str = "swarm.volumes";
 /// Value of [`RULES_LABEL`].
 pub const COMPOSE_RULES: &str = "compose";
-/// Label of a service: the names of all services that share volumes with it, separated by commas.
-/// The scheduler waits until they exist before it chooses a node for a new volume.
-pub const GROUP_LABEL: &str = "swarm.volumes.group";
 /// Maximum number of volumes that a node reports.
 pub const MAX_REPORTED: usize = 2_000;
 

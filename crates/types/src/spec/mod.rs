@@ -9,6 +9,7 @@ pub mod node;
 pub mod restricted;
 pub mod secret;
 pub mod service;
+pub mod stack;
 pub mod task;
 
 use std::collections::BTreeMap;

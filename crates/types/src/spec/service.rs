@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Annotations;
-use super::task::TaskSpec;
+use super::task::{TaskRuntime, TaskSpec};
+use crate::image::ImageRef;
 use crate::schedule::SCHEDULE_LABEL;
 
 /// Wanted state of a service. Defaults are filled in before it is stored.
@@ -31,6 +32,33 @@ impl ServiceSpec {
     #[must_use]
     pub fn is_scheduled(&self) -> bool {
         self.mode.is_job() && self.annotations.labels.contains_key(SCHEDULE_LABEL)
+    }
+
+    /// Whether its tasks wait until the service of that name has completed.
+    #[must_use]
+    pub fn awaits_completion_of(&self, name: &str) -> bool {
+        self.depends_on.iter().any(|it| {
+            it.condition == DependencyCondition::Completed && it.service.eq_ignore_ascii_case(name)
+        })
+    }
+
+    /// The image of its tasks; empty if they are no containers.
+    #[must_use]
+    pub fn image(&self) -> &str {
+        self.task.container().map_or("", |container| &container.image)
+    }
+
+    /// Takes over the registry credentials of `present`, unless this spec has its own. Credentials are
+    /// never reused for an image from another registry.
+    pub fn keep_credentials(&mut self, present: &Self) {
+        let registry = |image: &str| image.parse().ok().map(|it: ImageRef| it.domain().to_owned());
+        if let TaskRuntime::Container(new) = &mut self.task.runtime
+            && new.pull.registry_auth.expose().is_empty()
+            && let Some(old) = present.task.container()
+            && registry(&new.image).is_some_and(|new| Some(new) == registry(&old.image))
+        {
+            new.pull.clone_from(&old.pull);
+        }
     }
 
     /// Takes over the number of replicas of `present`, an earlier spec of the service.
@@ -225,4 +253,36 @@ pub enum PublishMode {
     Ingress,
     /// On the node that runs the task.
     Host,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Sensitive;
+
+    #[test]
+    fn a_login_stays_with_its_registry() {
+        let spec = |image: &str, auth: &str| {
+            let mut spec = ServiceSpec::default();
+            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+                image.clone_into(&mut container.image);
+                container.pull.registry_auth = Sensitive::new(auth.into());
+            }
+            spec
+        };
+        let stored = spec("r.example/web:1", "login");
+        for (image, auth, expected) in [
+            ("r.example/web:2", "", "login"),
+            ("r.example/other/web:1", "", "login"),
+            ("r.example/web:2", "new", "new"),
+            ("other.example/web:1", "", ""),
+            ("r.example:5000/web:1", "", ""),
+            ("web:1", "", ""),
+        ] {
+            let mut update = spec(image, auth);
+            update.keep_credentials(&stored);
+            let auth = &update.task.container().unwrap().pull.registry_auth;
+            assert_eq!(auth.expose(), expected.as_bytes(), "{image}");
+        }
+    }
 }

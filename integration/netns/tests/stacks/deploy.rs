@@ -67,7 +67,7 @@ fn deploy_writes_only_changed_objects() {
     let second = folder.swarm(&second);
     let lines: Vec<&str> = second.ok().lines().collect();
     assert_eq!(lines[0], "Removing service s_old");
-    assert!(lines.len() == 2 && lines[1].starts_with("Updating service s_web (id: "), "{second}");
+    assert!(lines.len() == 2 && lines[1] == "Updating service s_web", "{second}");
 
     what_happened_is_known(&folder);
 
@@ -175,6 +175,17 @@ fn a_config_with_new_content_rolls_out_and_back() {
         rest.ok().contains("Creating service s_a") && rest.stderr.contains("LogDriver"),
         "{rest}"
     );
+
+    // Together they exceed one entry of the log.
+    let mut text =
+        "services: {a: {image: 'busybox:test', deploy: {replicas: 0}}}\nconfigs:\n".to_owned();
+    for name in ["b", "c", "d", "e", "f"] {
+        folder.write(name, &name.repeat(480_000));
+        text += &format!("  {name}: {{file: {name}}}\n");
+    }
+    folder.write("a.yaml", &text);
+    assert_eq!(deploy("--prune").ok().matches("Creating config").count(), 5);
+    assert_eq!(deploy("--dry-run").code, Some(0));
 }
 
 /// After `s_motd` was rotated.
@@ -188,6 +199,12 @@ fn old_versions_go(folder: &Folder) {
     assert!(names("config").contains("s_motd.v"));
     let without = FIRST.replace("configs: [motd]", "");
     folder.write("a.yaml", &without.replace("configs: {motd: {content: hello}}", ""));
+    let _ = folder.swarm(&["stack", "deploy", "-c", "a.yaml", "s"]).ok();
+    // The revisions hold their versions for a rollback.
+    assert!(
+        folder.swarm(&["config", "rm", "s_motd.v2"]).refusal().contains("swarm stack forget s")
+    );
+    let _ = folder.swarm(&["stack", "forget", "s"]).ok();
     let _ = folder.swarm(&["stack", "deploy", "-c", "a.yaml", "s"]).ok();
     assert_eq!(names("config"), "s_motd");
 
@@ -224,7 +241,9 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let _ = folder.swarm(&["up", "-p", "s"]).ok();
     folder.write("compose.yaml", &with("sh -c 'exit 4'"));
     let back = folder.swarm(&["up", "-p", "s"]);
-    assert!(back.refusal().contains("service s_web: update rolled back due to "), "{back}");
+    assert!(back.refusal().contains("service s_web: update paused due to "), "{back}");
+    assert!(back.refusal().ends_with("was rolled back: see `swarm service logs s_web`"), "{back}");
+    assert_eq!(folder.swarm(&["stack", "status", "--wait", "s"]).code, Some(1));
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
 
     let create = ["service", "create", "--name", "loop", "--timeout", "4s"];

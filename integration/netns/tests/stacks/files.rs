@@ -41,6 +41,14 @@ impl Folder {
         command
     }
 
+    /// As [`Self::command`], with the error output in the standard output.
+    pub(crate) fn merged(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", "exec \"$@\" 2>&1", "sh"]).arg(program()).args(arguments);
+        command.current_dir(self.dir.path()).env("SWARM_SOCKET", &self.socket).stdin(Stdio::null());
+        command
+    }
+
     /// Runs `swarm ARGUMENTS` to its end.
     #[track_caller]
     pub(crate) fn swarm(&self, arguments: &[&str]) -> Ran {

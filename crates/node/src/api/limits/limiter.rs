@@ -14,7 +14,8 @@ use swarm_types::defaults::{CONTAINED, CONTAINERS_LABEL};
 use swarm_types::object::volume::{SCOPE_LABEL, is_volume_option};
 use swarm_types::spec::container::{ContainerSpec, PullOptions};
 use swarm_types::spec::mount::{Mount, MountKind};
-use swarm_types::spec::task::{TaskRuntime, TaskSpec};
+use swarm_types::spec::stack::StackSpec;
+use swarm_types::spec::task::{NetworkTarget, TaskRuntime, TaskSpec};
 use swarm_types::{SecretId, ServiceId, TaskId};
 use tokio::sync::watch;
 use tonic::Status;
@@ -134,11 +135,10 @@ impl Limiter {
                 let mut request = open::<v1::CreateServiceRequest>(request).await?;
                 let spec = request.message.spec.as_mut().and_then(|spec| spec.task.as_mut());
                 let new = task(spec.as_deref())?;
-                let permission = self.check(Wish::Service(&new))?;
-                self.check_data(&new, None)?;
-                mark(spec, permission);
+                mark(spec, self.check_service(&new, None, &[])?);
                 Ok(request.close())
             }
+            Call::DeployStack => self.deploy_stack(request).await,
             Call::CreateVolume => {
                 let mut request = open::<v1::CreateLocalVolumeRequest>(request).await?;
                 if !request.message.options.is_empty() {
@@ -192,25 +192,69 @@ impl Limiter {
         let id: ServiceId = field::id(&request.message.id, "id").map_err(unreadable)?;
         let spec = request.message.spec.as_mut().and_then(|spec| spec.task.as_mut());
         let new = task(spec.as_deref())?;
-        let old = self.task_of(id);
-        let permission = match &old {
+        mark(spec, self.check_service(&new, self.task_of(id).as_ref(), &[])?);
+        Ok(request.close())
+    }
+
+    /// Checks the tasks of a service. `old` is the service before an update. `created` names the secrets
+    /// that the same call creates.
+    fn check_service(
+        &self,
+        new: &TaskSpec,
+        old: Option<&TaskSpec>,
+        created: &[&str],
+    ) -> Result<Permission, Status> {
+        match old {
             // A tool may scale a service that it did not create, because the container spec does not
             // change.
-            Some(old) if is_same(old, &new, |secret| self.is_of_contained(secret)) => {
-                match old.container().and_then(value) {
+            Some(old) if is_same(old, new, |secret| self.is_of_contained(secret)) => {
+                Ok(match old.container().and_then(value) {
                     Some(CONTAINED) => Permission::Limited(CONTAINED),
                     _ => Permission::Full,
-                }
+                })
             }
             _ => {
-                let permission = self.check(Wish::Service(&new))?;
-                if permission != Permission::Full {
-                    self.check_data(&new, old.as_ref())?;
+                let permission = self.check(Wish::Service(new))?;
+                if permission != Permission::Full || old.is_none() {
+                    self.check_data(new, old, created)?;
                 }
-                permission
+                Ok(permission)
             }
+        }
+    }
+
+    /// Checks each object of a stack like the call that would write it alone.
+    async fn deploy_stack(&self, request: Request<Body>) -> Result<Request<Body>, Status> {
+        let mut request = open::<v1::DeployStackRequest>(request).await?;
+        // Only managers serve this call.
+        let Some(view) = self.snapshot() else {
+            return self.check(Wish::OfHost("a deploy without a manager")).map(|_| request.close());
         };
-        mark(spec, permission);
+        let message = request.message.stack.get_or_insert_default();
+        let stack = StackSpec::try_from(message.clone()).map_err(unreadable)?;
+        for spec in &stack.configs {
+            if view.config_by_name(&spec.annotations.name).is_some_and(|it| it.spec != *spec) {
+                self.check(Wish::OfHost(NEW_CONTENT))?;
+            }
+        }
+        let mut created = Vec::new();
+        for (spec, sent) in stack.secrets.iter().zip(&mut message.secrets) {
+            let present = view.secret_by_name(&spec.annotations.name);
+            created.extend(present.is_none().then_some(spec.annotations.name.as_str()));
+            let is_open = present.is_none_or(|it| self.is_of_contained(it.id));
+            if !is_open {
+                self.check(Wish::OfHost(NEW_CONTENT))?;
+            }
+            if self.origin == Origin::Container {
+                label(&mut sent.annotations.get_or_insert_default().labels, is_open);
+            }
+        }
+        for (service, sent) in stack.services.iter().zip(&mut message.services) {
+            let old = view.service_by_name(&service.spec.annotations.name);
+            let new = bound(&view, &stack, service.spec.task.clone());
+            let permission = self.check_service(&new, old.map(|it| &it.spec.task), &created)?;
+            mark(sent.spec.as_mut().and_then(|spec| spec.task.as_mut()), permission);
+        }
         Ok(request.close())
     }
 
@@ -227,10 +271,15 @@ impl Limiter {
 
     /// Checks that a service of a client in a container gets no secrets and files of other services. `old` is
     /// the service before an update. Nodes check the volumes that they have already.
-    fn check_data(&self, new: &TaskSpec, old: Option<&TaskSpec>) -> Result<(), Status> {
+    fn check_data(
+        &self,
+        new: &TaskSpec,
+        old: Option<&TaskSpec>,
+        created: &[&str],
+    ) -> Result<(), Status> {
         let Some(container) = new.container() else { return Ok(()) };
         for secret in &container.secrets {
-            if !self.is_of_contained(secret.id) {
+            if !self.is_of_contained(secret.id) && !created.contains(&secret.name.as_str()) {
                 let what = format!("secret {}, which was made on the host,", secret.name);
                 self.check(Wish::OfHost(&what))?;
             }
@@ -311,6 +360,24 @@ fn unreadable(error: DecodeError) -> Status {
 
 fn task(spec: Option<&v1::TaskSpec>) -> Result<TaskSpec, Status> {
     TaskSpec::try_from(spec.cloned().unwrap_or_default()).map_err(unreadable)
+}
+
+/// The task of a stack's service with the ids that the managers will give its references.
+fn bound(view: &Snapshot, stack: &StackSpec, mut task: TaskSpec) -> TaskSpec {
+    for network in &mut task.networks {
+        let NetworkTarget::Network(id) = &mut network.target else { continue };
+        let named = stack.networks.iter().rfind(|it| it.id == *id);
+        let found = named.and_then(|it| view.network_by_name(&it.spec.annotations.name));
+        *id = found.map_or(*id, |it| it.id);
+    }
+    let TaskRuntime::Container(container) = &mut task.runtime else { return task };
+    for config in &mut container.configs {
+        config.id = view.config_by_name(&config.name).map_or(config.id, |it| it.id);
+    }
+    for secret in &mut container.secrets {
+        secret.id = view.secret_by_name(&secret.name).map_or(secret.id, |it| it.id);
+    }
+    task
 }
 
 /// The container that files are written to.

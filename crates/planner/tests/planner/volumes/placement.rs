@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::{Filter, Verdict, VolumeState, explain, image_volumes, moves, scope_change};
 use swarm_types::object::service::UpdateStatus;
-use swarm_types::object::volume::{GROUP_LABEL, VolumeScope};
+use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::node::Availability;
@@ -143,17 +143,10 @@ fn group_gets_the_node_that_suits_all_of_its_services() {
         rig.world
             .up_as(rig.nodes[2], |it| (it.hostname, it.memory_bytes) = ("n2".into(), 16 << 30));
         rig.service("load", 4, &[], |spec| constrain(spec, 2));
-        let grouped = |spec: &mut ServiceSpec| {
-            spec.annotations.labels.insert(GROUP_LABEL.to_owned(), "a,b,c".to_owned());
-        };
         let a = rig.service("a", 1, &["v1"], |spec| {
-            grouped(spec);
             spec.task.resources.reservations.memory_bytes = 3 << 30;
         });
-        let b = rig.service("b", 2, &["v1", "v2"], grouped);
-        rig.run();
-        assert!(rig.reason(a).starts_with("waits for service c,"), "{}", rig.reason(a));
-
+        let b = rig.service("b", 2, &["v1", "v2"], |_| {});
         let c = rig.service("c", 1, &["v2"], need);
         rig.run();
 

@@ -49,6 +49,7 @@ cases! {
         |from| ObjectId::Secret(from.draw()),
         |from| ObjectId::Config(from.draw()),
         |from| ObjectId::Volume(from.draw()),
+        |from| ObjectId::Deployment(from.draw()),
     ]
     NewTemplate [
         |from| NewTemplate::Service { service: from.draw(), spec_version: from.draw() },
@@ -127,6 +128,9 @@ cases! {
         |from| Change::AddTaskVolumes(from.draw(), from.draw()),
         |from| Change::SetVolumeLabels(from.draw(), from.draw()),
         |from| Change::SetVolumeActivity(from.draw(), from.draw()),
+        |from| Change::CreateDeployment(from.draw()),
+        |from| Change::SetDeploymentStatus(from.draw(), from.draw()),
+        |from| Change::RemoveDeployment(from.draw()),
         |from| Change::ReportVolumeProgress(from.draw(), from.draw(), from.draw()),
     ]
     Record [

@@ -212,5 +212,5 @@ macro_rules! ids {
 }
 
 ids! {
-    ClusterId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId RequestId VolumeId CopyId OperationId
+    ClusterId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId RequestId VolumeId CopyId OperationId DeploymentId
 }

@@ -1,6 +1,7 @@
 //! Objects.
 
 use swarm_types::object::cluster::*;
+use swarm_types::object::deployment::*;
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::node::*;
 use swarm_types::object::service::*;
@@ -64,6 +65,15 @@ fields! {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
         generation, copy, activity
     }
+    Deployment {
+        id, meta, annotations, revision, principal, caller, is_rollback, target_revision,
+        progress_deadline, services, versions, status
+    }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action }
+    VersionChange { name, before, after }
+    DeploymentStatus { state, services, progress, progressed_at, failures }
+    ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
+    DeploymentFailure { reason, service, message, task }
     VolumeActivity { operation, outcomes, last_backup, standby, moved_from }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
@@ -119,6 +129,42 @@ cases! {
         |from| Object::Secret(from.draw()),
         |from| Object::Config(from.draw()),
         |from| Object::Volume(from.draw()),
+        |from| Object::Deployment(from.draw()),
+    ]
+    Principal [
+        |_| Principal::LocalAdmin,
+    ]
+    DeployAction [
+        |_| DeployAction::Keep,
+        |_| DeployAction::Await,
+        |_| DeployAction::Create,
+        |_| DeployAction::Update,
+        |_| DeployAction::Remove,
+    ]
+    DeploymentState [
+        |_| DeploymentState::Running,
+        |_| DeploymentState::Completed,
+        |_| DeploymentState::RollingBack,
+        |_| DeploymentState::RolledBack,
+        |_| DeploymentState::Failed,
+        |_| DeploymentState::Superseded,
+    ]
+    RolloutState [
+        |_| RolloutState::Unchanged,
+        |_| RolloutState::InProgress,
+        |_| RolloutState::Healthy,
+        |_| RolloutState::Failed,
+        |_| RolloutState::RollingBack,
+        |_| RolloutState::RolledBack,
+        |_| RolloutState::Retained,
+        |_| RolloutState::Cancelled,
+    ]
+    FailureReason [
+        |_| FailureReason::UpdateFailed,
+        |_| FailureReason::TasksFailed,
+        |_| FailureReason::DeadlineExceeded,
+        |_| FailureReason::RollbackRefused,
+        |_| FailureReason::Superseded,
     ]
     VolumeScope [|_| VolumeScope::Single, |_| VolumeScope::PerNode]
     CurrentCopy [

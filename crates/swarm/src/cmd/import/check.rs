@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
-use swarm_client::{Client, Consistency, StackError};
+use swarm_client::{Client, Consistency};
 use swarm_compose::{Object, Stack};
 use swarm_import::read::{Import, StackFile};
 use swarm_types::Node;
@@ -24,7 +24,7 @@ pub(super) async fn stacks(
         let checked = async {
             let mut stack = stack::load(&path, &file.stack, out)?;
             assume_created(&mut stack, found, client).await?;
-            stack::dry_run(stack, client, out).await.map_err(with_hint)
+            stack::dry_run(stack, client, out).await
         };
         let checked: anyhow::Result<()> = checked.await;
         checked.with_context(|| {
@@ -68,6 +68,15 @@ async fn assume_created(stack: &mut Stack, found: &Import, client: &Client) -> a
     for spec in secrets.filter(|it| missing(&it.annotations.name)) {
         own(&mut stack.secrets, &spec.annotations.name, spec);
     }
+    for secret in &stack.secrets {
+        if let Object::External(name) = secret {
+            anyhow::ensure!(
+                !missing(name),
+                "secret {name} does not exist here: pass --secrets, or run `swarm secret create \
+                 {name} FILE`"
+            );
+        }
+    }
     Ok(())
 }
 
@@ -77,14 +86,5 @@ fn own<S: Clone>(objects: &mut [Object<S>], name: &str, spec: &S) {
         if matches!(object, Object::External(external) if external == name) {
             *object = Object::Own(spec.clone());
         }
-    }
-}
-
-fn with_hint(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref::<StackError>() {
-        Some(StackError::Missing { kind: "secret", name }) => anyhow::anyhow!(
-            "secret {name} does not exist here: pass --secrets, or run `swarm secret create {name} FILE`"
-        ),
-        _ => error,
     }
 }

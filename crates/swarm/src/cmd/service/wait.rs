@@ -30,9 +30,9 @@ const BAR_TERMINAL: usize = 110;
 pub(crate) struct Wait {
     /// Return as soon as the managers have accepted the change
     #[arg(long, short, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, action = clap::ArgAction::Set)]
-    detach: bool,
+    pub(crate) detach: bool,
     #[command(flatten)]
-    timeout: Timeout,
+    pub(crate) timeout: Timeout,
 }
 
 impl Wait {

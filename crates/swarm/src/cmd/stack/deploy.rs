@@ -1,24 +1,36 @@
-//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--dry-run | --detach=false] STACK`
+//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--dry-run | --detach] STACK`
 //!
-//! Prints a line for each object that it creates, changes or removes.
+//! Prints a line for each object that it creates, changes or removes. Then follows the deployment.
 
-use swarm_client::{Client, Deployed, Deployment, ResolveImage, StackStep};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_client::{Client, DeployOutcome, ResolveImage};
 use swarm_compose::Stack;
+use swarm_types::object::deployment::DeployAction;
+use swarm_types::spec::service::FailureAction;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::text::grammar::word;
 
 use super::diff::preview;
-use super::input::{Files, Images, completed};
-use super::{volumes, wait};
+use super::follow::follow;
+use super::input::{Files, Images, prepare};
+use super::volumes;
+use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
+use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Exit, Printer};
 
 /// Exit code of a dry run that found changes.
 const CHANGES: u8 = 2;
+/// Interval between two attempts while a migration runs.
+const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Examples:\n  swarm stack deploy -c compose.yaml --dry-run shop\n  swarm stack \
-                        deploy -c compose.yaml --detach=false shop"
+                  deploy -c compose.yaml --with-registry-auth shop"
 )]
 pub(crate) struct Deploy {
     #[command(flatten)]
@@ -31,69 +43,104 @@ pub(crate) struct Deploy {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    waiting: Waiting,
-}
-
-/// Whether a command waits until the services run; it does not, as with Docker.
-#[derive(clap::Args, Debug)]
-pub(super) struct Waiting {
-    /// Return as soon as the managers have accepted the changes
-    #[arg(
-        long,
-        short,
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "true",
-        default_missing_value = "true",
-        action = clap::ArgAction::Set
-    )]
-    pub(super) detach: bool,
+    on_failure: OnFailure,
     #[command(flatten)]
-    pub(super) timeout: Timeout,
+    wait: Wait,
 }
 
-impl Waiting {
-    /// Refuses flags that exclude each other, before anything is changed.
-    pub(super) fn check(&self) -> anyhow::Result<()> {
-        self.timeout.check(self.detach, "pass --detach=false")
+/// Flags that say when a deployment fails, and what happens then.
+#[derive(clap::Args, Debug)]
+pub(crate) struct OnFailure {
+    /// If a service fails, return the whole stack (rollback) or stop where it is (pause). A
+    /// `failure_action` of pause or continue in the file holds instead
+    #[arg(long, value_name = "ACTION", default_value = "rollback", value_parser = failure_action)]
+    failure_action: FailureAction,
+    #[command(flatten)]
+    deadline: Deadline,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Deadline {
+    /// Fail the deployment after this time without progress
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = grammar::duration)]
+    pub(super) progress_deadline: Duration,
+}
+
+impl OnFailure {
+    pub(crate) fn options(&self) -> DeployOptions {
+        DeployOptions {
+            failure_action: self.failure_action,
+            progress_deadline: self.deadline.progress_deadline,
+            ..DeployOptions::default()
+        }
     }
+}
+
+fn failure_action(text: &str) -> Result<FailureAction, grammar::InvalidValue> {
+    word(text, &[("rollback", FailureAction::Rollback), ("pause", FailureAction::Pause)])
 }
 
 pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    args.waiting.check()?;
-    let stack = args.files.load(out)?;
+    args.wait.check()?;
+    let client = &args.port_conflict.apply(client);
+    let stack = prepare(args.files.load(out)?, &args.images, client, out).await?;
+    let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     if args.dry_run {
-        let is_change = preview(stack, args.files.prune, &args.images, client, out).await?;
+        let is_change = preview(&stack, &options, client, out).await?;
         let changes = Exit { code: CHANGES, why: String::new() };
         return if is_change { Err(changes.into()) } else { Ok(()) };
     }
-    let client = &args.port_conflict.apply(client);
-    let how = Deployment { prune: args.files.prune, ..Deployment::default() };
-    let deployed = deploy(stack, how, &args.images, client, out).await?;
-    let Waiting { detach, timeout } = args.waiting;
-    let waited = match detach {
-        true => Ok(()),
-        false => wait::until_running(&args.files.stack, &deployed, timeout, client, out).await,
-    };
+    let outcome = submit(&stack, &options, args.wait.timeout, client, out).await?;
+    let followed = conclude(&stack, &outcome, args.wait, client, out).await;
     // After the wait, this node may have pulled more of the images.
-    let changed = deployed.iter().filter(|it| it.is_changed).map(|it| &it.service.spec);
-    volumes::warn_of_images(&changed.collect::<Vec<_>>(), client, out).await;
-    waited
+    let is_changed = |name: &String| {
+        outcome.objects.iter().any(|it| it.name == *name && it.action != DeployAction::Keep)
+    };
+    let specs = stack.services.iter().map(|it| &it.spec);
+    let changed: Vec<_> = specs.filter(|spec| is_changed(&spec.annotations.name)).collect();
+    volumes::warn_of_images(&changed, client, out).await;
+    followed
 }
 
-/// Deploys a stack and prints each step. `images` are the flags for the image lookup, which are
-/// added to `how`.
-pub(crate) async fn deploy(
-    stack: Stack,
-    how: Deployment,
-    images: &Images,
+/// Sends a stack to the managers, and prints what they change. Waits while a migration of an earlier
+/// deployment runs.
+pub(crate) async fn submit(
+    stack: &StackSpec,
+    options: &DeployOptions,
+    timeout: Timeout,
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<Vec<Deployed>> {
-    let how = completed(&stack, how, images, out).await?;
-    let deployed = client.deploy_stack(stack, &how, |step| show(&step, out)).await;
-    Ok(deployed?)
+) -> anyhow::Result<DeployOutcome> {
+    loop {
+        let outcome = client.deploy_stack(stack, options, false).await?;
+        let Some(migration) = &outcome.blocked_by else {
+            print_changes(&outcome, out);
+            return Ok(outcome);
+        };
+        out.progress(vec![format!("Waiting to deploy: {migration}")]);
+        tokio::select! {
+            () = tokio::time::sleep(RETRY) => {}
+            after = timeout.over() => anyhow::bail!("nothing was deployed within {after}: {migration}"),
+        }
+    }
+}
+
+/// Follows the deployment unless `--detach` is given, and then says where the volumes are.
+pub(crate) async fn conclude(
+    stack: &StackSpec,
+    outcome: &DeployOutcome,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let Some(deployment) = &outcome.deployment else {
+        if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
+            out.note(format_args!("Stack {} is up to date.", stack.name));
+        }
+        return Ok(());
+    };
+    let specs: Vec<_> = stack.services.iter().map(|it| &it.spec).collect();
+    follow(deployment, wait, &specs, client, out).await
 }
 
 /// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.
@@ -103,22 +150,29 @@ pub(crate) async fn dry_run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let images = Images { with_registry_auth: true, resolve_image: ResolveImage::Always };
-    let how = Deployment { dry_run: true, ..Deployment::default() };
-    let how = completed(&stack, how, &images, out).await?;
-    let warn = |step: StackStep| {
-        if let StackStep::Warn(text) = step {
-            out.warn(text);
-        }
-    };
-    client.deploy_stack(stack, &how, warn).await?;
+    let stack = prepare(stack, &images, client, out).await?;
+    warn_once(&client.deploy_stack(&stack, &DeployOptions::default(), true).await?.warnings, out);
     Ok(())
 }
 
-/// Prints a step. Ignores a closed stdout, which must not stop a deployment half-way.
-pub(super) fn show(step: &StackStep, out: &mut Printer) {
-    match step {
-        StackStep::Warn(text) => out.warn(text),
-        _ if out.quiet() => {}
-        step => drop(out.line(step)),
+/// Prints the warnings, and a line for each object that changes. Ignores a closed stdout, which must not
+/// end the wait.
+pub(super) fn print_changes(outcome: &DeployOutcome, out: &mut Printer) {
+    warn_once(&outcome.warnings, out);
+    for object in &outcome.objects {
+        let verb = match object.action {
+            _ if out.quiet() => return,
+            DeployAction::Create => "Creating",
+            DeployAction::Update => "Updating",
+            DeployAction::Remove => "Removing",
+            DeployAction::Keep | DeployAction::Await => continue,
+        };
+        let _ = out.line(format_args!("{verb} {} {}", object.kind, object.name));
     }
+}
+
+/// Services with the same image or volume get the same warnings.
+pub(super) fn warn_once(warnings: &[String], out: &mut Printer) {
+    let mut printed = BTreeSet::new();
+    warnings.iter().filter(|it| printed.insert(*it)).for_each(|warning| out.warn(warning));
 }

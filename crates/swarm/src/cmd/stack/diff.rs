@@ -2,12 +2,15 @@
 //!
 //! Dry run of a deploy: prints the planned changes with their reasons, and each volume's node.
 
-use swarm_client::{Client, Deployment, ServicePreview, StackStep};
-use swarm_compose::Stack;
-use swarm_types::spec::service::ServiceMode;
+use swarm_client::Consistency::Linearizable;
+use swarm_client::{Client, PlannedObject, TaskFilter};
+use swarm_types::object::deployment::DeployAction;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Object, Service, Task};
 
-use super::input::{Files, Images, completed};
+use super::deploy::warn_once;
+use super::input::{Files, Images, prepare};
 use super::volumes;
 use crate::output::Printer;
 use crate::view::differences::{differences, spec};
@@ -26,45 +29,92 @@ pub(crate) struct Diff {
 }
 
 pub(crate) async fn run(args: Diff, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let stack = args.files.load(out)?;
-    preview(stack, args.files.prune, &args.images, client, out).await.map(drop)
+    let stack = prepare(args.files.load(out)?, &args.images, client, out).await?;
+    let options = DeployOptions { prune: args.files.prune, ..DeployOptions::default() };
+    preview(&stack, &options, client, out).await.map(drop)
 }
 
 /// Prints what a deploy would do. Returns whether it would change anything.
 pub(super) async fn preview(
-    stack: Stack,
-    prune: bool,
-    images: &Images,
+    stack: &StackSpec,
+    options: &DeployOptions,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<bool> {
-    let how = Deployment { prune, dry_run: true, ..Deployment::default() };
-    let how = completed(&stack, how, images, out).await?;
-    let mut steps = Vec::new();
-    client.deploy_stack(stack, &how, |step| steps.push(step)).await?;
-    let (mut is_change, mut previews) = (false, Vec::new());
-    for step in steps {
-        is_change |= match &step {
-            StackStep::Warn(_) => false,
-            StackStep::Preview(service) => service.is_change(),
-            _ => true,
+    let outcome = client.deploy_stack(stack, options, true).await?;
+    warn_once(&outcome.warnings, out);
+    let present: Vec<Service> =
+        client.stack_services(&stack.name).await?.into_iter().map(|row| row.service).collect();
+    let filter =
+        TaskFilter { services: present.iter().map(|it| it.id).collect(), ..TaskFilter::default() };
+    let tasks = match present.is_empty() {
+        true => Vec::new(),
+        false => client.tasks(&filter, Linearizable).await?.value,
+    };
+    let is_written =
+        |it: &&PlannedObject| !matches!(it.action, DeployAction::Keep | DeployAction::Await);
+    for object in &outcome.objects {
+        let (kind, name) = (&object.kind, &object.name);
+        let Some(spec) = &object.spec else {
+            let verb = match object.action {
+                DeployAction::Create => "created",
+                DeployAction::Remove => "removed",
+                _ => "updated",
+            };
+            out.line(format_args!("{kind} {name}: {verb}"))?;
+            continue;
         };
-        match step {
-            StackStep::Create(kind, name) => out.line(format_args!("{kind} {name}: created"))?,
-            StackStep::Update(kind, name) => out.line(format_args!("{kind} {name}: updated"))?,
-            StackStep::Remove(kind, name) => out.line(format_args!("{kind} {name}: removed"))?,
-            StackStep::Warn(text) => out.warn(text),
-            StackStep::Preview(service) => {
-                lines(&service).iter().try_for_each(|line| out.line(line))?;
-                previews.push(service);
-            }
-        }
+        let preview = ServicePreview::of(object, spec, &present, &tasks);
+        lines(&preview).iter().try_for_each(|line| out.line(line))?;
     }
-    let specs: Vec<_> = previews.iter().map(|it| &it.spec).collect();
+    let specs: Vec<_> = outcome.objects.iter().filter_map(|it| it.spec.as_ref()).collect();
     volumes::locations(&specs, client).await?.iter().try_for_each(|line| out.line(line))?;
-    let changed: Vec<_> = previews.iter().filter(|it| it.is_change()).map(|it| &it.spec).collect();
-    volumes::warn_of_images(&changed, client, out).await;
-    Ok(is_change)
+    let jobs = outcome.objects.iter().filter(|it| it.runs_job).map(|it| it.name.as_str());
+    let jobs = Vec::from_iter(jobs).join(", ");
+    if !jobs.is_empty() {
+        out.line(format_args!("migrations and jobs that would run: {jobs}"))?;
+    }
+    outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
+    let changed = outcome.objects.iter().filter(is_written).filter_map(|it| it.spec.as_ref());
+    volumes::warn_of_images(&changed.collect::<Vec<_>>(), client, out).await;
+    Ok(outcome
+        .objects
+        .iter()
+        .any(|it| is_written(&it) || it.runs_job || !it.replaced_tasks.is_empty()))
+}
+
+/// The effects of a deploy on a service.
+#[derive(Clone)]
+struct ServicePreview {
+    /// The service as it is; `None` if the deploy creates it.
+    present: Option<Service>,
+    /// Its spec after the deploy.
+    spec: ServiceSpec,
+    /// Tasks that others replace.
+    replaced: Vec<Task>,
+    /// Tasks that stay.
+    kept: Vec<Task>,
+}
+
+impl ServicePreview {
+    fn of(
+        object: &PlannedObject,
+        spec: &ServiceSpec,
+        services: &[Service],
+        tasks: &[Task],
+    ) -> Self {
+        let present = services.iter().find(|it| it.spec.annotations.name == object.name).cloned();
+        let own = tasks.iter().filter(|it| it.service() == present.as_ref().map(|it| it.id));
+        let (replaced, kept) = own
+            .filter(|it| it.wanted())
+            .cloned()
+            .partition(|it| object.replaced_tasks.contains(&it.id));
+        Self { present, spec: spec.clone(), replaced, kept }
+    }
+
+    fn is_change(&self) -> bool {
+        !self.replaced.is_empty() || self.present.as_ref().is_none_or(|it| it.spec != self.spec)
+    }
 }
 
 /// The fate of a service and of its tasks, and the reasons.

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use swarm_client::{Deployment, ResolveImage};
+use swarm_client::{Client, ImageLookup, ResolveImage};
 use swarm_compose::{Dialect, Stack};
 use swarm_types::Sensitive;
+use swarm_types::spec::stack::StackSpec;
 
+use super::deploy::warn_once;
 use super::files::{self, Environment};
 use super::name;
 use crate::credentials;
@@ -66,20 +68,22 @@ pub(crate) fn load(file: &Path, stack: &str, out: &mut Printer) -> anyhow::Resul
     Files { files, prune: false, ignore_unsupported: false, stack }.load(out)
 }
 
-/// Adds the options for the lookup of images. Prints the warnings of the files.
-pub(super) async fn completed(
-    stack: &Stack,
-    how: Deployment,
+/// The request for the managers, with the digests of the images. Prints the warnings.
+pub(crate) async fn prepare(
+    stack: Stack,
     images: &Images,
+    client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<Deployment> {
+) -> anyhow::Result<StackSpec> {
     stack.warnings.iter().for_each(|warning| out.warn(warning));
-    Ok(Deployment {
+    let lookup = ImageLookup {
         resolve: images.resolve_image,
-        logins: logins(stack, images, out).await?,
+        logins: logins(&stack, images, out).await?,
         with_registry_auth: images.with_registry_auth,
-        ..how
-    })
+    };
+    let (spec, warnings) = client.prepare_stack(stack, &lookup).await?;
+    warn_once(&warnings, out);
+    Ok(spec)
 }
 
 /// Returns the credentials for the registry of each image. Without `--with-registry-auth` the

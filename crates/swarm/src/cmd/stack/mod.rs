@@ -4,6 +4,8 @@ mod config;
 mod deploy;
 mod diff;
 pub(super) mod files;
+mod follow;
+mod forget;
 mod history;
 mod input;
 mod logs;
@@ -12,15 +14,15 @@ mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod status;
 mod volumes;
-pub(super) mod wait;
 
 use swarm_client::Client;
 
 use crate::output::Printer;
 
-pub(super) use deploy::{deploy, dry_run};
-pub(super) use input::{Images, load};
+pub(super) use deploy::{OnFailure, conclude, dry_run, submit};
+pub(super) use input::{Images, load, prepare};
 pub(super) use rm::remove;
 
 #[derive(clap::Subcommand, Debug)]
@@ -30,8 +32,12 @@ pub(crate) enum Command {
     Deploy(deploy::Deploy),
     /// Show what a deploy would do with each task, and why
     Diff(diff::Diff),
-    /// Return to the state before the last deploy, also of secrets and configs
+    /// Show or follow the newest deployment of a stack, or list its revisions
+    Status(status::Status),
+    /// Return to an earlier revision, also of secrets and configs. No job runs
     Rollback(rollback::Rollback),
+    /// Give up the revisions of a stack, so that their secrets and images can be removed
+    Forget(forget::Forget),
     /// List who deployed what, with the old and new values
     History(history::History),
     /// Show the logs of all services of a stack, merged by time
@@ -59,6 +65,8 @@ pub(crate) async fn run(
         Command::Deploy(args) => deploy::run(args, client, out).await,
         Command::Diff(args) => diff::run(args, client, out).await,
         Command::Rollback(args) => rollback::run(args, client, out).await,
+        Command::Status(args) => status::run(args, client, out).await,
+        Command::Forget(args) => forget::run(args, client, out).await,
         Command::History(args) => history::run(args, client, out).await,
         Command::Logs(args) => logs::run(args, client, out).await,
         Command::Ls(ls::Ls {}) => ls::run(client, out).await,

@@ -2,9 +2,8 @@
 //!
 //! Prints a line for each removed object. Returns when all tasks have ended.
 
-use swarm_client::{Client, StackRemoval};
+use swarm_client::{Client, StackRemoval, StackStep};
 
-use super::deploy::show;
 use super::name;
 use crate::cmd::waiting::Timeout;
 use crate::output::Printer;
@@ -51,5 +50,14 @@ pub(crate) async fn remove(
                 failed.into_iter().map(|it| format!("{:#}", anyhow::Error::from(it))).collect();
             crate::cmd::all_done(&failed)
         }
+    }
+}
+
+/// Prints a step. Ignores a closed stdout, which must not stop a removal halfway.
+fn show(step: &StackStep, out: &mut Printer) {
+    match step {
+        StackStep::Warn(text) => out.warn(text),
+        StackStep::Remove(..) if out.quiet() => {}
+        StackStep::Remove(kind, name) => drop(out.line(format_args!("Removing {kind} {name}"))),
     }
 }

@@ -1,27 +1,49 @@
-//! `swarm stack rollback [--detach=false] STACK`
+//! `swarm stack rollback [--to-revision N] [--detach] STACK`
 //!
-//! Returns a stack to its state before the last deploy, and prints a line for each object that changes.
+//! Returns a stack to an earlier deployment, and prints a line for each object that changes.
 
 use swarm_client::Client;
+use swarm_types::object::deployment::DeployAction;
 
-use super::deploy::{Waiting, show};
-use super::{name, wait};
+use super::deploy::{Deadline, print_changes};
+use super::follow::follow;
+use super::name;
+use crate::cmd::service::wait::Wait;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Example:\n  swarm stack rollback --detach=false shop")]
+#[command(
+    after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --to-revision 3 shop"
+)]
 pub(crate) struct Rollback {
+    /// Return to this revision [default: the newest one before the present that completed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    to_revision: Option<u64>,
     #[command(flatten)]
-    waiting: Waiting,
+    deadline: Deadline,
+    #[command(flatten)]
+    wait: Wait,
     #[arg(value_parser = name)]
     stack: String,
 }
 
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    args.waiting.check()?;
-    let changed = client.rollback_stack(&args.stack, |step| show(&step, out)).await?;
-    if !args.waiting.detach {
-        wait::until_running(&args.stack, &changed, args.waiting.timeout, client, out).await?;
+    args.wait.check()?;
+    let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
+    let outcome = client.rollback_stack(stack, args.to_revision, deadline).await?;
+    print_changes(&outcome, out);
+    if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
+        let target = match outcome.target_revision {
+            0 => "its earlier specs".to_owned(),
+            revision => format!("revision {revision}"),
+        };
+        out.warn(format_args!(
+            "Stack {stack} already runs {target}; `swarm stack status --all {stack}` lists the \
+             revisions for --to-revision."
+        ));
     }
-    Ok(())
+    match &outcome.deployment {
+        Some(deployment) => follow(deployment, args.wait, &[], client, out).await,
+        None => Ok(()),
+    }
 }

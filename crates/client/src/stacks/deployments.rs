@@ -1,0 +1,107 @@
+//! Reads the deployments of stacks, and follows one to its end. The managers judge them.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use swarm_proto::v1;
+use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use tokio::time::Instant;
+
+use crate::retry::call;
+use crate::services::{answer, request_id};
+use crate::wait::{LEADERLESS, POLL};
+use crate::{Answer, Client, ClientError, Consistency};
+
+/// How long to wait, after a deployment has ended, until all nodes route to its tasks.
+const NETWORKS_TIMEOUT: Duration = Duration::from_secs(15);
+
+impl Client {
+    /// The deployments of a stack, newest first. With an empty name, the newest one of each stack.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::services`].
+    pub fn deployments<'a>(
+        &'a self,
+        stack: &'a str,
+        consistency: Consistency,
+    ) -> BoxFuture<'a, Result<Answer<Vec<DeploymentView>>, ClientError>> {
+        Box::pin(async move {
+            let (stale, stack) = (consistency == Consistency::Stale, stack.to_owned());
+            let request = v1::ListDeploymentsRequest { stale, stack, revision: 0 };
+            let listed = call!(self.control().list_deployments(request))?;
+            let views: Result<_, _> =
+                listed.deployments.into_iter().map(TryInto::try_into).collect();
+            let views = views.map_err(|error| self.unreadable(error))?;
+            Ok(answer(views, listed.applied_index, listed.age_ms))
+        })
+    }
+
+    /// Waits until a deployment has ended, and calls `progress` after each look. Returns `None` if the
+    /// deployment was removed, with its stack. Waits through elections and restarts of the manager.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::services`], after a minute without an answer.
+    pub async fn follow_deployment(
+        &self,
+        deployment: &DeploymentView,
+        mut progress: impl FnMut(&DeploymentView),
+    ) -> Result<Option<DeploymentView>, ClientError> {
+        let (mut answered, mut ended) = (Instant::now(), None);
+        loop {
+            match self.look_at(deployment).await {
+                Ok((None, _)) => return Ok(None),
+                Ok((Some(view), networks_applied)) => {
+                    answered = Instant::now();
+                    progress(&view);
+                    let is_over = match view.state {
+                        DeploymentState::Running | DeploymentState::RollingBack => false,
+                        DeploymentState::Failed | DeploymentState::Superseded => true,
+                        DeploymentState::Completed | DeploymentState::RolledBack => {
+                            let since = *ended.get_or_insert(answered);
+                            networks_applied || since.elapsed() > NETWORKS_TIMEOUT
+                        }
+                    };
+                    if is_over {
+                        return Ok(Some(view));
+                    }
+                }
+                Err(error) if error.may_pass() && answered.elapsed() < LEADERLESS => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Removes the deployments of a stack that have ended. Returns their revisions.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the stack has none.
+    pub fn forget_deployments<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u64>, ClientError>> {
+        Box::pin(async move {
+            let request =
+                v1::ForgetDeploymentsRequest { request_id: request_id(), stack: stack.to_owned() };
+            Ok(call!(self.control().forget_deployments(request))?.revisions)
+        })
+    }
+
+    /// The present view of a deployment, and whether all nodes have applied its networks.
+    fn look_at<'a>(
+        &'a self,
+        deployment: &'a DeploymentView,
+    ) -> BoxFuture<'a, Result<(Option<DeploymentView>, bool), ClientError>> {
+        Box::pin(async move {
+            let (stack, revision) = (deployment.stack.clone(), deployment.revision);
+            let request = v1::ListDeploymentsRequest { stale: false, stack, revision };
+            let mut listed = call!(self.control().list_deployments(request))?;
+            let view = listed.deployments.pop().map(DeploymentView::try_from).transpose();
+            let view = view.map_err(|error| self.unreadable(error))?;
+            Ok((view.filter(|it| it.id == deployment.id), listed.networks_applied))
+        })
+    }
+}

@@ -1,0 +1,287 @@
+//! Stacks: deploy, roll back, list and forget their deployments.
+//!
+//! The planner decides what a request changes. This file validates the specs, proposes the plan as one
+//! group, and plans again if the state has changed meanwhile.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_planner::{
+    DeployError, DeployPlan, DeploymentOrigin, PlannedObject, RollbackTarget, deployment_view,
+    plan_deploy, plan_rollback, upload_payload,
+};
+use swarm_proto::{field, v1};
+use swarm_raft::ProposeError;
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{DeployAction, RolloutState};
+use swarm_types::spec::Annotations;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{Change, Deployment, DeploymentId, IdSource, Principal, Refusal, RequestId};
+use tonic::Status;
+
+use super::{Control, credentials, invalid, network, secret, service, single_calls};
+use crate::{errors, origin};
+
+/// How often a request is planned again because the state has changed.
+const MAX_ATTEMPTS: usize = 20;
+/// Bytes of secrets and configs that a deployment's own entry may have. An entry has at most 2 MiB.
+const MAX_INLINE_BYTES: usize = 1 << 20;
+
+impl Control {
+    pub(super) async fn deploy(
+        &self,
+        request: RequestId,
+        deploy: v1::DeployStackRequest,
+    ) -> Result<v1::DeployStackResponse, Status> {
+        let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
+        check_deadline(options.progress_deadline)?;
+        let stack = self.accepted_stack(field::part(deploy.stack, "stack").map_err(invalid)?)?;
+        let snapshot = self.view(false).await?.snapshot;
+        for spec in &stack.secrets {
+            super::backup::check_rotation(&snapshot, spec).await?;
+        }
+        let plan = |view: &Snapshot, origin| {
+            let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
+            let mut plan =
+                plan_deploy(view, (&stack, &options), origin, ids, now).map_err(refused)?;
+            check_hosts(view, &mut plan, deploy.allow_port_conflict)?;
+            Ok(plan)
+        };
+        self.release(request, snapshot, deploy.dry_run, &plan).await
+    }
+
+    pub(super) async fn roll_back_stack(
+        &self,
+        request: RequestId,
+        rollback: v1::RollbackStackRequest,
+    ) -> Result<v1::DeployStackResponse, Status> {
+        let (stack, deadline) =
+            (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
+        check_deadline(deadline)?;
+        let plan = |view: &Snapshot, origin| {
+            let target = match rollback.revision {
+                0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
+                revision => RollbackTarget::Revision(revision),
+            };
+            let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
+            plan_rollback(view, (stack, target, deadline), origin, ids, now).map_err(refused)
+        };
+        self.release(request, self.view(false).await?.snapshot, false, &plan).await
+    }
+
+    /// Proposes the result of `plan`. Each attempt has a request id of its own, so a repeated request is
+    /// recognized by the id of its deployment.
+    async fn release(
+        &self,
+        request: RequestId,
+        mut snapshot: Snapshot,
+        dry_run: bool,
+        plan: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<DeployPlan, Status> + Sync),
+    ) -> Result<v1::DeployStackResponse, Status> {
+        let id: DeploymentId = request.created();
+        let origin =
+            DeploymentOrigin { id, principal: Principal::LocalAdmin, caller: origin::caller() };
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(written) = snapshot.deployment(&id) {
+                let target_revision = written.target_revision;
+                let plan = DeployPlan { target_revision, ..DeployPlan::default() };
+                return Ok(response(&snapshot, id, plan, false));
+            }
+            let mut plan = plan(&snapshot, origin.clone())?;
+            if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
+                return Ok(response(&snapshot, id, plan, dry_run));
+            }
+            if !self.upload_large_payloads(&snapshot, &plan.changes).await? {
+                let (expect, changes) =
+                    (std::mem::take(&mut plan.expect), std::mem::take(&mut plan.changes));
+                match self.propose(IdSource::system().draw(), expect, changes).await? {
+                    Ok(()) => return Ok(response(&self.core.raft.snapshot(), id, plan, false)),
+                    // The plan was checked against its snapshot, so the state has changed.
+                    Err(ProposeError::Refused(refusal))
+                        if !matches!(refusal, Refusal::Panicked(_)) =>
+                    {
+                        tracing::debug!(%refusal, "a deployment is planned again");
+                    }
+                    Err(error) => return Err(errors::not_proposed(&error)),
+                }
+            }
+            snapshot = self.view(false).await?.snapshot;
+        }
+        Err(Status::aborted("the stack keeps changing, and nothing was written: try again"))
+    }
+
+    /// Writes the new secrets and configs as unused versions if one entry has no room for them. Returns
+    /// whether it did.
+    async fn upload_large_payloads(
+        &self,
+        snapshot: &Snapshot,
+        changes: &[Change],
+    ) -> Result<bool, Status> {
+        let uploads: Vec<Change> =
+            changes.iter().filter_map(|change| upload_payload(snapshot, change)).collect();
+        let bytes = |change: &Change| match change {
+            Change::CreateSecret(it) => it.spec.data.expose().len(),
+            Change::CreateConfig(it) => it.spec.data.len(),
+            _ => 0,
+        };
+        let bytes: usize = uploads.iter().map(bytes).sum();
+        if bytes <= MAX_INLINE_BYTES {
+            return Ok(false);
+        }
+        for upload in uploads {
+            self.change(IdSource::system().draw(), Vec::new(), upload).await?;
+        }
+        Ok(true)
+    }
+
+    pub(super) async fn deployments(
+        &self,
+        request: v1::ListDeploymentsRequest,
+    ) -> Result<v1::ListDeploymentsResponse, Status> {
+        let view = self.view(request.stale).await?;
+        let snapshot = &view.snapshot;
+        let mut listed: Vec<&Deployment> = match request.stack.as_str() {
+            "" => snapshot.newest_deployments().map(AsRef::as_ref).collect(),
+            stack => snapshot.deployments_of(stack).map(AsRef::as_ref).collect(),
+        };
+        listed.retain(|it| request.revision == 0 || it.revision == request.revision);
+        listed.reverse();
+        let mut services = listed.iter().flat_map(|it| &it.services).filter_map(|entry| {
+            snapshot.service_by_name(&entry.name).filter(|_| entry.action != DeployAction::Keep)
+        });
+        Ok(v1::ListDeploymentsResponse {
+            networks_applied: request.revision != 0
+                && services.all(|service| self.networks_applied(snapshot, service)),
+            deployments: listed.iter().map(|it| (&deployment_view(snapshot, it)).into()).collect(),
+            applied_index: view.index(),
+            age_ms: view.age_ms,
+        })
+    }
+
+    pub(super) async fn forget(
+        &self,
+        request: RequestId,
+        stack: String,
+    ) -> Result<v1::ForgetDeploymentsResponse, Status> {
+        let snapshot = self.view(false).await?.snapshot;
+        let mut all: Vec<_> = snapshot.deployments_of(&stack).collect();
+        if all.is_empty() && snapshot.request(&request).is_none() {
+            return Err(Status::not_found(format!("stack {stack} has no deployment")));
+        }
+        // Without its deployment, a cancelled job would start.
+        all.pop_if(|newest| {
+            let mut services = newest.status.services.iter();
+            newest.status.state.is_active()
+                || services.any(|it| it.state == RolloutState::Cancelled)
+        });
+        let changes = all.iter().map(|it| Change::RemoveDeployment(it.id)).collect();
+        self.change_all(request, Vec::new(), changes).await?;
+        Ok(v1::ForgetDeploymentsResponse { revisions: all.iter().map(|it| it.revision).collect() })
+    }
+
+    /// The stack with complete, valid specs. Each error names its object.
+    fn accepted_stack(&self, mut stack: StackSpec) -> Result<StackSpec, Status> {
+        if stack.name.is_empty() {
+            return Err(Status::invalid_argument("a stack needs a name"));
+        }
+        let mut names = BTreeSet::new();
+        let mut check_name = |kind: &'static str, it: &Annotations| {
+            let is_new = names.insert((kind, it.name.to_ascii_lowercase()));
+            let context = format!("{kind} {}", it.name);
+            is_new.then_some(context.clone()).ok_or(invalid(format!("{context} is defined twice")))
+        };
+        for it in stack.networks.iter_mut().filter(|it| !it.is_external) {
+            let context = check_name("network", &it.spec.annotations)?;
+            it.spec = network::accepted(it.spec.clone()).map_err(within(context))?;
+        }
+        for spec in &mut stack.secrets {
+            let context = check_name("secret", &spec.annotations)?;
+            *spec = secret::accepted(spec.clone()).map_err(within(context))?;
+        }
+        for spec in &mut stack.configs {
+            let context = check_name("config", &spec.annotations)?;
+            let valid = swarm_types::validate(spec.clone(), &mut IdSource::system());
+            *spec = valid.map_err(invalid).map_err(within(context))?.into_inner();
+        }
+        for it in &mut stack.services {
+            let context = check_name("service", &it.spec.annotations)?;
+            if it.spec.annotations.stack() != stack.name {
+                return Err(invalid(format!("{context} lacks the label of stack {}", stack.name)));
+            }
+            it.spec = self.accepted(it.spec.clone()).map_err(within(context))?.into_inner();
+        }
+        Ok(stack)
+    }
+}
+
+fn check_deadline(deadline: Duration) -> Result<(), Status> {
+    match deadline.is_zero() {
+        true => Err(Status::invalid_argument("--progress-deadline must be longer than 0s")),
+        false => Ok(()),
+    }
+}
+
+/// Checks the new networks and the changed services against the hosts, and adds their warnings.
+fn check_hosts(view: &Snapshot, plan: &mut DeployPlan, allow_ports: bool) -> Result<(), Status> {
+    for change in &plan.changes {
+        let Change::CreateNetwork(new) = change else { continue };
+        let context = format!("network {}", new.spec.annotations.name);
+        plan.warnings.extend(network::check_hosts(view, &new.spec).map_err(within(context))?);
+    }
+    for object in &plan.objects {
+        let is_written = matches!(object.action, DeployAction::Create | DeployAction::Update);
+        let Some(spec) = object.spec.as_ref().filter(|_| is_written) else { continue };
+        let stored = view.service_by_name(&object.name).map(|service| &service.spec);
+        if !allow_ports {
+            let checked = super::host_conflicts::check_ports(view, spec, stored);
+            checked.map_err(within(format!("service {}", object.name)))?;
+        }
+        plan.warnings.extend(service::warnings(view, stored, spec));
+    }
+    Ok(())
+}
+
+/// For `map_err`: puts the name of an object before the message.
+fn within(object: String) -> impl FnOnce(Status) -> Status {
+    move |status| Status::new(status.code(), format!("{object}: {}", status.message()))
+}
+
+fn refused(error: DeployError) -> Status {
+    let text = error.to_string();
+    match error {
+        DeployError::Missing { .. } => Status::not_found(text),
+        DeployError::Foreign { .. } | DeployError::NameTaken { .. } => Status::already_exists(text),
+        DeployError::NotUpdatable { .. } => Status::unimplemented(text),
+        DeployError::Volumes { .. } => Status::invalid_argument(text),
+        DeployError::NoRollbackTarget { .. } => Status::failed_precondition(text),
+        DeployError::Refused(refusal) => errors::refused(&refusal),
+    }
+}
+
+fn response(
+    snapshot: &Snapshot,
+    id: DeploymentId,
+    plan: DeployPlan,
+    dry_run: bool,
+) -> v1::DeployStackResponse {
+    let object = |it: PlannedObject| v1::PlannedObject {
+        kind: it.kind.to_owned(),
+        name: it.name,
+        action: field::put_word(it.action),
+        runs_job: it.runs_job,
+        spec: it.spec.filter(|_| dry_run).map(|spec| credentials::without_in_spec((&spec).into())),
+        replaced_tasks: it
+            .replaced_tasks
+            .into_iter()
+            .filter(|_| dry_run)
+            .map(field::put_id)
+            .collect(),
+    };
+    v1::DeployStackResponse {
+        deployment: snapshot.deployment(&id).map(|it| (&deployment_view(snapshot, it)).into()),
+        objects: plan.objects.into_iter().map(object).collect(),
+        warnings: plan.warnings,
+        blocked_by: plan.blocked_by.unwrap_or_default(),
+        target_revision: plan.target_revision,
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the last `docker stack deploy` of a stack in the history, so that it can be rolled back.
+//!
+//! Docker's client sends one call for each service, and does not say which calls belong together. Changes
+//! by the same caller with short pauses between them count as one deploy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_planner::{EarlierSpec, RollbackTarget};
+use swarm_proto::records::decode_object;
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::VersionChange;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Object, ObjectId, PastChange};
+
+/// Longest pause between two calls of one deploy.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// The state before the last deploy by single calls; `None` if a deployment came after that, or if that
+/// deploy created the stack.
+pub(super) fn rollback_target(view: &Snapshot, stack: &str) -> Option<RollbackTarget> {
+    let since = view.deployments_of(stack).last().map_or(0, |it| it.meta.spec_version);
+    let (history, mut specs) = (view.history(), BTreeMap::<String, EarlierSpec>::new());
+    let (mut later, mut versions) = (None::<&PastChange>, Vec::new());
+    for entry in history.iter().take_while(|entry| entry.change.index > since) {
+        let (change, origin) = (entry.change, &entry.change.origin);
+        // Commands of `swarm` have a run, and the managers have no caller.
+        let is_single_call = origin.run.is_none() && !origin.caller.is_empty();
+        if !is_single_call || !matches!(change.object, ObjectId::Service(_)) {
+            continue;
+        }
+        let (before, after) = (service_spec(&change.before), service_spec(&entry.after));
+        let Some(spec) = after.as_ref().or(before.as_ref()) else { continue };
+        if spec.annotations.stack() != stack {
+            continue;
+        }
+        match later {
+            None if !is_release(before.as_ref(), after.as_ref()) => continue,
+            Some(it) if it.origin != *origin || it.at.since(change.at) > MAX_PAUSE => break,
+            _ => later = Some(change),
+        }
+        let name = spec.annotations.name.clone();
+        versions.extend(before.iter().zip(&after).flat_map(|(old, new)| rotations(old, new)));
+        let present = view.service_by_name(&name).map(|service| service.spec.mode);
+        let keeps_scale = present != after.map(|spec| spec.mode);
+        specs.entry(name).or_insert(EarlierSpec { spec: None, keeps_scale }).spec = before;
+    }
+    let mut services = view.services().filter(|it| it.spec.annotations.stack() == stack);
+    let existed = specs.values().any(|it| it.spec.is_some())
+        || services.any(|it| !specs.contains_key(&it.spec.annotations.name));
+    (later.is_some() && existed).then_some(RollbackTarget::Specs(specs, versions))
+}
+
+fn service_spec(encoded: &[u8]) -> Option<ServiceSpec> {
+    match decode_object(encoded).ok()? {
+        Object::Service(service) => Some(service.spec.clone()),
+        _ => None,
+    }
+}
+
+/// The secrets and configs that have the same name in both specs, and another version.
+fn rotations(old: &ServiceSpec, new: &ServiceSpec) -> Vec<VersionChange> {
+    let references = |spec: &ServiceSpec| -> BTreeMap<(&'static str, String), ObjectId> {
+        let Some(container) = spec.task.container() else { return BTreeMap::new() };
+        let secrets = container.secrets.iter().map(|it| (&it.name, ObjectId::Secret(it.id)));
+        let configs = container.configs.iter().map(|it| (&it.name, ObjectId::Config(it.id)));
+        secrets.chain(configs).map(|(name, id)| ((id.kind(), name.clone()), id)).collect()
+    };
+    let new = references(new);
+    let rotation = |(key, before): ((&'static str, String), ObjectId)| {
+        let after = new.get(&key).copied().filter(|after| *after != before)?;
+        Some(VersionChange { name: key.1, before, after })
+    };
+    references(old).into_iter().filter_map(rotation).collect()
+}
+
+/// False for scaling and for a forced restart.
+fn is_release(before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) -> bool {
+    let (Some(before), Some(after)) = (before, after) else { return true };
+    let mut same = ServiceSpec { mode: after.mode, ..before.clone() };
+    same.task.force_update = after.task.force_update;
+    same != *after
+}

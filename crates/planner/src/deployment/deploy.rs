@@ -1,0 +1,255 @@
+//! Plans a deploy: compares the services of the files with those of the cluster.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{DeployAction, DeployedService};
+use swarm_types::object::service::UpdateState;
+use swarm_types::object::volume::RULES_LABEL;
+use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
+use swarm_types::spec::stack::{DeployOptions, IMAGE_LABEL, StackServiceSpec, StackSpec};
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::update::may_update;
+use swarm_types::{Change, IdSource, Service, Timestamp};
+
+use super::health::Health;
+use super::objects::{ObjectChanges, bind_payloads};
+use super::release::{Header, Release, update_status};
+use super::{DeployError, DeployPlan, DeploymentOrigin, jobs, newest, services_of};
+use crate::orchestrate::is_meant_to_end;
+use crate::rollback_target::update_service;
+
+/// A service of the files, beside the one that the cluster has.
+struct Candidate<'a> {
+    file: &'a StackServiceSpec,
+    /// The spec to store.
+    spec: ServiceSpec,
+    present: Option<&'a Service>,
+    action: DeployAction,
+}
+
+/// Plans the deploy of a stack whose specs are validated. `now` is the time of the cluster's clock.
+///
+/// # Errors
+///
+/// The first object that cannot be written. Then none is.
+pub fn plan_deploy(
+    view: &Snapshot,
+    (stack, options): (&StackSpec, &DeployOptions),
+    origin: DeploymentOrigin,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<DeployPlan, DeployError> {
+    let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
+    let bound = view.after(&release.objects.changes)?;
+    let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
+    let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+    await_migrations(view, &mut candidates);
+    remove_undefined(&mut release, stack, options);
+    for candidate in candidates {
+        candidate.write(&mut release, options, ids, now);
+    }
+    let progress_deadline = options.progress_deadline;
+    let mut plan = release.finish(Header { origin, target_revision: None, progress_deadline })?;
+    if may_interrupt_migration(view, &stack.name, &plan) {
+        match jobs::no_migration_runs(view, &stack.name) {
+            Ok(expect) => plan.expect.extend(expect),
+            Err(migration) => plan.blocked_by = Some(migration),
+        }
+    }
+    Ok(plan)
+}
+
+impl<'a> Candidate<'a> {
+    /// `bound` has the secrets and configs of the deployment.
+    fn of(
+        release: &Release<'a>,
+        bound: &Snapshot,
+        file: &'a StackServiceSpec,
+    ) -> Result<Self, DeployError> {
+        let (mut spec, name) = (file.spec.clone(), &file.spec.annotations.name);
+        release.objects.bind_networks(&mut spec);
+        bind_payloads(bound, &mut spec)?;
+        let Some(present) = release.view.service_by_name(name) else {
+            return Ok(Self { file, spec, present: None, action: DeployAction::Create });
+        };
+        if present.spec.annotations.stack() != release.stack {
+            return Err(DeployError::NameTaken { kind: "service", name: name.clone() });
+        }
+        may_update(&present.spec, &spec)
+            .map_err(|reason| DeployError::NotUpdatable { service: name.clone(), reason })?;
+        if file.keeps_scale {
+            spec.keep_scale(&present.spec);
+        }
+        inherit(&mut spec, &present.spec);
+        let is_open = release.unfinished(name, Some(present)).is_some()
+            || jobs::is_cancelled(release.view, present)
+            || present.is_updating()
+            || present.is_paused();
+        let action = match differs(&spec, &present.spec) {
+            true => DeployAction::Update,
+            false if is_open => DeployAction::Await,
+            false => DeployAction::Keep,
+        };
+        Ok(Self { file, spec, present: Some(present), action })
+    }
+
+    fn write(
+        mut self,
+        release: &mut Release<'_>,
+        options: &DeployOptions,
+        ids: &mut IdSource,
+        now: Timestamp,
+    ) {
+        let view = release.view;
+        if self.present.is_some_and(|present| self.runs_again(view, present, options)) {
+            self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
+            self.action = DeployAction::Update;
+        }
+        match self.present {
+            Some(present) => release.changes.extend(self.update(view, present, now)),
+            None => {
+                let service = Service::new(ids.draw(), self.spec.clone());
+                release.changes.push(Change::CreateService(Box::new(service)));
+            }
+        }
+        let named = self.spec.update.as_ref().filter(|_| self.file.names_failure_action);
+        let named = named.map(|it| it.failure_action).filter(|it| *it != FailureAction::Rollback);
+        let entry = DeployedService {
+            name: self.spec.annotations.name.clone(),
+            action: self.action,
+            spec: Some(self.spec),
+            before: None,
+            keeps_scale: self.file.keeps_scale,
+            failure_action: named.unwrap_or(options.failure_action),
+        };
+        release.record(entry, self.present);
+    }
+
+    /// Whether the deploy replaces tasks that the restart policy has given up: all of them for
+    /// `swarm up`, and else the failed ones of a service that the deployment waits for.
+    fn runs_again(&self, view: &Snapshot, present: &Service, options: &DeployOptions) -> bool {
+        let is_awaited = self.action != DeployAction::Keep;
+        (options.run_ended || is_awaited)
+            && !present.waits_for_schedule()
+            && Health::of(view, present).exhausted().any(|it| options.run_ended || it.has_failed())
+    }
+
+    /// Writes the spec, and resumes a paused update.
+    fn update(&self, view: &Snapshot, present: &Service, now: Timestamp) -> Vec<Change> {
+        // New credentials alone are no reason to run a job.
+        let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
+        let mut changes = match self.action == DeployAction::Update || has_new_login {
+            true => update_service(view, present, self.spec.clone()),
+            false => Vec::new(),
+        };
+        let resumed = match present.update_status.as_ref().map(|status| status.state) {
+            Some(UpdateState::Paused) => Some((UpdateState::Updating, "update in progress")),
+            Some(UpdateState::RollbackPaused) => {
+                Some((UpdateState::RollbackStarted, "rollback in progress"))
+            }
+            _ => None,
+        };
+        let resumed = resumed.filter(|_| present.runs_alike(&present.spec, &self.spec));
+        changes.extend(resumed.map(|(state, message)| {
+            let status = update_status(state, message.to_owned(), now);
+            Change::SetUpdateStatus(present.id, Box::new(status))
+        }));
+        changes
+    }
+}
+
+/// Takes over the parts of the present spec that the files do not determine.
+fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
+    spec.task.force_update = present.task.force_update;
+    // Without this label, the next tasks would start with empty anonymous volumes.
+    if let Some(rules) = present.annotations.labels.get(RULES_LABEL) {
+        spec.annotations.labels.insert(RULES_LABEL.to_owned(), rules.clone());
+    }
+    // No registry answered, so the stored digest stays while the files name the same image.
+    let is_same_image =
+        spec.annotations.labels.get(IMAGE_LABEL) == present.annotations.labels.get(IMAGE_LABEL);
+    let is_pinned =
+        present.image().strip_prefix(spec.image()).is_some_and(|it| it.starts_with('@'));
+    if let TaskRuntime::Container(container) = &mut spec.task.runtime
+        && is_same_image
+        && is_pinned
+    {
+        present.image().clone_into(&mut container.image);
+        spec.task.placement.platforms.clone_from(&present.task.placement.platforms);
+    }
+    spec.keep_credentials(present);
+}
+
+/// Whether the specs differ in more than their credentials, which many registries renew for each login.
+fn differs(spec: &ServiceSpec, present: &ServiceSpec) -> bool {
+    let mut spec = spec.clone();
+    if let (TaskRuntime::Container(new), Some(old)) =
+        (&mut spec.task.runtime, present.task.container())
+    {
+        new.pull.clone_from(&old.pull);
+    }
+    spec != *present
+}
+
+/// Makes the deployment wait for each unchanged migration that a changing service needs, and that has not
+/// completed.
+fn await_migrations(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
+    loop {
+        let changing = candidates.iter().filter(|it| it.action != DeployAction::Keep);
+        let needed: BTreeSet<String> = changing
+            .flat_map(|it| &it.spec.depends_on)
+            .filter(|it| it.condition == DependencyCondition::Completed)
+            .map(|it| it.service.clone())
+            .collect();
+        let is_missing = |it: &&mut Candidate<'_>| {
+            let is_open = |present| {
+                let health = Health::of(view, present);
+                health.ready() < health.desired
+            };
+            it.action == DeployAction::Keep
+                && needed.contains(&it.spec.annotations.name)
+                && it.present.is_some_and(is_open)
+        };
+        let Some(migration) = candidates.iter_mut().find(is_missing) else { return };
+        migration.action = DeployAction::Await;
+    }
+}
+
+/// Prunes the services that the files do not define. Also takes over the removals of an unfinished
+/// deployment, so that a rollback creates these services again.
+fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &DeployOptions) {
+    let defined = stack.services.iter().map(|it| &it.spec.annotations.name);
+    let defined: BTreeSet<&str> =
+        defined.chain(&stack.inactive_services).map(String::as_str).collect();
+    let present = services_of(release.view, release.stack);
+    let pruned = present.iter().filter(|_| options.prune).map(|(name, it)| (*name, Some(*it)));
+    let earlier = newest(release.view, release.stack).into_iter().flat_map(|it| &it.services);
+    let earlier = earlier.map(|it| it.name.as_str()).filter(|name| !present.contains_key(name));
+    let earlier = earlier.filter(|name| release.unfinished(name, None).is_some());
+    let removed: Vec<_> = pruned.chain(earlier.map(|name| (name, None))).collect();
+    for (name, service) in removed.into_iter().filter(|(name, _)| !defined.contains(name)) {
+        release.changes.extend(service.map(|service| Change::RemoveService(service.id)));
+        let entry = DeployedService {
+            name: name.to_owned(),
+            action: DeployAction::Remove,
+            spec: None,
+            before: None,
+            keeps_scale: false,
+            failure_action: options.failure_action,
+        };
+        release.record(entry, service);
+    }
+}
+
+/// Whether the plan supersedes a deployment, starts a job, or changes a migration.
+fn may_interrupt_migration(view: &Snapshot, stack: &str, plan: &DeployPlan) -> bool {
+    let is_migration =
+        |name| view.service_by_name(name).is_some_and(|it| is_meant_to_end(view, it));
+    let mut services = plan.objects.iter().filter(|it| it.kind == "service");
+    newest(view, stack).is_some_and(|it| it.status.state.is_active())
+        || services.any(|it| {
+            let is_written = matches!(it.action, DeployAction::Update | DeployAction::Remove);
+            it.runs_job || is_written && is_migration(&it.name)
+        })
+}

@@ -1,0 +1,289 @@
+//! Drives the deployments that have not ended.
+//!
+//! | a service | the deployment |
+//! |---|---|
+//! | fails with the action `rollback` | rolls back, unless it is the first one of its stack |
+//! | fails with `pause` | fails at once, and pauses the updates of the other services |
+//! | fails with `continue` | fails after the other services have ended their updates |
+//! | gets another spec or is removed by hand | is superseded |
+//!
+//! A missed progress deadline is a failure of the service that the others wait for.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
+    FailureReason, RolloutState, ServiceStatus,
+};
+use swarm_types::object::service::UpdateState;
+use swarm_types::spec::service::FailureAction;
+use swarm_types::text::format_duration;
+use swarm_types::{
+    Change, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, TaskState, Timestamp,
+};
+
+use super::health::{Health, Verdict};
+use super::{is_same_release, jobs, newest, rollback, service_of};
+use crate::orchestrate::unmet_dependency;
+use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
+
+/// Plans all active deployments. Returns when to plan them again; `None` if none is active.
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
+    let (view, now) = (builder.view, builder.now);
+    let mut wakes = Vec::new();
+    for deployment in view.deployments().filter(|it| it.status.state.is_active()) {
+        let mut step = Step::new(view, deployment, now);
+        step.advance(builder.ids());
+        let Step { status, mut expect, mut changes, wake, examined, .. } = step;
+        builder.examined += examined;
+        wakes.push(wake);
+        if status != deployment.status {
+            let about = ObjectId::Deployment(deployment.id);
+            let what = Expected::Decided(deployment.meta.decided_version);
+            expect.push(Expect { object: about, what });
+            changes.push(Change::SetDeploymentStatus(deployment.id, Box::new(status)));
+            if builder.decide(Reason::Update, about, expect, changes).is_none() {
+                wakes.push(now);
+            }
+        }
+    }
+    wakes.into_iter().min()
+}
+
+/// Whether a deployment decides on the rollback of a service whose update has failed. The update then
+/// pauses, and does not roll back by itself.
+pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
+    let annotations = &service.spec.annotations;
+    let running = newest(view, annotations.stack());
+    let running = running.filter(|it| it.status.state == DeploymentState::Running);
+    running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, status)| {
+        let keeps_data = entry.before.as_ref().is_some_and(|before| {
+            status.is_irreversible || rollback::rewrites_data(view, service, before)
+        });
+        entry.action != DeployAction::Keep
+            && (entry.failure_action == FailureAction::Rollback || keeps_data)
+    })
+}
+
+/// One look at a deployment.
+struct Step<'v> {
+    view: &'v Snapshot,
+    deployment: &'v Deployment,
+    now: Timestamp,
+    status: DeploymentStatus,
+    expect: Vec<Expect>,
+    changes: Vec<Change>,
+    wake: Timestamp,
+    examined: usize,
+    /// Number of ready tasks and healthy services.
+    progress: u64,
+    /// The services that are neither healthy nor failed, with their positions.
+    pending: Vec<(usize, &'v Service)>,
+    /// The actions of the services that have failed in this step.
+    actions: Vec<FailureAction>,
+}
+
+impl<'v> Step<'v> {
+    fn new(view: &'v Snapshot, deployment: &'v Deployment, now: Timestamp) -> Self {
+        Self {
+            view,
+            deployment,
+            now,
+            status: deployment.status.clone(),
+            expect: Vec::new(),
+            changes: Vec::new(),
+            wake: Timestamp(i64::MAX),
+            examined: 0,
+            progress: 0,
+            pending: Vec::new(),
+            actions: Vec::new(),
+        }
+    }
+
+    fn rolls_back(&self) -> bool {
+        self.deployment.status.state == DeploymentState::RollingBack
+    }
+
+    fn advance(&mut self, ids: &mut IdSource) {
+        for (position, (entry, status)) in self.deployment.entries().enumerate() {
+            let is_awaited = match status.state {
+                RolloutState::InProgress | RolloutState::Healthy => {
+                    !self.rolls_back() && entry.spec.is_some()
+                }
+                RolloutState::RollingBack | RolloutState::RolledBack => entry.before.is_some(),
+                _ => false,
+            };
+            if is_awaited && let Err(message) = self.observe(position, entry) {
+                self.status.state = DeploymentState::Superseded;
+                return self.report(FailureReason::Superseded, &entry.name, message);
+            }
+        }
+        self.check_deadline();
+        let is_going_on = !self.pending.is_empty();
+        let has_failed = self.status.services.iter().any(|it| it.state == RolloutState::Failed);
+        let is_first = rollback::is_first(self.deployment);
+        if self.rolls_back() || self.actions.iter().all(|it| *it == FailureAction::Continue) {
+            self.status.state = match (is_going_on, has_failed) {
+                (true, _) => self.status.state,
+                (false, true) => DeploymentState::Failed,
+                (false, false) if self.rolls_back() => DeploymentState::RolledBack,
+                (false, false) => DeploymentState::Completed,
+            };
+        } else if is_first || self.actions.contains(&FailureAction::Pause) {
+            self.stop();
+        } else {
+            self.roll_back(ids);
+        }
+    }
+
+    /// Updates the status of one service.
+    ///
+    /// # Errors
+    ///
+    /// A sentence about a change by hand that replaced the service.
+    fn observe(&mut self, position: usize, entry: &'v DeployedService) -> Result<(), String> {
+        let service = service_of(self.view, self.deployment.stack(), &entry.name);
+        let service = service.ok_or("it was removed meanwhile")?;
+        let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
+        let is_replaced = service.meta.spec_version != self.deployment.meta.spec_version
+            && !spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
+        if is_replaced {
+            let update = service.update_status.as_ref();
+            let update = update.filter(|it| it.state == UpdateState::RollbackStarted);
+            let update = update.ok_or("it was updated meanwhile")?;
+            self.fail(position, FailureReason::UpdateFailed, update.message.clone());
+            return Ok(());
+        }
+        let (health, since) = (Health::of(self.view, service), self.deployment.meta.created_at);
+        let Some(mut status) = self.status.services.get(position).copied() else { return Ok(()) };
+        count_failures(&mut status, &health, since);
+        if !self.rolls_back() {
+            status.is_irreversible |= match &entry.before {
+                _ if health.must_complete => health.any_fresh(jobs::may_have_started),
+                Some(before) if !service.spec.mode.is_job() => {
+                    rollback::rewrites_data(self.view, service, before)
+                }
+                _ => false,
+            };
+        }
+        let verdict = health.verdict(status.failed_tasks, since, self.now);
+        let is_healthy = verdict == Verdict::Healthy;
+        status.state = match (self.rolls_back(), is_healthy) {
+            (false, false) => RolloutState::InProgress,
+            (false, true) => RolloutState::Healthy,
+            (true, false) => RolloutState::RollingBack,
+            (true, true) => RolloutState::RolledBack,
+        };
+        self.status.services[position] = status;
+        self.progress += health.ready().min(health.desired) + u64::from(is_healthy);
+        self.examined += 1 + usize::try_from(health.serving()).unwrap_or_default();
+        match verdict {
+            Verdict::Healthy => {}
+            Verdict::Pending(until) => {
+                self.wake = until.map_or(self.wake, |until| until.min(self.wake));
+                self.pending.push((position, service));
+            }
+            Verdict::Failed(reason, message) => self.fail(position, reason, message),
+        }
+        Ok(())
+    }
+
+    /// Fails the services that are left if there was no progress for too long. The pauses that an update
+    /// makes by its settings do not count.
+    fn check_deadline(&mut self) {
+        if self.progress > self.status.progress {
+            (self.status.progress, self.status.progressed_at) = (self.progress, self.now);
+        }
+        let configs = self.pending.iter().flat_map(|(_, it)| [&it.spec.update, &it.spec.rollback]);
+        let pauses = configs.flatten().map(|it| it.delay.saturating_add(it.monitor));
+        let deadline = self.deployment.progress_deadline;
+        let limit = deadline.saturating_add(pauses.max().unwrap_or(Duration::ZERO));
+        let at = self.status.progressed_at.max(self.deployment.meta.created_at).after(limit);
+        if at > self.now {
+            self.wake = self.wake.min(at);
+            return;
+        }
+        let mut late = std::mem::take(&mut self.pending);
+        let waits = |service: &Service| unmet_dependency(self.view, service).is_some();
+        if !late.iter().all(|(_, service)| waits(service)) {
+            (self.pending, late) = late.into_iter().partition(|(_, service)| waits(service));
+        }
+        for (position, service) in late {
+            let cause = Health::of(self.view, service).waits_for();
+            let separator = if cause.is_empty() { "" } else { ": " };
+            let message =
+                format!("no progress for {}{separator}{cause}", format_duration(deadline));
+            self.fail(position, FailureReason::DeadlineExceeded, message);
+        }
+    }
+
+    fn fail(&mut self, position: usize, reason: FailureReason, message: String) {
+        let entry = &self.deployment.services[position];
+        self.status.services[position].state = RolloutState::Failed;
+        self.actions.push(entry.failure_action);
+        self.report(reason, &entry.name, message);
+    }
+
+    /// Adds a failure, with the last task of the service that ended during the deployment.
+    fn report(&mut self, reason: FailureReason, name: &str, message: String) {
+        let service = service_of(self.view, self.deployment.stack(), name);
+        let tasks = service.into_iter().flat_map(|it| self.view.tasks_of_service(&it.id));
+        let ended = tasks.filter(|it| {
+            it.ended_by_itself() && it.status.applied_at >= self.deployment.meta.created_at
+        });
+        let task =
+            ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));
+        let (service, task) = (name.to_owned(), task.map(|task| task.id));
+        self.status.failures.push(DeploymentFailure { reason, service, message, task });
+    }
+
+    /// Ends the deployment where it is.
+    fn stop(&mut self) {
+        self.status.state = DeploymentState::Failed;
+        let (stack, revision) = (self.deployment.stack(), self.deployment.revision);
+        let reason = format!("revision {revision} of stack {stack} failed");
+        for (_, service) in &self.pending {
+            if let Some(change) = rollback::pause(service, &reason) {
+                self.expect.extend(decided_service(service));
+                self.changes.push(change);
+            }
+        }
+    }
+
+    fn roll_back(&mut self, ids: &mut IdSource) {
+        let mut status = self.status.clone();
+        match rollback::after_failure(self.view, self.deployment, &mut status, ids, self.now) {
+            Ok(plan) => {
+                (self.expect, self.changes) = (plan.expect, plan.changes);
+                // A task that starts meanwhile may write to its volume.
+                self.expect.extend(self.unstarted_tasks());
+                let (state, progressed_at) = (DeploymentState::RollingBack, self.now);
+                self.status = DeploymentStatus { state, progress: 0, progressed_at, ..status };
+            }
+            Err(error) => {
+                self.stop();
+                self.report(FailureReason::RollbackRefused, "", error.to_string());
+            }
+        }
+    }
+
+    /// Expects that no decision has started a task that is being prepared on a `single` volume.
+    fn unstarted_tasks(&self) -> Vec<Expect> {
+        let tasks = self.pending.iter().flat_map(|(_, it)| self.view.tasks_of_service(&it.id));
+        let unstarted = tasks.filter(|it| it.wanted() && !jobs::may_have_started(it));
+        let on_volumes =
+            unstarted.filter(|it| it.volumes.iter().any(|volume| volume.copy.is_some()));
+        on_volumes.map(|task| decided_task(task)).collect()
+    }
+}
+
+/// Adds the tasks that have failed since the last count.
+fn count_failures(status: &mut ServiceStatus, health: &Health<'_>, since: Timestamp) {
+    let counted = status.counted_until.max(since);
+    for end in health.failed_tasks().map(|task| task.status.applied_at).filter(|end| *end > counted)
+    {
+        status.failed_tasks += 1;
+        status.counted_until = status.counted_until.max(end);
+    }
+}

@@ -1,0 +1,184 @@
+//! Deployments: a release of a stack completes as a whole, or is rolled back as a whole.
+//!
+//! [`plan_deploy`] and [`plan_rollback`] turn a request into one group of changes, by way of a
+//! [`release::Release`]. From then on [`drive`] compares the deployment with the [`health`] of its
+//! services in each round, and completes it, stops it or rolls it back. The rolling update of each
+//! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends.
+
+mod deploy;
+pub(crate) mod drive;
+mod health;
+pub(crate) mod jobs;
+mod objects;
+mod release;
+mod rollback;
+mod view;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{DeployAction, DeploymentState};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::update::NotUpdatable;
+use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service, TaskId};
+
+pub use deploy::plan_deploy;
+pub use objects::upload_payload;
+pub use rollback::{EarlierSpec, RollbackTarget, plan_rollback};
+pub use view::deployment_view;
+
+/// Number of deployments of a stack that are kept. The newest completed one stays beyond that.
+pub const KEPT_DEPLOYMENTS: usize = 10;
+
+/// The author of a new deployment.
+#[derive(Clone, Debug)]
+pub struct DeploymentOrigin {
+    /// The id that the deployment gets.
+    pub id: DeploymentId,
+    /// The principal of the request.
+    pub principal: Principal,
+    /// Its user and host, for people.
+    pub caller: String,
+}
+
+/// The result of a request to deploy or roll back. The state accepts the changes, unless it has changed.
+#[derive(Clone, Debug, Default)]
+pub struct DeployPlan {
+    /// Conditions of the group.
+    pub expect: Vec<Expect>,
+    /// The changes, for one group; empty if the stack is as requested.
+    pub changes: Vec<Change>,
+    /// Networks, secrets and configs that change, and then all services by name.
+    pub objects: Vec<PlannedObject>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+    /// A migration that must end before the changes may be proposed, for people.
+    pub blocked_by: Option<String>,
+    /// The revision to which a rollback returns; 0 if no deployment recorded that state.
+    pub target_revision: u64,
+}
+
+/// What a plan does with an object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedObject {
+    /// `network`, `secret`, `config` or `service`.
+    pub kind: &'static str,
+    /// Its name.
+    pub name: String,
+    /// What happens to it.
+    pub action: DeployAction,
+    /// Whether the plan orders a run of this job or migration.
+    pub runs_job: bool,
+    /// The spec of a service after the plan.
+    pub spec: Option<ServiceSpec>,
+    /// The tasks of a service that the plan replaces.
+    pub replaced_tasks: Vec<TaskId>,
+}
+
+impl PlannedObject {
+    fn new(kind: &'static str, name: &str, action: DeployAction) -> Self {
+        let (name, replaced_tasks) = (name.to_owned(), Vec::new());
+        Self { kind, name, action, runs_job: false, spec: None, replaced_tasks }
+    }
+}
+
+/// Why a stack cannot be deployed or rolled back.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DeployError {
+    /// An external object does not exist.
+    #[error(
+        "{kind} {name} is declared as external, but could not be found: create it with \
+         `swarm {kind} create`"
+    )]
+    Missing {
+        /// Kind of the object.
+        kind: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// A secret or config of the files has the name of one outside of the stack.
+    #[error(
+        "{kind} {name} has other data and is not part of this stack: choose another name, or \
+         declare it as external"
+    )]
+    Foreign {
+        /// Kind of the object.
+        kind: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// The name of a network or service is taken outside of the stack.
+    #[error(
+        "{kind} {name} exists and is not part of this stack: remove it, or choose another name"
+    )]
+    NameTaken {
+        /// Kind of the object.
+        kind: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// A service cannot get its new spec.
+    #[error("service {service}: {reason}: remove the service first")]
+    NotUpdatable {
+        /// Its name.
+        service: String,
+        /// The part that may not change.
+        reason: NotUpdatable,
+    },
+    /// The tasks of a service could never run where their data is.
+    #[error("service {service}: {message}")]
+    Volumes {
+        /// Its name.
+        service: String,
+        /// The problem, and what to do.
+        message: String,
+    },
+    /// There is no state to return to.
+    #[error("stack {stack} cannot be rolled back: {message}")]
+    NoRollbackTarget {
+        /// Its name.
+        stack: String,
+        /// The reason, and what to do.
+        message: String,
+    },
+    /// The state would refuse the changes.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// The services of a stack by name.
+fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
+    let own = view.services().filter(|service| service.spec.annotations.stack() == stack);
+    own.map(|service| (service.spec.annotations.name.as_str(), service.as_ref())).collect()
+}
+
+/// The service of that name, if it belongs to the stack.
+fn service_of<'v>(view: &'v Snapshot, stack: &str, name: &str) -> Option<&'v Service> {
+    let service = view.service_by_name(name)?;
+    (service.spec.annotations.stack() == stack).then_some(service.as_ref())
+}
+
+fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployment> {
+    view.deployments_of(stack).last().map(Arc::as_ref)
+}
+
+/// True for a deployment that may have left some of its specs in place without completing.
+const fn is_unfinished(deployment: &Deployment) -> bool {
+    !matches!(deployment.status.state, DeploymentState::Completed | DeploymentState::RolledBack)
+}
+
+/// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated
+/// secrets and configs.
+fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {
+    let mut spec = spec.clone();
+    spec.task.force_update = service.spec.task.force_update;
+    if let (TaskRuntime::Container(container), Some(present)) =
+        (&mut spec.task.runtime, service.spec.task.container())
+    {
+        container.secrets.iter_mut().zip(&present.secrets).for_each(|(it, now)| it.id = now.id);
+        container.configs.iter_mut().zip(&present.configs).for_each(|(it, now)| it.id = now.id);
+    }
+    service.runs_alike(&spec, &service.spec)
+}

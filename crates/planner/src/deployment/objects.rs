@@ -1,0 +1,274 @@
+//! The networks, secrets and configs of a deployment, and the references of services to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{DeployAction, VersionChange};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::StackSpec;
+use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
+use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
+use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
+
+use super::{DeployError, PlannedObject};
+use crate::versions::{Version, older, rotation};
+
+/// Changes of the objects that services refer to.
+#[derive(Default)]
+pub(super) struct ObjectChanges {
+    pub(super) changes: Vec<Change>,
+    pub(super) objects: Vec<PlannedObject>,
+    pub(super) versions: Vec<VersionChange>,
+    pub(super) warnings: Vec<String>,
+    /// The id of each network, by its id in the request.
+    networks: BTreeMap<NetworkId, NetworkId>,
+}
+
+impl ObjectChanges {
+    /// Creates the missing objects of a stack. A secret or config with other data gets a new version.
+    pub(super) fn of(
+        view: &Snapshot,
+        stack: &StackSpec,
+        ids: &mut IdSource,
+    ) -> Result<Self, DeployError> {
+        let mut this = Self::default();
+        this.networks(view, stack)?;
+        for spec in &stack.secrets {
+            let has_data = |id| match id {
+                ObjectId::Secret(id) => view.secret(&id).is_some_and(|it| {
+                    it.spec.data == spec.data && it.spec.templating == spec.templating
+                }),
+                _ => false,
+            };
+            let (id, meta) = (ids.draw(), Meta::default());
+            let secret = Secret { id, meta, spec: spec.clone(), internal: false };
+            let new = (ObjectId::Secret(id), Change::CreateSecret(Box::new(secret)));
+            this.payload(view, &spec.annotations, has_data, new)?;
+        }
+        for spec in &stack.configs {
+            let has_data = |id| match id {
+                ObjectId::Config(id) => view.config(&id).is_some_and(|it| {
+                    it.spec.data == spec.data && it.spec.templating == spec.templating
+                }),
+                _ => false,
+            };
+            let config = Config { id: ids.draw(), meta: Meta::default(), spec: spec.clone() };
+            let new = (ObjectId::Config(config.id), Change::CreateConfig(Box::new(config)));
+            this.payload(view, &spec.annotations, has_data, new)?;
+        }
+        Ok(this)
+    }
+
+    /// Gives names back to the versions that had them before these changes, which come newest first.
+    /// A name that a user has rotated since keeps its version.
+    pub(super) fn undoing<'d>(
+        view: &Snapshot,
+        changes: impl Iterator<Item = &'d VersionChange>,
+    ) -> Self {
+        let mut undone = BTreeMap::<(&str, &str), VersionChange>::new();
+        for change in changes {
+            let Some(holder) = holder(view, change.after, &change.name) else { continue };
+            let unchanged = VersionChange { before: holder, after: holder, ..change.clone() };
+            let entry = undone.entry((holder.kind(), &change.name)).or_insert(unchanged);
+            if entry.after == change.after {
+                entry.after = change.before;
+            }
+        }
+        let mut this = Self::default();
+        for change in undone.into_values().filter(|it| it.before != it.after) {
+            let all = versions(view, change.after, |id| id == change.after);
+            let Some(target) = all.iter().find(|it| it.is_wanted) else { continue };
+            let mut wanted =
+                Annotations { name: change.name.clone(), ..target.annotations.clone() };
+            wanted.labels.remove(VERSION_OF_LABEL);
+            // A user may have removed the label that makes the target a version of this name.
+            let Some(rotation) = rotation(&wanted, &all, rename).filter(|it| it.next.is_some())
+            else {
+                continue;
+            };
+            this.changes.extend(rotation.changes);
+            let kind = change.after.kind();
+            this.objects.push(PlannedObject::new(kind, &change.name, DeployAction::Update));
+            this.versions.push(change);
+        }
+        this
+    }
+
+    fn networks(&mut self, view: &Snapshot, stack: &StackSpec) -> Result<(), DeployError> {
+        for network in &stack.networks {
+            let (kind, name) = ("network", network.spec.annotations.name.clone());
+            let id = match (view.network_by_name(&name), network.is_external) {
+                (None, true) => return Err(DeployError::Missing { kind, name }),
+                (Some(found), true) => found.id,
+                (Some(found), false) if found.spec.annotations.stack() != stack.name => {
+                    return Err(DeployError::NameTaken { kind, name });
+                }
+                (Some(found), false) => {
+                    self.warnings.extend((found.spec != network.spec).then(|| {
+                        format!(
+                            "network {name} keeps its settings, which differ from the file: \
+                             remove the stack to change them"
+                        )
+                    }));
+                    found.id
+                }
+                (None, false) => {
+                    let new = Network::new(network.id, network.spec.clone());
+                    self.changes.push(Change::CreateNetwork(Box::new(new)));
+                    self.objects.push(PlannedObject::new(kind, &name, DeployAction::Create));
+                    network.id
+                }
+            };
+            self.networks.insert(network.id, id);
+        }
+        Ok(())
+    }
+
+    /// Gives the `wanted` name to a version that `has_data`. `new` creates one.
+    fn payload(
+        &mut self,
+        view: &Snapshot,
+        wanted: &Annotations,
+        has_data: impl Fn(ObjectId) -> bool,
+        (new, create): (ObjectId, Change),
+    ) -> Result<(), DeployError> {
+        let (kind, name) = (new.kind(), wanted.name.clone());
+        let all = versions(view, new, has_data);
+        let present = all.iter().find(|it| it.annotations.name == name);
+        let (Some(present), Some(rotation)) = (present, rotation(wanted, &all, rename)) else {
+            let is_uploaded = |it: &&Version<'_, ObjectId>| {
+                it.is_wanted && it.annotations.version_of() == Some(&name)
+            };
+            let uploaded = all.iter().find(is_uploaded);
+            self.changes.push(uploaded.map_or(create, |it| rename(it.id, wanted.clone())));
+            self.objects.push(PlannedObject::new(kind, &name, DeployAction::Create));
+            return Ok(());
+        };
+        if present.annotations.stack() != wanted.stack() {
+            return if present.is_wanted {
+                Ok(())
+            } else {
+                Err(DeployError::Foreign { kind, name })
+            };
+        }
+        if rotation.changes.is_empty() {
+            return Ok(());
+        }
+        self.changes.extend(rotation.changes);
+        self.changes.extend(rotation.next.is_none().then_some(create));
+        self.objects.push(PlannedObject::new(kind, &name, DeployAction::Update));
+        let (before, after) = (present.id, rotation.next.unwrap_or(new));
+        self.versions.extend((before != after).then_some(VersionChange { name, before, after }));
+        Ok(())
+    }
+
+    /// The rotations to record. They continue those of an `unfinished` deployment whose versions still have
+    /// their names, so that a rollback needs only the newest deployment.
+    pub(super) fn into_versions(
+        self,
+        view: &Snapshot,
+        unfinished: &[VersionChange],
+    ) -> Vec<VersionChange> {
+        let mut versions = self.versions;
+        for earlier in
+            unfinished.iter().filter(|it| holder(view, it.after, &it.name) == Some(it.after))
+        {
+            match versions.iter_mut().find(|it| it.before == earlier.after) {
+                Some(own) => own.before = earlier.before,
+                None => versions.push(earlier.clone()),
+            }
+        }
+        versions.retain(|it| it.before != it.after);
+        versions
+    }
+
+    /// Replaces the ids of the request's networks by those of the cluster.
+    pub(super) fn bind_networks(&self, spec: &mut ServiceSpec) {
+        for network in &mut spec.task.networks {
+            if let NetworkTarget::Network(id) = &mut network.target {
+                *id = self.networks.get(id).copied().unwrap_or(*id);
+            }
+        }
+    }
+}
+
+/// Makes each reference to a secret or config lead to the version that has its name.
+///
+/// # Errors
+///
+/// Neither the name nor the id of a reference exists.
+pub(super) fn bind_payloads(view: &Snapshot, spec: &mut ServiceSpec) -> Result<(), DeployError> {
+    let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
+    let missing = |kind, name: &String| DeployError::Missing { kind, name: name.clone() };
+    for it in &mut container.secrets {
+        let found = view.secret_by_name(&it.name).or_else(|| view.secret(&it.id));
+        let found = found.filter(|secret| !secret.internal);
+        it.id = found.ok_or_else(|| missing("secret", &it.name))?.id;
+    }
+    for it in &mut container.configs {
+        let found = view.config_by_name(&it.name).or_else(|| view.config(&it.id));
+        it.id = found.ok_or_else(|| missing("config", &it.name))?.id;
+    }
+    Ok(())
+}
+
+/// For a change that creates a secret or config, one that creates it as an unused version of its name.
+/// A later plan then only renames it, so a stack may have more data than one entry of the log.
+#[must_use]
+pub fn upload_payload(view: &Snapshot, change: &Change) -> Option<Change> {
+    let mut change = change.clone();
+    let (id, annotations) = match &mut change {
+        Change::CreateSecret(it) => (ObjectId::Secret(it.id), &mut it.spec.annotations),
+        Change::CreateConfig(it) => (ObjectId::Config(it.id), &mut it.spec.annotations),
+        _ => return None,
+    };
+    *annotations = older(annotations, &versions(view, id, |_| false));
+    Some(change)
+}
+
+/// Removes the older versions of a stack's secrets and configs that nothing needs.
+pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change> {
+    let is_old = |it: &Annotations| it.version_of().is_some() && it.stack() == stack;
+    let secrets = view.secrets().filter(|it| is_old(&it.spec.annotations));
+    let secrets = secrets.map(|it| (ObjectId::Secret(it.id), Change::RemoveSecret(it.id)));
+    let configs = view.configs().filter(|it| is_old(&it.spec.annotations));
+    let configs = configs.map(|it| (ObjectId::Config(it.id), Change::RemoveConfig(it.id)));
+    let unused: Vec<_> = secrets.chain(configs).filter(|(id, _)| !view.is_in_use(*id)).collect();
+    if unused.is_empty() {
+        return Vec::new();
+    }
+    let previous = view.services().filter_map(|it| Some(&it.previous.as_ref()?.spec.task));
+    let running = view.tasks().filter(|it| !it.status.state.is_terminal()).map(|it| it.spec());
+    let needed: BTreeSet<ObjectId> = previous.chain(running).flat_map(|it| it.payloads()).collect();
+    unused.into_iter().filter(|(id, _)| !needed.contains(id)).map(|(_, change)| change).collect()
+}
+
+/// All secrets if `kind` is one, else all configs.
+fn versions(
+    view: &Snapshot,
+    kind: ObjectId,
+    is_wanted: impl Fn(ObjectId) -> bool,
+) -> Vec<Version<'_, ObjectId>> {
+    let version = |id, annotations| Version { id, annotations, is_wanted: is_wanted(id) };
+    if let ObjectId::Secret(_) = kind {
+        let secrets = view.secrets().filter(|it| !it.internal);
+        return secrets.map(|it| version(ObjectId::Secret(it.id), &it.spec.annotations)).collect();
+    }
+    view.configs().map(|it| version(ObjectId::Config(it.id), &it.spec.annotations)).collect()
+}
+
+/// The secret of that name if `kind` is one, else the config.
+fn holder(view: &Snapshot, kind: ObjectId, name: &str) -> Option<ObjectId> {
+    match kind {
+        ObjectId::Secret(_) => view.secret_by_name(name).map(|it| ObjectId::Secret(it.id)),
+        _ => view.config_by_name(name).map(|it| ObjectId::Config(it.id)),
+    }
+}
+
+fn rename(id: ObjectId, annotations: Annotations) -> Change {
+    match id {
+        ObjectId::Secret(id) => Change::RenameSecret(id, annotations),
+        ObjectId::Config(id) => Change::RenameConfig(id, annotations),
+        other => unreachable!("`versions` lists only secrets and configs, not {other}"),
+    }
+}

@@ -1,0 +1,257 @@
+//! Collects the changes of a deploy or a rollback, checks them as a whole, and adds the deployment.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
+    FailureReason, RolloutState, ServiceStatus,
+};
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::{
+    Change, Deployment, Expect, Expected, Meta, ObjectId, Service, ServiceId, Timestamp,
+};
+
+use super::health::Health;
+use super::objects::{ObjectChanges, remove_unused_versions};
+use super::{
+    DeployError, DeployPlan, DeploymentOrigin, KEPT_DEPLOYMENTS, PlannedObject, is_same_release,
+    is_unfinished, jobs, newest, services_of,
+};
+use crate::orchestrate::replaced_tasks;
+use crate::volumes::review_volumes;
+
+/// The changes of one stack that will be written together.
+pub(super) struct Release<'v> {
+    /// The state before the changes.
+    pub(super) view: &'v Snapshot,
+    pub(super) stack: &'v str,
+    pub(super) objects: ObjectChanges,
+    /// Changes of services.
+    pub(super) changes: Vec<Change>,
+    /// The services that the caller has decided on, by name. Others stay as they are.
+    pub(super) services: BTreeMap<String, (DeployedService, ServiceStatus)>,
+}
+
+/// The parts of a new deployment that do not follow from its changes.
+pub(super) struct Header {
+    pub(super) origin: DeploymentOrigin,
+    /// `Some` for a rollback; see [`Deployment::target_revision`].
+    pub(super) target_revision: Option<u64>,
+    pub(super) progress_deadline: Duration,
+}
+
+impl<'v> Release<'v> {
+    pub(super) fn new(view: &'v Snapshot, stack: &'v str, objects: ObjectChanges) -> Self {
+        Self { view, stack, objects, changes: Vec::new(), services: BTreeMap::new() }
+    }
+
+    /// The entry of an unfinished deployment whose spec the service still has, or that removed it.
+    pub(super) fn unfinished(
+        &self,
+        name: &str,
+        present: Option<&Service>,
+    ) -> Option<(&'v DeployedService, &'v ServiceStatus)> {
+        let deployment = newest(self.view, self.stack).filter(|it| is_unfinished(it))?;
+        let (entry, status) = deployment.service(name)?;
+        let is_undone =
+            matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+        let is_in_place = match (present, &entry.spec) {
+            (Some(present), Some(spec)) => is_same_release(present, spec),
+            (None, None) => true,
+            _ => false,
+        };
+        (entry.action != DeployAction::Keep && !is_undone && is_in_place).then_some((entry, status))
+    }
+
+    /// Records what the deployment does with a service. `entry.before` is filled in here.
+    pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
+        let mut status = ServiceStatus::default();
+        if entry.action == DeployAction::Keep {
+            if present.is_some_and(|service| jobs::is_cancelled(self.view, service)) {
+                status.state = RolloutState::Cancelled;
+            }
+        } else {
+            let unfinished = self.unfinished(&entry.name, present);
+            entry.before = match unfinished {
+                Some((earlier, _)) => earlier.before.clone(),
+                None => present.map(|service| stable_spec(self.view, service).clone()),
+            };
+            status.is_irreversible = unfinished.is_some_and(|(_, it)| it.is_irreversible);
+            status.state = match entry.action {
+                DeployAction::Remove => RolloutState::Healthy,
+                _ => RolloutState::InProgress,
+            };
+        }
+        self.services.insert(entry.name.clone(), (entry, status));
+    }
+
+    /// Records a service that stays as it is.
+    pub(super) fn keep(&mut self, service: &Service) {
+        let entry = DeployedService {
+            name: service.spec.annotations.name.clone(),
+            action: DeployAction::Keep,
+            spec: Some(service.spec.clone()),
+            before: None,
+            keeps_scale: true,
+            failure_action: FailureAction::Continue,
+        };
+        self.record(entry, Some(service));
+    }
+
+    /// Checks the changes, and returns them with those of volumes. Also returns the state after them.
+    pub(super) fn check(&mut self) -> Result<(DeployPlan, Snapshot), DeployError> {
+        let mut plan = DeployPlan {
+            changes: [&self.objects.changes[..], &self.changes[..]].concat(),
+            objects: std::mem::take(&mut self.objects.objects),
+            warnings: std::mem::take(&mut self.objects.warnings),
+            ..DeployPlan::default()
+        };
+        // The scope and the node of a volume depend on all services that mount it.
+        let mut after = self.view.after(&plan.changes)?;
+        for id in written(&self.changes) {
+            let Some(new) = after.service(&id).cloned() else { continue };
+            let old = self.view.service(&id).map(|it| &it.spec);
+            let review = review_volumes(&after, id, old, &new.spec).map_err(|message| {
+                DeployError::Volumes { service: new.spec.annotations.name.clone(), message }
+            })?;
+            after = after.after(&review.changes)?;
+            plan.changes.extend(review.changes);
+            plan.warnings.extend(review.warnings);
+        }
+        for service in services_of(self.view, self.stack).into_values() {
+            let what = Expected::SpecVersion(service.meta.spec_version);
+            plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
+        }
+        Ok((plan, after))
+    }
+
+    /// The whole plan. It has no deployment if the last one completed and nothing changes.
+    pub(super) fn finish(mut self, header: Header) -> Result<DeployPlan, DeployError> {
+        let (view, stack) = (self.view, self.stack);
+        for (name, service) in services_of(view, stack) {
+            if !self.services.contains_key(name) {
+                self.keep(service);
+            }
+        }
+        let (mut plan, after) = self.check()?;
+        let is_same = plan.objects.is_empty()
+            && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep);
+        let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
+        plan.objects.extend(entries.flatten());
+        plan.target_revision = header.target_revision.unwrap_or_default();
+        let last = newest(view, stack);
+        let has_completed = last.is_some_and(|it| it.status.state == DeploymentState::Completed);
+        if is_same && has_completed || services_of(&after, stack).is_empty() {
+            return Ok(plan);
+        }
+        let revision = last.map_or(1, |it| it.revision.saturating_add(1));
+        let mut changes = Vec::new();
+        if let Some(last) = last.filter(|it| it.status.state.is_active()) {
+            let what = Expected::Decided(last.meta.decided_version);
+            plan.expect.push(Expect { object: ObjectId::Deployment(last.id), what });
+            changes.push(supersede(last, revision, &header.origin.caller));
+        }
+        changes.extend(expired(view, stack).map(|it| Change::RemoveDeployment(it.id)));
+        changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
+        let unused = remove_unused_versions(&after.after(&changes)?, stack);
+        plan.changes.extend(changes.into_iter().chain(unused));
+        Ok(plan)
+    }
+
+    fn deployment(self, header: Header, revision: u64) -> Deployment {
+        let unfinished = newest(self.view, self.stack).filter(|it| is_unfinished(it));
+        let (services, statuses) = self.services.into_values().unzip();
+        let DeploymentOrigin { id, principal, caller } = header.origin;
+        Deployment {
+            id,
+            meta: Meta::default(),
+            annotations: Annotations { name: self.stack.to_owned(), ..Annotations::default() },
+            revision,
+            principal,
+            caller,
+            is_rollback: header.target_revision.is_some(),
+            target_revision: header.target_revision.unwrap_or_default(),
+            progress_deadline: header.progress_deadline,
+            services,
+            versions: self
+                .objects
+                .into_versions(self.view, unfinished.map_or(&[], |it| &it.versions)),
+            status: DeploymentStatus {
+                state: DeploymentState::Running,
+                services: statuses,
+                progress: 0,
+                progressed_at: Timestamp::default(),
+                failures: Vec::new(),
+            },
+        }
+    }
+}
+
+/// The status of an update or a rollback that enters `state` at `now`.
+pub(super) fn update_status(state: UpdateState, message: String, now: Timestamp) -> UpdateStatus {
+    UpdateStatus { state, started_at: Some(now), completed_at: None, unplaced_tasks: 0, message }
+}
+
+/// The last spec of the service whose update completed.
+fn stable_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
+    let previous = service.previous.as_ref().map(|previous| &previous.spec);
+    previous.filter(|spec| is_unproven && view.can_take(service.id, spec)).unwrap_or(&service.spec)
+}
+
+fn written(changes: &[Change]) -> impl Iterator<Item = ServiceId> {
+    changes.iter().filter_map(|change| match change {
+        Change::CreateService(service) => Some(service.id),
+        Change::UpdateService(id, _) => Some(*id),
+        _ => None,
+    })
+}
+
+/// `None` for a service that an earlier deployment has removed.
+fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option<PlannedObject> {
+    let mut object = PlannedObject::new("service", &entry.name, entry.action);
+    let old = view.service_by_name(&entry.name);
+    let Some(new) = after.service_by_name(&entry.name) else { return old.map(|_| object) };
+    let is_new_run = match old {
+        Some(old) if old.job.is_some() => {
+            old.job.map(|job| job.iteration) != new.job.map(|job| job.iteration)
+        }
+        Some(old) => !old.runs_alike(&old.spec, &new.spec),
+        None => true,
+    };
+    let is_released = entry.action == DeployAction::Await && jobs::is_cancelled(view, new) && {
+        let health = Health::of(after, new);
+        health.ready() < health.desired
+    };
+    object.runs_job = (is_new_run || is_released) && jobs::must_complete(after, new);
+    object.spec = Some(new.spec.clone());
+    if entry.action != DeployAction::Keep {
+        object.replaced_tasks = replaced_tasks(after, new);
+    }
+    Some(object)
+}
+
+fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
+    let mut status = DeploymentStatus { state: DeploymentState::Superseded, ..last.status.clone() };
+    status.failures.push(DeploymentFailure {
+        reason: FailureReason::Superseded,
+        service: String::new(),
+        message: format!("revision {revision} by {caller} replaced it"),
+        task: None,
+    });
+    Change::SetDeploymentStatus(last.id, Box::new(status))
+}
+
+/// The deployments that make room for a new one. The newest completed one stays as a rollback target.
+fn expired<'v>(view: &'v Snapshot, stack: &str) -> impl Iterator<Item = &'v Deployment> {
+    let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+    let target = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
+    let (target, surplus) =
+        (target.map(|it| it.id), (all.len() + 1).saturating_sub(KEPT_DEPLOYMENTS));
+    all.into_iter().take(surplus).filter(move |it| Some(it.id) != target)
+}

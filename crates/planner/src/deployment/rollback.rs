@@ -1,0 +1,316 @@
+//! Rollbacks of a stack: the automatic one after a failure, and the one that a user orders.
+//!
+//! Both remove no volume, start no job, and keep what users changed by hand since: numbers of replicas,
+//! and the data of secrets and configs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, VersionChange,
+};
+use swarm_types::object::service::UpdateState;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::update::may_update;
+use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Timestamp};
+
+use super::health::Health;
+use super::objects::{ObjectChanges, bind_payloads};
+use super::release::{Header, Release, update_status};
+use super::{
+    DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, service_of, services_of,
+};
+
+/// The state to which a user returns a stack.
+#[derive(Clone, Debug)]
+pub enum RollbackTarget {
+    /// The newest deployment before the present one that completed.
+    Previous,
+    /// The deployment with this revision, which must have completed.
+    Revision(u64),
+    /// The state before a deploy by single calls, such as `docker stack deploy`: each service that it
+    /// changed, by name, and the secrets and configs that it rotated, newest first.
+    Specs(BTreeMap<String, EarlierSpec>, Vec<VersionChange>),
+}
+
+/// The state to which one service returns.
+#[derive(Clone, Debug)]
+pub struct EarlierSpec {
+    /// Its spec; `None` if it did not exist.
+    pub spec: Option<ServiceSpec>,
+    /// A user has set the present number of replicas by hand.
+    pub keeps_scale: bool,
+}
+
+/// Plans the rollback that a user orders. A failure of it is not rolled back.
+///
+/// # Errors
+///
+/// There is no such target, or the cluster would refuse its specs.
+pub fn plan_rollback(
+    view: &Snapshot,
+    (stack, target, progress_deadline): (&str, RollbackTarget, Duration),
+    origin: DeploymentOrigin,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<DeployPlan, DeployError> {
+    let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
+        .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
+    let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()));
+    let bound = view.after(&release.objects.changes)?;
+    for (name, earlier) in specs {
+        let present = service_of(view, stack, &name);
+        if let Some(job) = present.filter(|service| jobs::runs_once(view, service)) {
+            cancel(&mut release, job);
+            continue;
+        }
+        let mut spec = restored(&bound, &earlier, present)?;
+        if let (Some(spec), Some(present)) = (&mut spec, present) {
+            keep_tasks(spec, present);
+        }
+        let action = match (&spec, present) {
+            (None, None) => continue,
+            (Some(spec), None) if is_job(&release, spec) => continue,
+            (Some(_), None) => DeployAction::Create,
+            (None, Some(_)) => DeployAction::Remove,
+            (Some(spec), Some(present)) if *spec != present.spec => DeployAction::Update,
+            (Some(_), Some(it)) if it.is_updating() || it.is_paused() => DeployAction::Await,
+            (Some(_), Some(_)) => DeployAction::Keep,
+        };
+        if action != DeployAction::Keep {
+            release.changes.extend(write(spec.clone(), present, "stack rollback", ids, now));
+        }
+        if present.zip(spec.as_ref()).is_some_and(|(it, spec)| rewrites_data(view, it, spec)) {
+            release.objects.warnings.push(format!(
+                "service {name} returns to an earlier image, but its volume keeps what the newer \
+                 one wrote: if the service cannot read that, run `swarm volume restore`"
+            ));
+        }
+        let (keeps_scale, failure_action) = (earlier.keeps_scale, FailureAction::Continue);
+        let entry =
+            DeployedService { name, action, spec, before: None, keeps_scale, failure_action };
+        release.record(entry, present);
+    }
+    release.finish(Header { origin, target_revision: Some(revision), progress_deadline })
+}
+
+/// Plans the rollback of a deployment that has failed, and updates the states of its services.
+pub(super) fn after_failure(
+    view: &Snapshot,
+    deployment: &Deployment,
+    status: &mut DeploymentStatus,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Result<DeployPlan, DeployError> {
+    let stack = deployment.stack();
+    let objects = ObjectChanges::undoing(view, deployment.versions.iter());
+    let mut release = Release::new(view, stack, objects);
+    let bound = view.after(&release.objects.changes)?;
+    let reason = format!("revision {} of stack {stack} failed", deployment.revision);
+    let entries = deployment.services.iter().zip(&mut status.services);
+    for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
+        let present = service_of(view, stack, &entry.name);
+        let runs_once = match present {
+            Some(service) => jobs::runs_once(view, service),
+            None => entry.before.as_ref().is_some_and(|spec| is_job(&release, spec)),
+        };
+        if runs_once {
+            if status.state != RolloutState::Healthy {
+                status.state = RolloutState::Cancelled;
+            }
+        } else if let Some(service) = present.filter(|_| status.is_irreversible) {
+            status.state = RolloutState::Retained;
+            release.changes.extend(pause(service, &reason));
+        } else {
+            let keeps_scale = is_scaled_by_hand(entry, entry.spec.as_ref(), present);
+            let earlier = EarlierSpec { spec: entry.before.clone(), keeps_scale };
+            let spec = restored(&bound, &earlier, present)?;
+            status.state = match spec {
+                Some(_) => RolloutState::RollingBack,
+                None => RolloutState::RolledBack,
+            };
+            (status.failed_tasks, status.counted_until) = (0, now);
+            release.changes.extend(write(spec, present, &reason, ids, now));
+        }
+    }
+    Ok(release.check()?.0)
+}
+
+/// Pauses the update of a service if one runs.
+pub(super) fn pause(service: &Service, reason: &str) -> Option<Change> {
+    let mut status = service.update_status.clone()?;
+    if status.state != UpdateState::Updating {
+        return None;
+    }
+    (status.state, status.message) = (UpdateState::Paused, format!("update paused: {reason}"));
+    Some(Change::SetUpdateStatus(service.id, Box::new(status)))
+}
+
+/// Whether a task may have written to a `single` volume with another image than that of `earlier`.
+pub(super) fn rewrites_data(view: &Snapshot, service: &Service, earlier: &ServiceSpec) -> bool {
+    view.tasks_of_service(&service.id).any(|task| {
+        let Some(container) = task.spec().container() else { return false };
+        let is_read_only =
+            |target: &str| container.mounts.iter().any(|it| it.target == target && it.read_only);
+        let mut volumes = task.volumes.iter();
+        container.image == service.spec.image()
+            && container.image != earlier.image()
+            && jobs::may_have_started(task)
+            && volumes.any(|it| it.copy.is_some() && !is_read_only(&it.mount.target))
+    })
+}
+
+/// A [`RollbackTarget`] in terms of services.
+struct Resolved {
+    revision: u64,
+    specs: BTreeMap<String, EarlierSpec>,
+    /// The rotations by deployments since the target, newest first.
+    undone: Vec<VersionChange>,
+}
+
+impl Resolved {
+    fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, String> {
+        let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+        let has_completed = |it: &&&Deployment| it.status.state == DeploymentState::Completed;
+        let target = match target {
+            RollbackTarget::Specs(specs, undone) => return Ok(Self { revision: 0, specs, undone }),
+            RollbackTarget::Previous => all.iter().rev().skip(1).find(has_completed),
+            RollbackTarget::Revision(revision) => {
+                let found = all.iter().filter(has_completed).find(|it| it.revision == revision);
+                Some(found.ok_or_else(|| {
+                    format!(
+                        "revision {revision} is not kept, or did not complete; `swarm stack status \
+                         --all {stack}` lists the revisions"
+                    )
+                })?)
+            }
+        };
+        let Some(last) = all.last() else {
+            return Err("no deploy of it is recorded; deploy its earlier files".to_owned());
+        };
+        let earlier = |name: &str, spec: Option<&ServiceSpec>| {
+            let keeps_scale = last.service(name).is_some_and(|(entry, status)| {
+                let is_undone =
+                    matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+                let written = if is_undone { &entry.before } else { &entry.spec };
+                is_scaled_by_hand(entry, written.as_ref(), service_of(view, stack, name))
+            });
+            (name.to_owned(), EarlierSpec { spec: spec.cloned(), keeps_scale })
+        };
+        let Some(target) = target else {
+            if is_first(last) {
+                return Err("no earlier deploy completed; `swarm stack rm` removes it".to_owned());
+            }
+            // The stack is older than its recorded deployments.
+            let changed = last.services.iter().filter(|it| it.action != DeployAction::Keep);
+            let specs = changed.map(|it| earlier(&it.name, it.before.as_ref())).collect();
+            return Ok(Self { revision: 0, specs, undone: last.versions.clone() });
+        };
+        let newer = services_of(view, stack).into_keys().map(|name| earlier(name, None));
+        let specs = target.services.iter().map(|it| earlier(&it.name, it.spec.as_ref()));
+        let undone = all.iter().rev().take_while(|it| it.revision > target.revision);
+        let (specs, undone) =
+            (newer.chain(specs).collect(), undone.flat_map(|it| it.versions.clone()).collect());
+        Ok(Self { revision: target.revision, specs, undone })
+    }
+}
+
+/// True if no service of the stack existed before the deployment and its unfinished predecessors.
+pub(super) fn is_first(deployment: &Deployment) -> bool {
+    deployment.services.iter().all(|it| it.action != DeployAction::Keep && it.before.is_none())
+}
+
+/// Whether the number of replicas comes from a user and not from the deployment, which wrote `written`.
+fn is_scaled_by_hand(
+    entry: &DeployedService,
+    written: Option<&ServiceSpec>,
+    present: Option<&Service>,
+) -> bool {
+    entry.keeps_scale || written.map(|spec| spec.mode) != present.map(|it| it.spec.mode)
+}
+
+/// Whether creating a service with this spec would run a job, or a migration of a recorded deployment.
+fn is_job(release: &Release<'_>, spec: &ServiceSpec) -> bool {
+    let recorded = release.view.deployments_of(release.stack).flat_map(|it| &it.services);
+    let mut recorded = recorded.flat_map(|it| it.spec.iter().chain(&it.before));
+    spec.mode.is_job() && !spec.is_scheduled()
+        || recorded.any(|other| other.awaits_completion_of(&spec.annotations.name))
+}
+
+/// Leaves a job in place, and cancels a run that an unfinished deployment has ordered.
+fn cancel(release: &mut Release<'_>, job: &Service) {
+    let name = &job.spec.annotations.name;
+    let health = Health::of(release.view, job);
+    let is_open = release.unfinished(name, Some(job)).is_some() && health.ready() < health.desired;
+    release.keep(job);
+    if let Some((_, status)) = release.services.get_mut(name).filter(|_| is_open) {
+        status.state = RolloutState::Cancelled;
+    }
+}
+
+/// The earlier spec, with the present secrets, configs and credentials.
+fn restored(
+    bound: &Snapshot,
+    earlier: &EarlierSpec,
+    present: Option<&Service>,
+) -> Result<Option<ServiceSpec>, DeployError> {
+    let Some(mut spec) = earlier.spec.clone() else { return Ok(None) };
+    bind_payloads(bound, &mut spec)?;
+    let Some(present) = present.map(|service| &service.spec) else { return Ok(Some(spec)) };
+    may_update(present, &spec).map_err(|reason| DeployError::NotUpdatable {
+        service: spec.annotations.name.clone(),
+        reason,
+    })?;
+    if earlier.keeps_scale {
+        spec.keep_scale(present);
+    }
+    if spec.mode.is_job() {
+        // Another value would start a run.
+        spec.task.force_update = present.task.force_update;
+    }
+    // The earlier credentials may have expired. They only stay for another registry.
+    let mut renewed = spec.clone();
+    if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
+        container.pull.registry_auth = Sensitive::default();
+    }
+    renewed.keep_credentials(present);
+    let has_login = |it: &ServiceSpec| {
+        it.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty())
+    };
+    Ok(Some(if has_login(&renewed) { renewed } else { spec }))
+}
+
+/// Lets running tasks stay that differ from `spec` only by a forced restart.
+fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
+    let previous = present.previous.as_ref().filter(|_| !spec.mode.is_job());
+    let previous = previous.map(|it| Service { spec: it.spec.clone(), ..present.clone() });
+    let mut running = [Some(present), previous.as_ref()].into_iter().flatten();
+    if let Some(running) = running.find(|service| is_same_release(service, spec)) {
+        spec.task.force_update = running.spec.task.force_update;
+    }
+}
+
+/// Creates, updates or removes a service. The status of a rollback selects the service's rollback
+/// settings, and keeps its tasks from waiting for a migration.
+fn write(
+    spec: Option<ServiceSpec>,
+    present: Option<&Service>,
+    reason: &str,
+    ids: &mut IdSource,
+    now: Timestamp,
+) -> Vec<Change> {
+    let Some(spec) = spec else {
+        return present.map(|service| Change::RemoveService(service.id)).into_iter().collect();
+    };
+    let (id, is_job) = (present.map_or_else(|| ids.draw(), |it| it.id), spec.mode.is_job());
+    let change = match present {
+        Some(present) if present.spec == spec => None,
+        Some(_) => Some(Change::UpdateService(id, Box::new(spec))),
+        None => Some(Change::CreateService(Box::new(Service::new(id, spec)))),
+    };
+    let status = update_status(UpdateState::RollbackStarted, format!("rollback: {reason}"), now);
+    let status = (!is_job).then(|| Change::SetUpdateStatus(id, Box::new(status)));
+    change.into_iter().chain(status).collect()
+}

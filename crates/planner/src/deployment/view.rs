@@ -1,0 +1,59 @@
+//! A deployment as users see it: its stored status, with the present numbers of tasks.
+
+use swarm_state::Snapshot;
+use swarm_types::Deployment;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentView, RolloutState, ServiceStatus, ServiceView,
+};
+use swarm_types::spec::service::ServiceSpec;
+
+use super::health::Health;
+use super::service_of;
+
+/// The view of a deployment. It lists the services that change, and the jobs that a rollback cancelled.
+#[must_use]
+pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentView {
+    let is_listed = |(entry, status): &(&DeployedService, &ServiceStatus)| {
+        entry.action != DeployAction::Keep || status.state == RolloutState::Cancelled
+    };
+    let services = deployment.entries().filter(is_listed);
+    DeploymentView {
+        id: deployment.id,
+        stack: deployment.stack().to_owned(),
+        revision: deployment.revision,
+        caller: deployment.caller.clone(),
+        is_rollback: deployment.is_rollback,
+        target_revision: deployment.target_revision,
+        created_at: deployment.meta.created_at,
+        state: deployment.status.state,
+        failures: deployment.status.failures.clone(),
+        services: services.map(|entry| service_view(view, deployment, entry)).collect(),
+    }
+}
+
+fn service_view(
+    view: &Snapshot,
+    deployment: &Deployment,
+    (entry, status): (&DeployedService, &ServiceStatus),
+) -> ServiceView {
+    let health = service_of(view, deployment.stack(), &entry.name).map(|it| Health::of(view, it));
+    let image =
+        |spec: &Option<ServiceSpec>| spec.as_ref().map_or("", ServiceSpec::image).to_owned();
+    let is_pending = matches!(status.state, RolloutState::InProgress | RolloutState::RollingBack);
+    let awaited = health.as_ref().filter(|_| is_pending && deployment.status.state.is_active());
+    ServiceView {
+        name: entry.name.clone(),
+        action: entry.action,
+        state: status.state,
+        is_irreversible: status.is_irreversible,
+        is_job: status.state == RolloutState::Cancelled
+            || status.is_irreversible && entry.before.is_none()
+            || health.as_ref().is_some_and(|it| it.must_complete),
+        old_image: image(&entry.before),
+        new_image: image(&entry.spec),
+        serving: health.as_ref().map_or(0, Health::serving),
+        ready: health.as_ref().map_or(0, Health::ready),
+        desired: health.as_ref().map_or(0, |it| it.desired),
+        waits_for: awaited.map(Health::waits_for).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,167 @@
+//! What a deploy writes, and what it refuses.
+
+use swarm_planner::{DeployError, KEPT_DEPLOYMENTS, upload_payload};
+use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, Update};
+use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Superseded};
+use swarm_types::spec::service::{PortConfig, ServiceMode};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{Change, LEVEL, Refusal, Sensitive};
+
+use super::{Rig, container, service, stack, with_secret};
+
+fn actions(rig: &mut Rig, stack: &StackSpec) -> Vec<DeployAction> {
+    rig.plan(stack, DeployOptions::default()).unwrap().objects.iter().map(|it| it.action).collect()
+}
+
+fn with_ports(ports: [u16; 2], images: [&str; 2]) -> StackSpec {
+    let mut stack = stack([service("a", images[0]), service("b", images[1])]);
+    for (service, published) in stack.services.iter_mut().zip(ports) {
+        service.spec.endpoint.ports =
+            vec![PortConfig { target: 80, published, ..Default::default() }];
+    }
+    stack
+}
+
+fn rig_with_mesh() -> Rig {
+    let mut rig = Rig::new(2);
+    rig.world.found(5, LEVEL);
+    rig.world.network(|spec| spec.ingress = true);
+    rig
+}
+
+#[test]
+fn unchanged_stack_writes_nothing_and_keeps_digest_scale_and_forced_restart() {
+    let mut rig = Rig::new(1);
+    assert_eq!(actions(&mut rig, &stack([service("a", "a:1")])), [Create]);
+    rig.deploy(&stack([service("a", "a:1@sha256:1")]));
+    rig.world.update(rig.service("a").id, |spec| {
+        (spec.mode, spec.task.force_update) = (ServiceMode::Replicated { replicas: 4 }, 3);
+    });
+    rig.pass(60);
+    let mut same = stack([service("a", "a:1")]);
+    assert_eq!(actions(&mut rig, &same), [Update], "the file names two replicas");
+    same.services[0].keeps_scale = true;
+
+    let plan = rig.plan(&same, DeployOptions::default()).unwrap();
+
+    assert_eq!((plan.changes, plan.objects[0].action), (vec![], Keep));
+    container(&mut same.services[0].spec).image = "a:2".to_owned();
+    assert_eq!(rig.submit(&same, DeployOptions::default()).objects[0].replaced_tasks.len(), 4);
+}
+
+#[test]
+fn renewed_credentials_are_stored_and_count_as_no_change() {
+    let mut rig = Rig::new(1);
+    let mut files = stack([service("a", "a:1")]);
+    rig.deploy(&files);
+    container(&mut files.services[0].spec).pull.registry_auth = Sensitive::new("token".into());
+
+    let plan = rig.submit(&files, DeployOptions::default());
+
+    assert_eq!((plan.objects[0].action, rig.newest().revision), (Keep, 1));
+    assert_eq!(rig.service("a").spec, files.services[0].spec);
+}
+
+#[test]
+fn one_refused_object_refuses_the_whole_stack() {
+    let mut rig = rig_with_mesh();
+    rig.deploy(&with_ports([1, 2], ["a:1", "b:1"]));
+    rig.world.service_of(1, |spec| {
+        spec.annotations.name = "other".to_owned();
+        spec.endpoint.ports = vec![PortConfig { target: 80, published: 9, ..Default::default() }];
+    });
+    let mut external = with_secret(stack([service("a", "a:2")]), "");
+    external.secrets.clear();
+    let mut global = stack([service("a", "a:2")]);
+    global.services[0].spec.mode = ServiceMode::Global;
+
+    for (files, message) in [
+        (with_ports([1, 9], ["a:2", "b:2"]), "port '9' is already in use by service 'other'"),
+        (with_ports([3, 3], ["a:2", "b:2"]), "port '3' is already in use by service 'b'"),
+        (stack([service("other", "a:2")]), "service other exists and is not part of this stack"),
+        (external, "secret key is declared as external"),
+        (global, "service a: Mode: "),
+    ] {
+        let error: DeployError = rig.plan(&files, DeployOptions::default()).unwrap_err();
+        assert!(error.to_string().starts_with(message), "{error}");
+    }
+}
+
+#[test]
+fn services_exchange_their_ports_and_get_them_back_by_a_rollback() {
+    let mut rig = rig_with_mesh();
+    let port = |rig: &Rig| rig.service("a").endpoint.ports[0].published;
+    rig.deploy(&with_ports([1, 2], ["a:1", "b:1"]));
+
+    assert_eq!((rig.deploy(&with_ports([2, 1], ["a:2", "b:crash"])), port(&rig)), (RolledBack, 1));
+    assert_eq!((rig.deploy(&with_ports([2, 1], ["a:2", "b:2"])), port(&rig)), (Completed, 2));
+}
+
+#[test]
+fn second_deploy_supersedes_the_first_and_falls_back_to_the_last_completed_state() {
+    let mut rig = Rig::new(2);
+    rig.deploy(&with_secret(stack([service("a", "a:1"), service("b", "b:1")]), "one"));
+    let second = with_secret(stack([service("a", "a:2"), service("b", "b:missing")]), "two");
+    rig.submit(&second, DeployOptions::default());
+    rig.pass(60);
+    let third = with_secret(stack([service("a", "a:2"), service("b", "b:crash")]), "two");
+    assert_eq!(actions(&mut rig, &third), [Await, Update]);
+
+    assert_eq!(rig.deploy(&third), RolledBack);
+
+    let states: Vec<_> = rig.world.view().deployments_of("s").map(|it| it.status.state).collect();
+    assert_eq!(states, [Completed, Superseded, RolledBack]);
+    assert_eq!(rig.running(), ["a:1", "a:1", "b:1", "b:1"]);
+    assert_eq!(rig.secrets(), ["one"]);
+}
+
+#[test]
+fn of_two_deploys_from_the_same_state_only_one_is_written() {
+    let mut rig = Rig::new(1);
+    let plans =
+        ["a", "b"].map(|it| rig.plan(&stack([service(it, "x")]), Default::default()).unwrap());
+    rig.propose(&plans[0]);
+
+    let refusal = rig.world.view().after(&plans[1].changes).unwrap_err();
+
+    assert!(matches!(refusal, Refusal::Stale { .. }), "{refusal}");
+}
+
+#[test]
+fn kept_deployments_hold_their_secrets_until_they_expire_or_the_stack_is_removed() {
+    let mut rig = Rig::new(1);
+    let release = |number: usize| with_secret(stack([service("a", "a:1")]), &number.to_string());
+    rig.deploy(&release(0));
+    let first = rig.world.view().secret_by_name("key").unwrap().id;
+    for number in 1..KEPT_DEPLOYMENTS {
+        rig.deploy(&release(number));
+    }
+    let refusal = rig.world.try_change(Change::RemoveSecret(first)).unwrap_err();
+    assert!(refusal.to_string().contains("run `swarm stack forget s`"), "{refusal}");
+
+    (20..22).for_each(|number| _ = rig.deploy(&release(number)));
+
+    let view = rig.world.view();
+    assert_eq!((view.deployments().count(), view.secret(&first)), (KEPT_DEPLOYMENTS, None));
+    rig.world.change(Change::RemoveService(rig.service("a").id));
+    view.secrets().for_each(|secret| rig.world.change(Change::RemoveSecret(secret.id)));
+    assert_eq!(rig.world.view().deployments().count(), 0);
+}
+
+#[test]
+fn uploaded_data_is_unused_until_the_deployment_renames_it() {
+    let mut rig = Rig::new(1);
+    for data in ["one", "two"] {
+        let files = with_secret(stack([service("a", "a:1")]), data);
+        let (plan, view) = (rig.plan(&files, Default::default()).unwrap(), rig.world.view());
+        let upload = plan.changes.iter().find_map(|it| upload_payload(&view, it)).unwrap();
+        rig.world.change(upload);
+        let holder = |view: &swarm_state::Snapshot| view.secret_by_name("key").map(|it| it.id);
+        assert_eq!(holder(&rig.world.view()), holder(&view));
+
+        let plan = rig.submit(&files, DeployOptions::default());
+
+        assert!(plan.changes.iter().all(|it| upload_payload(&view, it).is_none()));
+        assert_eq!((rig.finish(), rig.secrets()), (Completed, vec![data.to_owned()]));
+    }
+}

@@ -1,0 +1,254 @@
+//! When a deployment fails, and what it does then.
+
+use swarm_types::object::deployment::DeploymentState::{
+    Completed, Failed, RolledBack, Running, Superseded,
+};
+use swarm_types::object::deployment::FailureReason::{
+    DeadlineExceeded, RollbackRefused, TasksFailed, UpdateFailed,
+};
+use swarm_types::object::deployment::RolloutState;
+use swarm_types::spec::mount::Mount;
+use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateOrder};
+use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Change, LEVEL};
+
+use super::{Rig, SECOND, container, service, stack, with_secret};
+
+type Edit = fn(&mut StackServiceSpec);
+
+fn release(app: &str, worker: &str, edit: Edit) -> StackSpec {
+    let mut worker = service("worker", worker);
+    edit(&mut worker);
+    stack([service("app", app), worker])
+}
+
+fn name_action(service: &mut StackServiceSpec, action: FailureAction) {
+    service.spec.update.as_mut().unwrap().failure_action = action;
+    service.names_failure_action = true;
+}
+
+#[test]
+fn failure_of_one_service_returns_the_whole_stack_with_its_secrets() {
+    let kinds: [Edit; 5] = [
+        |_| {},
+        |it| it.spec.mode = ServiceMode::Global,
+        |it| it.spec.update.as_mut().unwrap().order = UpdateOrder::StartFirst,
+        |it| it.spec.task.restart.condition = RestartCondition::None,
+        |it| name_action(it, FailureAction::Rollback),
+    ];
+    for (kind, edit) in kinds.into_iter().enumerate() {
+        for (image, reason) in
+            [("worker:crash", UpdateFailed), ("worker:missing", DeadlineExceeded)]
+        {
+            let mut rig = Rig::new(2);
+            assert_eq!(
+                rig.deploy(&with_secret(release("app:7", "worker:7", edit), "old")),
+                Completed
+            );
+
+            let state = rig.deploy(&with_secret(release("app:8", image, edit), "new"));
+
+            let failure = rig.newest().failures.remove(0);
+            assert_eq!((state, failure.reason), (RolledBack, reason), "{kind} {image}");
+            assert_eq!(failure.service, "worker");
+            assert_eq!(rig.running(), ["app:7", "app:7", "worker:7", "worker:7"], "{kind} {image}");
+            assert_eq!(rig.secrets(), ["old"], "{kind} {image}");
+        }
+    }
+}
+
+#[test]
+fn action_of_the_failing_service_holds_before_that_of_the_deploy() {
+    use FailureAction::{Continue, Pause, Rollback};
+    let cases: [(FailureAction, Edit, _, _); 5] = [
+        (Rollback, |it| name_action(it, Pause), Failed, ["app:7", "worker:7"].as_slice()),
+        (Rollback, |it| name_action(it, Continue), Failed, &["app:8"]),
+        (Pause, |_| {}, Failed, &["app:7", "worker:7"]),
+        (Pause, |it| name_action(it, Rollback), Failed, &["app:7", "worker:7"]),
+        (Rollback, |_| {}, RolledBack, &["app:7", "worker:7"]),
+    ];
+    for (case, (failure_action, edit, state, serving)) in cases.into_iter().enumerate() {
+        let mut rig = Rig::new(2);
+        rig.deploy(&release("app:7", "worker:7", edit));
+        let options = DeployOptions { failure_action, ..DeployOptions::default() };
+        rig.submit(&release("app:8", "worker:crash", edit), options);
+
+        assert_eq!(rig.finish(), state, "{case}");
+
+        rig.pass(60);
+        assert!(serving.iter().all(|it| rig.running().contains(&(*it).to_owned())), "{case}");
+        let images = ["app", "worker"].map(|name| rig.service(name).spec.image().to_owned());
+        assert_eq!(images[0] == "app:7", state == RolledBack, "{case}");
+        assert_eq!(images[1] == "worker:7", case >= 3, "{case}");
+    }
+}
+
+#[test]
+fn next_deploy_resumes_a_paused_one_and_fails_again_if_nothing_was_fixed() {
+    let mut rig = Rig::new(2);
+    let pause = DeployOptions { failure_action: FailureAction::Pause, ..Default::default() };
+    rig.deploy(&release("app:7", "worker:7", |_| {}));
+    for (worker, state) in
+        [("worker:crash", Failed), ("worker:crash", Failed), ("worker:8", Completed)]
+    {
+        rig.submit(&release("app:8", worker, |_| {}), pause);
+        assert_eq!(rig.finish(), state);
+    }
+
+    assert_eq!(rig.running(), ["app:8", "app:8", "worker:8", "worker:8"]);
+}
+
+#[test]
+fn first_deployment_that_fails_stays_in_place_also_when_it_is_repeated() {
+    let edits: [Edit; 2] = [|_| {}, |it| it.spec.task.restart.condition = RestartCondition::None];
+    for edit in edits {
+        let mut rig = Rig::new(1);
+        for attempt in 1..=2 {
+            let before = rig.started("worker").len();
+
+            assert_eq!(rig.deploy(&release("app:1", "worker:crash", edit)), Failed);
+
+            let failure = rig.newest().failures.remove(0);
+            assert!(failure.task.is_some() && (attempt == 2 || failure.reason == TasksFailed));
+            assert!(rig.started("worker").len() > before, "{attempt}: it is tried again");
+            assert_eq!(rig.started("app").len(), 2);
+        }
+    }
+}
+
+#[test]
+fn rollback_removes_new_services_and_creates_pruned_ones_again() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([service("app", "app:1"), service("old", "old:1")]));
+    let next = stack([service("app", "app:1"), service("new", "new:crash")]);
+
+    rig.submit(&next, DeployOptions { prune: true, ..DeployOptions::default() });
+    assert!(rig.world.view().service_by_name("old").is_none());
+
+    assert_eq!(rig.finish(), RolledBack);
+    assert_eq!(rig.running(), ["app:1", "app:1", "old:1", "old:1"]);
+    assert!(rig.world.view().service_by_name("new").is_none());
+    assert_eq!(rig.started("app").len(), 2, "the unchanged service was not touched");
+}
+
+#[test]
+fn broken_unchanged_service_and_a_node_that_is_down_neither_delay_nor_fail_it() {
+    let mut rig = Rig::new(3);
+    let global: Edit = |it| it.spec.mode = ServiceMode::Global;
+    let with = |worker: &str| {
+        let mut stack = release("app:1", worker, global);
+        stack.services[0].spec.task.placement.max_replicas = 1;
+        stack.services[0].spec.mode = ServiceMode::Replicated { replicas: 3 };
+        stack
+    };
+    rig.deploy(&with("worker:1"));
+    let node = rig.world.view().nodes().next().unwrap().id;
+    rig.world.down(node);
+    let start = rig.world.now;
+
+    assert_eq!(rig.deploy(&with("worker:2")), Completed);
+
+    assert!(rig.world.now.since(start) < 30 * SECOND);
+    assert_eq!(rig.started("worker:2").len(), 2);
+}
+
+#[test]
+fn deadline_counts_from_the_last_progress_and_spares_the_delay_of_an_update() {
+    let mut rig = Rig::new(1);
+    let slow: Edit = |it| {
+        it.spec.mode = ServiceMode::Replicated { replicas: 4 };
+        it.spec.update.as_mut().unwrap().delay = 40 * SECOND;
+    };
+    let options = DeployOptions { progress_deadline: 20 * SECOND, ..DeployOptions::default() };
+    rig.deploy(&release("app:1", "worker:1", slow));
+    rig.submit(&release("app:1", "worker:2", slow), options);
+    assert_eq!(rig.finish(), Completed);
+
+    rig.submit(&release("app:missing", "worker:2", slow), options);
+    rig.pass(24);
+    assert_eq!(rig.newest().state, Running);
+    rig.pass(3);
+
+    let failure = rig.newest().failures.remove(0);
+    assert_eq!(failure.message, "no progress for 20s: a node prepares a task");
+}
+
+#[test]
+fn change_by_hand_supersedes_a_deployment_unless_it_only_scales_or_rotates() {
+    type Hand = fn(&mut Rig);
+    let cases: [(Hand, _); 4] = [
+        (|rig| rig.world.scale(rig.service("app").id, 3), Completed),
+        (|rig| rig.rotate("by hand"), Completed),
+        (|rig| rig.world.change(Change::RemoveService(rig.service("app").id)), Superseded),
+        (
+            |rig| rig.world.update(rig.service("app").id, |it| container(it).image = "x".into()),
+            Superseded,
+        ),
+    ];
+    for (hand, state) in cases {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_secret(release("app:1", "worker:1", |_| {}), "one"));
+        rig.submit(&with_secret(release("app:2", "worker:2", |_| {}), "one"), Default::default());
+        rig.pass(2);
+
+        hand(&mut rig);
+
+        assert_eq!(rig.finish(), state);
+    }
+}
+
+#[test]
+fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
+    let mut rig = Rig::new(1);
+    rig.world.found(5, LEVEL);
+    rig.world.network(|spec| spec.ingress = true);
+    let port = || vec![PortConfig { target: 80, published: 80, ..PortConfig::default() }];
+    let mut first = release("app:1", "worker:1", |_| {});
+    first.services[0].spec.endpoint.ports = port();
+    rig.deploy(&first);
+    rig.submit(&release("app:2", "worker:crash", |_| {}), DeployOptions::default());
+    rig.world.service_of(0, |spec| spec.endpoint.ports = port());
+
+    assert_eq!(rig.finish(), Failed);
+
+    let reasons: Vec<_> = rig.newest().failures.iter().map(|it| it.reason).collect();
+    assert_eq!(reasons, [UpdateFailed, RollbackRefused]);
+    assert_eq!(rig.service("worker").spec.image(), "worker:crash");
+}
+
+#[test]
+fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
+    use RolloutState::{Retained, RolledBack as Returned};
+    fn mount(service: &mut StackServiceSpec, read_only: bool) {
+        let (source, target) = ("pg".to_owned(), "/data".to_owned());
+        container(&mut service.spec).mounts =
+            vec![Mount { source, target, read_only, ..Mount::default() }];
+        service.spec.mode = ServiceMode::Replicated { replicas: 1 };
+    }
+    let writes: Edit = |it| mount(it, false);
+    let rolls_back: Edit = |it| {
+        mount(it, false);
+        name_action(it, FailureAction::Rollback);
+    };
+    let cases: [(Edit, _, _, _); 6] = [
+        (writes, "app:crash", "db:17", Retained),
+        (writes, "app:8", "db:crash", Retained),
+        (rolls_back, "app:8", "db:crash", Retained),
+        (writes, "app:8", "db:missing", Returned),
+        (writes, "app:crash", "db:16", Returned),
+        (|it| mount(it, true), "app:8", "db:crash", Returned),
+    ];
+    for (case, (edit, app, db, state)) in cases.into_iter().enumerate() {
+        let mut rig = Rig::new(1);
+        assert_eq!(rig.deploy(&with_secret(release("app:7", "db:16", edit), "old")), Completed);
+        rig.submit(&with_secret(release("app:missing", db, edit), "new"), DeployOptions::default());
+        rig.pass(20);
+
+        rig.deploy(&with_secret(release(app, db, edit), "new"));
+
+        assert_eq!((rig.newest().state, rig.state_of("worker")), (RolledBack, state), "{case}");
+        assert_eq!(rig.service("worker").spec.image() == "db:16", state == Returned, "{case}");
+        assert_eq!(rig.service("app").spec.image(), "app:7", "{case}");
+    }
+}

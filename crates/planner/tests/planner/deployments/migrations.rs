@@ -1,0 +1,152 @@
+//! Migrations run once for each deployment, never by a rollback, and never beside another.
+
+use swarm_planner::RollbackTarget;
+use swarm_types::TaskState;
+use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Running};
+use swarm_types::object::deployment::RolloutState;
+use swarm_types::spec::node::Availability;
+use swarm_types::spec::stack::DeployOptions;
+use swarm_types::spec::task::RestartCondition;
+
+use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration};
+
+#[test]
+fn no_rollback_runs_the_old_migration() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_migration(mode, "m:1-ends", "app:1"));
+        assert_eq!(rig.deploy(&with_migration(mode, "m:2-ends", "app:crash")), RolledBack);
+        let migration = rig.newest().services.remove(1);
+        assert!(migration.is_job && migration.is_irreversible, "{mode:?}");
+        assert_eq!(rig.deploy(&with_migration(mode, "m:2-ends", "app:2")), Completed);
+
+        assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed, "{mode:?}");
+
+        rig.pass(30);
+        assert_eq!(rig.running(), ["app:1", "app:1"], "{mode:?}");
+        assert_eq!(rig.started("m:"), ["m:1-ends", "m:2-ends"], "{mode:?}");
+    }
+}
+
+#[test]
+fn service_that_has_run_once_is_not_run_again_by_a_rollback() {
+    let mut rig = Rig::new(1);
+    let with = |init: &str, app: &str| {
+        let mut init = service("init", init);
+        init.spec.task.restart.condition = RestartCondition::None;
+        stack([init, service("app", app)])
+    };
+    rig.deploy(&with("init:1-ends", "app:1"));
+
+    assert_eq!(rig.deploy(&with("init:crash", "app:2")), RolledBack);
+
+    rig.pass(30);
+    assert_eq!(rig.started("init:1").len(), 2);
+}
+
+#[test]
+fn failed_migration_leaves_the_old_tasks_and_is_not_retried_until_the_next_deploy() {
+    for mode in MIGRATION_MODES {
+        for condition in [RestartCondition::None, RestartCondition::OnFailure] {
+            let mut rig = Rig::new(1);
+            rig.deploy(&with_migration(mode, "m:1-ends", "app:1"));
+            let mut bad = with_migration(mode, "m:crash", "app:2");
+            bad.services[1].spec.task.restart.condition = condition;
+            for round in 1..=2 {
+                let before = rig.started("m:crash").len();
+
+                assert_eq!(rig.deploy(&bad), RolledBack, "{mode:?} {condition:?} {round}");
+
+                assert_eq!(rig.state_of("migrate"), RolloutState::Cancelled);
+                rig.pass(10);
+                let attempts = rig.started("m:crash").len();
+                assert!(attempts > before, "{mode:?} {condition:?} {round}");
+                assert!(condition != RestartCondition::None || attempts == round);
+                rig.pass(60);
+                assert_eq!(rig.started("m:crash").len(), attempts, "{mode:?} {condition:?}");
+            }
+            assert_eq!((rig.started("app").len(), rig.started("m:1").len()), (2, 1));
+        }
+    }
+}
+
+#[test]
+fn migration_that_has_not_started_does_not_start_after_a_rollback() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        let with = |first: &str, second: &str| {
+            let mut files = with_migration(mode, first, "app:1");
+            let mut seed = files.services[1].clone();
+            "seed".clone_into(&mut seed.spec.annotations.name);
+            super::container(&mut seed.spec).image = second.to_owned();
+            seed.spec.depends_on.clone_from(&files.services[0].spec.depends_on);
+            "seed".clone_into(&mut files.services[0].spec.depends_on[0].service);
+            files.services.push(seed);
+            files
+        };
+        rig.deploy(&with("m:1-ends", "seed:1-ends"));
+        rig.submit(&with("m:2", "seed:2-ends"), DeployOptions::default());
+        rig.pass(10);
+        assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed, "{mode:?}");
+
+        let (task, _) = rig.starts.iter().find(|(_, image)| image == "m:2").unwrap().clone();
+        rig.world.report(task, TaskState::Complete);
+        rig.pass(30);
+
+        assert_eq!(rig.started("seed"), ["seed:1-ends"], "{mode:?}");
+        let plan = rig.submit(&with("m:2", "seed:2-ends"), DeployOptions::default());
+        let runs: Vec<bool> = plan.objects.iter().map(|it| it.runs_job).collect();
+        assert_eq!((runs, rig.finish()), (vec![false, false, true], Completed), "{mode:?}");
+        assert_eq!(rig.started("seed"), ["seed:1-ends", "seed:2-ends"], "{mode:?}");
+    }
+}
+
+#[test]
+fn second_deploy_waits_for_a_running_migration_but_not_for_one_without_a_node() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        let mut unplaced = with_migration(mode, "m:0", "app:1");
+        unplaced.services[1].spec.task.resources.reservations.memory_bytes = 1 << 50;
+        rig.submit(&unplaced, DeployOptions::default());
+        rig.pass(5);
+        rig.submit(&with_migration(mode, "m:1", "app:1"), DeployOptions::default());
+        rig.pass(5);
+        let next = with_migration(mode, "m:2-ends", "app:2");
+
+        let blocked = rig.plan(&next, DeployOptions::default()).unwrap().blocked_by.unwrap();
+
+        assert!(blocked.starts_with("migration migrate runs on "), "{blocked}");
+        rig.world.report(rig.starts[0].0, TaskState::Complete);
+        assert_eq!(rig.deploy(&next), Completed);
+        assert_eq!(rig.started("m:"), ["m:1", "m:2-ends"], "{mode:?}");
+    }
+}
+
+#[test]
+fn migration_is_not_started_elsewhere_while_its_node_is_down_or_drained() {
+    for mode in &MIGRATION_MODES[..2] {
+        for is_down in [true, false] {
+            let mut rig = Rig::new(2);
+            let mut files = with_migration(*mode, "m:1", "app:1");
+            files.services[1].spec.task.restart.condition = RestartCondition::OnFailure;
+            rig.submit(
+                &files,
+                DeployOptions { progress_deadline: 900 * SECOND, ..Default::default() },
+            );
+            rig.pass(5);
+            let task = rig.world.task(rig.starts[0].0);
+            match is_down {
+                true => rig.world.down(task.node.unwrap()),
+                false => rig.world.set_availability(task.node.unwrap(), Availability::Drain),
+            }
+
+            rig.pass(120);
+
+            assert_eq!((rig.started("m:").len(), rig.newest().state), (1, Running), "{mode:?}");
+            assert!(rig.plan(&files, DeployOptions::default()).unwrap().blocked_by.is_some());
+            rig.world.up(task.node.unwrap());
+            rig.world.report(task.id, TaskState::Complete);
+            assert_eq!(rig.finish(), Completed, "{mode:?} {is_down}");
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Deployments of a stack `s`. The image of a task decides how the task behaves.
+
+mod deploy;
+mod failures;
+mod migrations;
+mod rollback;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_planner::{
+    DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
+    plan_rollback,
+};
+use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::secret::{SecretReference, SecretSpec};
+use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
+use swarm_types::spec::task::{RestartCondition, TaskRuntime};
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
+use swarm_types::{
+    Change, Group, IdSource, Principal, SecretId, Sensitive, Service, Task, TaskId, TaskState,
+};
+
+use crate::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(crate) struct Rig {
+    pub(crate) world: World,
+    ids: IdSource,
+    /// The image of each task that has started, in order.
+    starts: Vec<(TaskId, String)>,
+}
+
+fn annotations(name: &str) -> Annotations {
+    let labels = [(NAMESPACE_LABEL.to_owned(), "s".to_owned())].into();
+    Annotations { name: name.to_owned(), labels }
+}
+
+/// A service with two replicas.
+pub(crate) fn service(name: &str, image: &str) -> StackServiceSpec {
+    let mode = ServiceMode::Replicated { replicas: 2 };
+    let mut spec = ServiceSpec { annotations: annotations(name), mode, ..ServiceSpec::default() };
+    (spec.update, spec.rollback) = (Some(Default::default()), Some(Default::default()));
+    let container = ContainerSpec { image: image.to_owned(), ..ContainerSpec::default() };
+    spec.task.runtime = TaskRuntime::Container(Box::new(container));
+    StackServiceSpec { spec, ..StackServiceSpec::default() }
+}
+
+/// The modes of a migration: a service that is not restarted, and both kinds of jobs.
+const MIGRATION_MODES: [ServiceMode; 3] = [
+    ServiceMode::Replicated { replicas: 1 },
+    ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+    ServiceMode::GlobalJob,
+];
+
+/// A stack whose service `app` waits for the migration `migrate`.
+fn with_migration(mode: ServiceMode, migration: &str, app: &str) -> StackSpec {
+    let (mut migrate, mut app) = (service("migrate", migration), service("app", app));
+    (migrate.spec.mode, migrate.spec.task.restart.condition) = (mode, RestartCondition::None);
+    if mode.is_job() {
+        (migrate.spec.update, migrate.spec.rollback) = (None, None);
+    }
+    let condition = DependencyCondition::Completed;
+    app.spec.depends_on = vec![Dependency { service: "migrate".to_owned(), condition }];
+    stack([app, migrate])
+}
+
+pub(crate) fn stack<const N: usize>(services: [StackServiceSpec; N]) -> StackSpec {
+    StackSpec { name: "s".to_owned(), services: services.into(), ..StackSpec::default() }
+}
+
+/// Gives all services the stack's secret `key`.
+fn with_secret(mut stack: StackSpec, data: &str) -> StackSpec {
+    let (annotations, data) = (annotations("key"), Sensitive::new(data.into()));
+    stack.secrets = vec![SecretSpec { annotations, data, ..SecretSpec::default() }];
+    for service in &mut stack.services {
+        let (id, name, target) = (SecretId::MIN, "key".to_owned(), Default::default());
+        container(&mut service.spec).secrets = vec![SecretReference { id, name, target }];
+    }
+    stack
+}
+
+pub(crate) fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+    match &mut spec.task.runtime {
+        TaskRuntime::Container(container) => container,
+        _ => panic!("it has containers"),
+    }
+}
+
+impl Rig {
+    fn new(nodes: usize) -> Self {
+        Self::of(World::new(nodes))
+    }
+
+    pub(crate) fn of(world: World) -> Self {
+        Self { world, ids: IdSource::seeded(7), starts: Vec::new() }
+    }
+
+    fn origin(&mut self) -> DeploymentOrigin {
+        let (id, caller) = (self.ids.draw(), "ann".to_owned());
+        DeploymentOrigin { id, principal: Principal::LocalAdmin, caller }
+    }
+
+    fn plan(
+        &mut self,
+        stack: &StackSpec,
+        options: DeployOptions,
+    ) -> Result<DeployPlan, DeployError> {
+        let origin = self.origin();
+        plan_deploy(&self.world.view(), (stack, &options), origin, &mut self.ids, self.world.now)
+    }
+
+    fn propose(&mut self, plan: &DeployPlan) {
+        assert_eq!(plan.blocked_by, None);
+        let (expect, changes) = (plan.expect.clone(), plan.changes.clone());
+        let group = Group { request: self.ids.draw(), expect, changes };
+        self.world.apply(vec![group]).results.remove(0).expect("the plan was checked");
+    }
+
+    /// Writes a deployment, and lets no time pass.
+    pub(crate) fn submit(&mut self, stack: &StackSpec, options: DeployOptions) -> DeployPlan {
+        let plan = self.plan(stack, options).expect("the stack is allowed");
+        self.propose(&plan);
+        plan
+    }
+
+    /// Deploys a stack with the default options, and returns how that ended.
+    fn deploy(&mut self, stack: &StackSpec) -> DeploymentState {
+        self.submit(stack, DeployOptions::default());
+        self.finish()
+    }
+
+    fn plan_rollback(&mut self, target: RollbackTarget) -> Result<DeployPlan, DeployError> {
+        let (origin, request) = (self.origin(), ("s", target, 600 * SECOND));
+        plan_rollback(&self.world.view(), request, origin, &mut self.ids, self.world.now)
+    }
+
+    fn roll_back(&mut self, target: RollbackTarget) -> DeploymentState {
+        let plan = self.plan_rollback(target).expect("there is a target");
+        self.propose(&plan);
+        self.finish()
+    }
+
+    /// Lets time pass until the newest deployment has ended.
+    fn finish(&mut self) -> DeploymentState {
+        for _ in 0..2000 {
+            if !self.newest().state.is_active() {
+                return self.newest().state;
+            }
+            self.pass(1);
+        }
+        panic!("the deployment does not end: {:#?}", self.newest());
+    }
+
+    fn pass(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.world.settle();
+            self.run_agents();
+            self.world.settle();
+            self.world.pass(SECOND);
+        }
+    }
+
+    /// Takes each task one step. A task with `crash` in its image fails after its start, one with `ends`
+    /// completes, and one with `missing` never gets its image.
+    fn run_agents(&mut self) {
+        let view = self.world.view();
+        for task in view.tasks().filter(|task| task.may_run() && !view.is_lost(task)) {
+            let has = |word| image(task).contains(word);
+            let next = match (task.status.state, task.desired) {
+                _ if !task.wanted() => TaskState::Shutdown,
+                _ if has("missing") => TaskState::Preparing,
+                (TaskState::Running, _) if has("crash") => TaskState::Failed,
+                (TaskState::Running, _) if has("ends") => TaskState::Complete,
+                (_, desired) => desired.min(TaskState::Running),
+            };
+            if next > task.status.state {
+                self.world.report(task.id, next);
+                self.starts.extend((next == TaskState::Running).then(|| (task.id, image(task))));
+            }
+        }
+    }
+
+    pub(crate) fn newest(&self) -> DeploymentView {
+        let view = self.world.view();
+        deployment_view(&view, view.deployments_of("s").last().expect("a deployment"))
+    }
+
+    pub(crate) fn state_of(&self, name: &str) -> RolloutState {
+        let services = self.newest().services;
+        services.iter().find(|it| it.name == name).map(|it| it.state).unwrap_or_default()
+    }
+
+    pub(crate) fn service(&self, name: &str) -> Arc<Service> {
+        Arc::clone(self.world.view().service_by_name(name).expect("the service exists"))
+    }
+
+    /// The images of all running tasks, sorted.
+    fn running(&self) -> Vec<String> {
+        let view = self.world.view();
+        let tasks = view.tasks().filter(|task| task.status.state == TaskState::Running);
+        let mut images: Vec<String> = tasks.map(|task| image(task)).collect();
+        images.sort();
+        images
+    }
+
+    /// The images of the tasks that have started and begin with `prefix`.
+    fn started(&self, prefix: &str) -> Vec<&str> {
+        self.starts.iter().map(|(_, it)| it.as_str()).filter(|it| it.starts_with(prefix)).collect()
+    }
+
+    /// The data of the secret `key`, and of the version that each running task has.
+    fn secrets(&self) -> Vec<String> {
+        let view = self.world.view();
+        let running = view.tasks().filter(|task| task.status.state == TaskState::Running);
+        let used = running.flat_map(|it| &it.spec().container().expect("a container").secrets);
+        let all =
+            [view.secret_by_name("key")].into_iter().chain(used.map(|it| view.secret(&it.id)));
+        let data = all.map(|it| it.expect("it exists").spec.data.expose().to_vec());
+        let mut data: Vec<String> = data.map(|it| String::from_utf8(it).expect("text")).collect();
+        data.dedup();
+        data
+    }
+
+    /// Does what `swarm secret rotate key` does.
+    fn rotate(&mut self, data: &str) {
+        let (id, old) = (self.ids.draw(), self.world.view());
+        let old = old.secret_by_name("key").expect("the secret exists");
+        let mut retired = annotations(&format!("key.{}", old.id));
+        retired.labels.insert(swarm_types::spec::VERSION_OF_LABEL.to_owned(), "key".to_owned());
+        self.world.change(Change::RenameSecret(old.id, retired));
+        let spec = SecretSpec { data: Sensitive::new(data.into()), ..old.spec.clone() };
+        self.world.change(Change::CreateSecret(Box::new(swarm_types::Secret {
+            id,
+            spec,
+            ..(**old).clone()
+        })));
+        for service in self.world.view().services() {
+            self.world.update(service.id, |spec| container(spec).secrets[0].id = id);
+        }
+    }
+}
+
+fn image(task: &Task) -> String {
+    task.spec().container().map(|it| it.image.clone()).unwrap_or_default()
+}

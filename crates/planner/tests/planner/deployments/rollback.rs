@@ -1,0 +1,82 @@
+//! The rollback that a user orders.
+
+use swarm_planner::RollbackTarget::{Previous, Revision};
+use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack};
+use swarm_types::spec::service::{FailureAction, ServiceMode};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+
+use super::{Rig, service, stack, with_secret};
+
+fn release(version: &str, worker: &str) -> StackSpec {
+    let services = [service("app", &format!("app:{version}")), service("worker", worker)];
+    with_secret(stack(services), version)
+}
+
+#[test]
+fn rollback_skips_deployments_that_did_not_complete() {
+    let mut rig = Rig::new(2);
+    rig.deploy(&release("1", "worker:1"));
+    rig.deploy(&release("2", "worker:2"));
+    // More than are kept.
+    for version in 3..16 {
+        let options = DeployOptions { failure_action: FailureAction::Pause, ..Default::default() };
+        rig.submit(&release(&version.to_string(), &format!("worker:crash{version}")), options);
+        assert_eq!(rig.finish(), Failed);
+    }
+
+    assert_eq!(rig.roll_back(Previous), Completed);
+
+    assert_eq!(rig.running(), ["app:2", "app:2", "worker:2", "worker:2"]);
+    assert_eq!((rig.secrets(), rig.newest().target_revision), (vec!["2".to_owned()], 2));
+}
+
+#[test]
+fn revision_must_have_completed_and_a_second_rollback_returns_to_the_newer_state() {
+    let mut rig = Rig::new(1);
+    let refusal = |rig: &mut Rig, target| rig.plan_rollback(target).unwrap_err().to_string();
+    assert!(refusal(&mut rig, Previous).contains("no deploy of it is recorded"));
+    rig.deploy(&stack([service("app", "app:1")]));
+    assert!(refusal(&mut rig, Previous).contains("`swarm stack rm` removes it"));
+    rig.deploy(&release("2", "worker:2"));
+    assert_eq!(rig.deploy(&release("3", "worker:crash")), RolledBack);
+    assert!(refusal(&mut rig, Revision(3)).contains("did not complete"));
+
+    assert_eq!(rig.roll_back(Revision(1)), Completed);
+    assert_eq!(rig.running(), ["app:1", "app:1"]);
+    assert_eq!(rig.roll_back(Previous), Completed);
+    assert_eq!(rig.running(), ["app:2", "app:2", "worker:2", "worker:2"]);
+}
+
+#[test]
+fn both_rollbacks_keep_replicas_and_secrets_that_were_changed_by_hand() {
+    for worker in ["worker:2", "worker:missing"] {
+        let mut rig = Rig::new(1);
+        rig.deploy(&release("1", "worker:1"));
+        let mut second = release("2", worker);
+        second.services[1].spec.mode = ServiceMode::Replicated { replicas: 1 };
+        rig.submit(&second, DeployOptions::default());
+        rig.pass(60);
+        rig.world.scale(rig.service("app").id, 3);
+        rig.rotate("by hand");
+
+        if rig.finish() == Completed {
+            assert_eq!(rig.roll_back(Previous), Completed);
+        }
+
+        assert_eq!(rig.running(), ["app:1", "app:1", "app:1", "worker:1", "worker:1"], "{worker}");
+        assert_eq!(rig.secrets(), ["by hand"], "{worker}");
+    }
+}
+
+#[test]
+fn rollback_leaves_a_service_that_was_only_restarted() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([service("app", "app:1"), service("db", "db:1")]));
+    rig.deploy(&stack([service("app", "app:2"), service("db", "db:1")]));
+    rig.world.update(rig.service("db").id, |spec| spec.task.force_update += 1);
+    rig.pass(60);
+
+    assert_eq!(rig.roll_back(Previous), Completed);
+
+    assert_eq!(rig.started("db").len(), 4);
+}

@@ -1,0 +1,85 @@
+//! Stacks and their deployments.
+
+use swarm_types::Principal;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, Deployment, DeploymentFailure, DeploymentState,
+    DeploymentStatus, DeploymentView, FailureReason, RolloutState, ServiceStatus, ServiceView,
+    VersionChange,
+};
+use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
+
+use crate::codec::{mirror, words};
+
+words! {
+    Principal { LocalAdmin }
+    DeployAction { Keep, Await, Create, Update, Remove }
+    DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
+    RolloutState {
+        Unchanged, InProgress, Healthy, Failed, RollingBack, RolledBack, Retained, Cancelled
+    }
+    FailureReason { UpdateFailed, TasksFailed, DeadlineExceeded, RollbackRefused, Superseded }
+}
+
+mirror!(Deployment {
+    id: id,
+    meta: need,
+    annotations: need,
+    revision: same,
+    principal: word,
+    caller: same,
+    is_rollback: same,
+    target_revision: same,
+    services: list,
+    versions: list,
+    status: need,
+} as { progress_deadline_ns = progress_deadline: span });
+mirror!(DeployedService {
+    name: same,
+    action: word,
+    spec: maybe,
+    before: maybe,
+    keeps_scale: same,
+    failure_action: word,
+});
+mirror!(VersionChange { name: same, before: need, after: need });
+mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
+    as { progressed_at_ns = progressed_at: time });
+mirror!(ServiceStatus { state: word, failed_tasks: same, is_irreversible: same }
+    as { counted_until_ns = counted_until: time });
+mirror!(DeploymentFailure { reason: word, service: same, message: same, task: maybe_id });
+mirror!(DeploymentView {
+    id: id,
+    stack: same,
+    revision: same,
+    caller: same,
+    is_rollback: same,
+    target_revision: same,
+    state: word,
+    failures: list,
+    services: list,
+} as { created_at_ns = created_at: time });
+mirror!(ServiceView {
+    name: same,
+    action: word,
+    state: word,
+    is_irreversible: same,
+    is_job: same,
+    old_image: same,
+    new_image: same,
+    serving: same,
+    ready: same,
+    desired: same,
+    waits_for: same,
+});
+mirror!(StackSpec {
+    name: same,
+    networks: list,
+    secrets: list,
+    configs: list,
+    services: list,
+    inactive_services: same,
+});
+mirror!(StackNetwork { id: id, spec: need, is_external: same });
+mirror!(StackServiceSpec { spec: need, keeps_scale: same, names_failure_action: same });
+mirror!(DeployOptions { prune: same, run_ended: same, failure_action: word }
+    as { progress_deadline_ns = progress_deadline: span });

@@ -1,0 +1,72 @@
+//! Follows a deployment to its end. A terminal redraws one table; other outputs get each new row.
+//!
+//! The managers judge the deployment. The exit code is 0 only if it has completed.
+
+use swarm_client::Client;
+use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_types::spec::service::ServiceSpec;
+
+use super::volumes;
+use crate::cmd::service::wait::Wait;
+use crate::cmd::waiting;
+use crate::output::Printer;
+use crate::view::deployment::{result, table};
+
+/// Waits until the deployment has ended, unless `--detach` is given. After a success, says where the
+/// volumes of `specs` are.
+///
+/// # Errors
+///
+/// The deployment did not complete, or the wait ended before it. The deployment then goes on.
+pub(super) async fn follow(
+    deployment: &DeploymentView,
+    wait: Wait,
+    specs: &[&ServiceSpec],
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let (stack, revision) = (&deployment.stack, deployment.revision);
+    let goes_on = format!(
+        "revision {revision} of stack {stack} goes on: follow it with `swarm stack status --wait \
+         {stack}`"
+    );
+    if wait.detach {
+        out.note(format_args!("Accepted; {goes_on}"));
+        return Ok(());
+    }
+    let ended = tokio::select! {
+        ended = client.follow_deployment(deployment, |view| out.progress(table(view))) => {
+            ended.map_err(|error| anyhow::Error::from(error).context(goes_on.clone()))?
+        }
+        after = wait.timeout.over() => anyhow::bail!("not complete after {after}; {goes_on}"),
+        _ = tokio::signal::ctrl_c() => anyhow::bail!("stopped waiting; {goes_on}"),
+    };
+    let Some(ended) = ended else {
+        anyhow::bail!("stack {stack} was removed before revision {revision} completed");
+    };
+    if ended.state == DeploymentState::Completed && !specs.is_empty() {
+        // The services run, so a failure of this request must not fail the command.
+        let locations = volumes::locations(specs, client).await.unwrap_or_default();
+        locations.iter().for_each(|location| out.note(location));
+    }
+    conclusion(&ended, client, out).await
+}
+
+/// Prints the result of a deployment, or returns it as the error if it has failed.
+pub(super) async fn conclusion(
+    deployment: &DeploymentView,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let mut lines = result(deployment);
+    if matches!(deployment.state, DeploymentState::Running | DeploymentState::Completed) {
+        lines.iter().for_each(|line| out.note(line));
+        return Ok(());
+    }
+    if let (Some(task), Some(first)) =
+        (deployment.failures.first().and_then(|it| it.task), lines.first_mut())
+    {
+        first.push_str(&waiting::last_output(task, client).await);
+    }
+    anyhow::bail!(lines.join("\n"))
+}

@@ -1,0 +1,26 @@
+//! `swarm stack forget STACK`
+//!
+//! Removes the record of a stack's deployments, and prints their revisions. Its services stay.
+
+use swarm_client::Client;
+
+use super::name;
+use crate::output::Printer;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "A revision keeps its secrets, configs, networks and images from being removed.\n\n\
+                  Example:\n  swarm stack forget shop && swarm secret rm old_password"
+)]
+pub(crate) struct Forget {
+    #[arg(value_parser = name)]
+    stack: String,
+}
+
+pub(crate) async fn run(args: Forget, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let revisions = client.forget_deployments(&args.stack).await?;
+    if revisions.is_empty() {
+        out.warn("The only revision stays, because it runs or holds back a cancelled job.");
+    }
+    Ok(revisions.iter().try_for_each(|it| out.line(format_args!("Forgot revision {it}")))?)
+}

@@ -1,0 +1,99 @@
+//! `swarm stack status [--wait | --all] [--revision N] STACK`
+//!
+//! Shows a deployment of a stack, with the exit code of the command that started it.
+
+use anyhow::Context;
+use swarm_client::Client;
+use swarm_types::Timestamp;
+use swarm_types::object::deployment::{DeployAction, DeploymentView};
+
+use super::follow::{conclusion, follow};
+use super::name;
+use crate::cmd::service::wait::Wait;
+use crate::cmd::waiting::Timeout;
+use crate::output::{List, ListKind, Printer, Row};
+use crate::view::deployment::table;
+use crate::view::{ReadArgs, ago};
+
+static KIND: ListKind = ListKind {
+    table: "{{.Revision}}\t{{.State}}\t{{.Created}}\t{{.Caller}}\t{{.Changes}}",
+    headers: &[
+        ("Revision", "REVISION"),
+        ("State", "STATE"),
+        ("Created", "CREATED"),
+        ("Caller", "BY"),
+        ("Changes", "CHANGES"),
+    ],
+    raw: &[("revision", "{{.Revision}}"), ("state", "{{.State}}"), ("caller", "{{.Caller}}")],
+    quiet: "{{.Revision}}",
+    config_key: "deploymentsFormat",
+};
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "The exit code is 1 if the deployment has failed or was superseded.\n\nExamples:\n  \
+                  swarm stack status --wait shop\n  swarm stack status --all shop"
+)]
+pub(crate) struct Status {
+    /// Follow the deployment until it has ended
+    #[arg(long, conflicts_with = "stale")]
+    wait: bool,
+    /// List all revisions that are kept, the newest first
+    #[arg(long, short, conflicts_with_all = ["wait", "revision"])]
+    all: bool,
+    /// Show this revision [default: the newest]
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+    #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
+    read: ReadArgs,
+    #[arg(value_parser = name)]
+    stack: String,
+}
+
+pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    args.timeout.check(!args.wait, "add --wait")?;
+    let stack = &args.stack;
+    let all = args.read.unwrap(client.deployments(stack, args.read.consistency()).await?, out);
+    anyhow::ensure!(
+        !all.is_empty(),
+        "stack {stack} has no deployment: only `swarm stack deploy` and `swarm up` record one"
+    );
+    if args.all {
+        return out.list(&List::new(&KIND, all.iter().map(row).collect()));
+    }
+    let found = all.iter().find(|it| args.revision.is_none_or(|revision| revision == it.revision));
+    let deployment = found.with_context(|| {
+        format!("that revision is not kept: `swarm stack status --all {stack}` lists them")
+    })?;
+    let template = out.row_template()?;
+    if args.wait {
+        anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");
+        return follow(deployment, Wait { detach: false, timeout: args.timeout }, &[], client, out)
+            .await;
+    }
+    match template {
+        Some(template) => out.line(row(deployment).render(&template)?)?,
+        None if out.quiet() => out.line(deployment.revision)?,
+        None => table(deployment).iter().try_for_each(|line| out.line(line))?,
+    }
+    conclusion(deployment, client, out).await
+}
+
+fn row(deployment: &DeploymentView) -> Row {
+    let changed = deployment.services.iter().filter(|it| it.action != DeployAction::Keep);
+    let changed = Vec::from_iter(changed.map(|it| it.name.as_str())).join(", ");
+    let changes = match (deployment.is_rollback, deployment.target_revision) {
+        (false, _) => changed,
+        (true, 0) => "rollback".to_owned(),
+        (true, revision) => format!("rollback to {revision}"),
+    };
+    Row::new([
+        ("Revision", deployment.revision.to_string()),
+        ("State", deployment.state.as_str().to_owned()),
+        ("Created", ago(deployment.created_at, Timestamp::now())),
+        ("Caller", deployment.caller.clone()),
+        ("Changes", changes),
+    ])
+}

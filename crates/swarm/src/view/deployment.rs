@@ -1,0 +1,244 @@
+//! The table of a deployment, and the sentences about its result.
+
+use swarm_types::object::deployment::{
+    DeployAction, DeploymentFailure, DeploymentState, DeploymentView, FailureReason, RolloutState,
+    ServiceView,
+};
+use swarm_types::text::short_id;
+
+use super::familiar;
+
+/// A header, and a row for each service that changes. Empty if none does.
+///
+/// The column of tasks has a fixed width, so that a row only changes with its own service.
+pub(crate) fn table(deployment: &DeploymentView) -> Vec<String> {
+    let rows = deployment.services.iter().map(|service| {
+        [service.name.clone(), versions(service), tasks(service), status(deployment, service)]
+    });
+    let header = ["SERVICE", "VERSION", "SERVING", "STATUS"].map(str::to_owned);
+    let rows: Vec<[String; 4]> = [header].into_iter().chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let (first, second) = (width(0).unwrap_or(0), width(1).unwrap_or(0));
+    let line = |[name, versions, tasks, status]: &[String; 4]| {
+        format!("{name:<first$}   {versions:<second$}   {tasks:<7}   {status}")
+    };
+    rows.iter().filter(|_| !deployment.services.is_empty()).map(line).collect()
+}
+
+/// The failures, what a rollback could not undo, and as the last line the result with the next command.
+pub(crate) fn result(deployment: &DeploymentView) -> Vec<String> {
+    let is_listed =
+        |it: &&DeploymentFailure| it.reason != FailureReason::Superseded || !it.service.is_empty();
+    let mut lines: Vec<String> =
+        deployment.failures.iter().filter(is_listed).map(failure).collect();
+    if deployment.state != DeploymentState::Completed && !deployment.failures.is_empty() {
+        lines.extend(deployment.services.iter().filter_map(not_undone));
+    }
+    lines.push(last_line(deployment));
+    lines
+}
+
+fn failure(failure: &DeploymentFailure) -> String {
+    match failure.reason {
+        FailureReason::RollbackRefused => format!("the rollback was refused: {}", failure.message),
+        _ => format!("service {}: {}", failure.service, failure.message),
+    }
+}
+
+fn not_undone(service: &ServiceView) -> Option<String> {
+    let name = &service.name;
+    match service.state {
+        RolloutState::Retained => Some(format!(
+            "service {name} was not rolled back: {} has started on its volume, and may have \
+             rewritten its files",
+            familiar(&service.new_image)
+        )),
+        RolloutState::Healthy if service.is_job && service.is_irreversible => {
+            Some(format!("job {name} has already run, and its work is not undone"))
+        }
+        _ if service.is_job && service.is_irreversible && service.serving > 0 => {
+            Some(format!("job {name} still runs, and its work is not undone"))
+        }
+        _ if service.is_job && service.is_irreversible => {
+            Some(format!("job {name} has started, and may have done a part of its work"))
+        }
+        _ => None,
+    }
+}
+
+fn last_line(deployment: &DeploymentView) -> String {
+    let (stack, revision) = (&deployment.stack, deployment.revision);
+    let subject = format!("Revision {revision} of stack {stack}");
+    let failed = deployment.failures.iter().find(|it| !it.service.is_empty());
+    let inspect = match failed {
+        Some(it) if it.task.is_some() => format!("`swarm service logs {}`", it.service),
+        Some(it) => format!("`swarm service ps {}`", it.service),
+        None => format!("`swarm stack ps {stack}`"),
+    };
+    let has = |state| deployment.services.iter().any(|it| it.state == state);
+    let is_first = deployment.services.iter().all(|it| it.old_image.is_empty());
+    match deployment.state {
+        DeploymentState::Running => {
+            format!("{subject} goes on: follow it with `swarm stack status --wait {stack}`")
+        }
+        DeploymentState::Completed if deployment.is_rollback && deployment.target_revision > 0 => {
+            let target = deployment.target_revision;
+            format!(
+                "Stack {stack} is back at revision {target}, as revision {revision}: see {inspect}"
+            )
+        }
+        DeploymentState::Completed => format!("{subject} is complete: see {inspect}"),
+        DeploymentState::RollingBack => {
+            format!(
+                "{subject} failed and rolls back: follow it with `swarm stack status --wait {stack}`"
+            )
+        }
+        DeploymentState::RolledBack if has(RolloutState::Retained) => format!(
+            "{subject} failed and was partly rolled back: see {inspect}, and return the rest with \
+             `swarm stack rollback {stack}`"
+        ),
+        DeploymentState::RolledBack => {
+            format!("{subject} failed and was rolled back: see {inspect}")
+        }
+        DeploymentState::Failed if is_first || deployment.is_rollback => {
+            format!("{subject} failed and stays in place: see {inspect}, and deploy again")
+        }
+        DeploymentState::Failed => format!(
+            "{subject} failed, and its services may run mixed versions: see {inspect}, and deploy \
+             again or run `swarm stack rollback {stack}`"
+        ),
+        DeploymentState::Superseded => {
+            let by = deployment.failures.last().filter(|it| it.service.is_empty());
+            let by = by.map(|it| format!(" ({})", it.message)).unwrap_or_default();
+            format!("{subject} was superseded{by}: see `swarm stack status --wait {stack}`")
+        }
+    }
+}
+
+/// The old and the new image. Two builds of one tag are told apart by their digests.
+fn versions(service: &ServiceView) -> String {
+    let (old, new) = (familiar(&service.old_image), familiar(&service.new_image));
+    let digest = |image: &str| {
+        image.split_once("@sha256:").map(|(_, it)| format!("@{}", short_id(it))).unwrap_or_default()
+    };
+    match (service.old_image.as_str(), service.new_image.as_str()) {
+        (before, after) if before == after || before.is_empty() => new,
+        (_, "") => old,
+        (before, after) if old == new => {
+            format!("{old}{} -> {new}{}", digest(before), digest(after))
+        }
+        _ => format!("{old} -> {new}"),
+    }
+}
+
+fn tasks(service: &ServiceView) -> String {
+    match service.is_job || service.action == DeployAction::Remove && service.desired == 0 {
+        true => "-".to_owned(),
+        false => format!("{}/{}", service.serving, service.desired),
+    }
+}
+
+fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
+    let (ready, desired) = (service.ready, service.desired);
+    let state = match service.state {
+        RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
+            "unfinished".to_owned()
+        }
+        RolloutState::InProgress if service.is_job => format!("{ready}/{desired} completed"),
+        RolloutState::InProgress if service.old_image.is_empty() => "starting".to_owned(),
+        RolloutState::InProgress => format!("{ready}/{desired} updated"),
+        RolloutState::RollingBack => format!("{ready}/{desired} rolled back"),
+        RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
+        RolloutState::Healthy if service.is_job => "completed".to_owned(),
+        RolloutState::Healthy => "done".to_owned(),
+        RolloutState::RolledBack if service.old_image.is_empty() => "removed again".to_owned(),
+        RolloutState::RolledBack => "rolled back".to_owned(),
+        RolloutState::Failed => "failed".to_owned(),
+        RolloutState::Retained => "not rolled back".to_owned(),
+        RolloutState::Cancelled => "cancelled".to_owned(),
+        RolloutState::Unchanged => "unchanged".to_owned(),
+    };
+    match service.waits_for.as_str() {
+        "" => state,
+        cause => format!("{state}: {cause}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::{IdSource, Timestamp};
+
+    use super::*;
+
+    fn service(name: &str, images: [&str; 2], state: RolloutState) -> ServiceView {
+        ServiceView {
+            name: name.to_owned(),
+            action: DeployAction::Update,
+            state,
+            is_irreversible: false,
+            is_job: false,
+            old_image: images[0].to_owned(),
+            new_image: images[1].to_owned(),
+            serving: 3,
+            ready: 1,
+            desired: 3,
+            waits_for: String::new(),
+        }
+    }
+
+    fn deployment(state: DeploymentState, services: Vec<ServiceView>) -> DeploymentView {
+        DeploymentView {
+            id: IdSource::seeded(1).draw(),
+            stack: "shop".to_owned(),
+            revision: 8,
+            caller: String::new(),
+            is_rollback: false,
+            target_revision: 0,
+            created_at: Timestamp::default(),
+            state,
+            failures: Vec::new(),
+            services,
+        }
+    }
+
+    #[test]
+    fn table_shows_versions_and_counts_old_tasks_as_serving() {
+        let builds = [1, 2].map(|digit| format!("web:8@sha256:{}", digit.to_string().repeat(64)));
+        let mut app = service("app", ["app:7", "app:8"], RolloutState::InProgress);
+        "a task starts".clone_into(&mut app.waits_for);
+        let web = service("web", [&builds[0], &builds[1]], RolloutState::Healthy);
+
+        let lines = table(&deployment(DeploymentState::Running, vec![app, web]));
+
+        let expected = [
+            "SERVICE   VERSION                                    SERVING   STATUS",
+            "app       app:7 -> app:8                             3/3       1/3 updated: a task starts",
+            "web       web:8@111111111111 -> web:8@222222222222   3/3       done",
+        ];
+        assert_eq!(lines, expected);
+        assert!(table(&deployment(DeploymentState::Completed, Vec::new())).is_empty());
+    }
+
+    #[test]
+    fn result_of_a_rollback_names_the_retained_service_and_the_migration() {
+        let db = service("db", ["pg:16", "pg:17"], RolloutState::Retained);
+        let migrate = service("migrate", ["app:7", "app:8"], RolloutState::Healthy);
+        let migrate = ServiceView { is_job: true, is_irreversible: true, ..migrate };
+        let mut failed = deployment(DeploymentState::RolledBack, vec![db, migrate]);
+        failed.failures.push(DeploymentFailure {
+            reason: FailureReason::TasksFailed,
+            service: "app".to_owned(),
+            message: "a task failed once".to_owned(),
+            task: None,
+        });
+
+        let lines = result(&failed);
+
+        assert_eq!(lines[0], "service app: a task failed once");
+        assert!(lines[1].starts_with("service db was not rolled back: pg:17 has started"));
+        assert!(lines[2].starts_with("job migrate has already run"));
+        assert!(
+            lines[3].contains("partly rolled back") && lines[3].contains("stack rollback shop")
+        );
+    }
+}

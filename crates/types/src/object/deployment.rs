@@ -1,0 +1,294 @@
+//! A deployment: one release of a stack, which completes as a whole or is rolled back as a whole.
+//!
+//! The managers write a deployment together with the specs of its services. After that, only the
+//! planner changes it, and only its [`DeploymentStatus`]. Decision 29 has the rules.
+
+use std::time::Duration;
+
+use super::Meta;
+use crate::spec::Annotations;
+use crate::spec::service::{FailureAction, ServiceSpec};
+use crate::{DeploymentId, ObjectId, Principal, TaskId, Timestamp};
+
+/// One release of a stack.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Deployment {
+    /// Its id.
+    pub id: DeploymentId,
+    /// Versions and times. `spec_version` is the index of the entry that wrote its services.
+    pub meta: Meta,
+    /// The name is that of the stack. There are no labels.
+    pub annotations: Annotations,
+    /// Its number within the stack, counted from 1.
+    pub revision: u64,
+    /// The principal that ordered it.
+    pub principal: Principal,
+    /// The user and host of the request, for people.
+    pub caller: String,
+    /// Whether `swarm stack rollback` ordered it.
+    pub is_rollback: bool,
+    /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
+    pub target_revision: u64,
+    /// How long it may make no progress before it fails.
+    pub progress_deadline: Duration,
+    /// Every service of the stack, and each one that the deployment removes. Sorted by name.
+    pub services: Vec<DeployedService>,
+    /// Secrets and configs whose names it gave to other versions, or an unfinished deployment before it.
+    pub versions: Vec<VersionChange>,
+    /// How far it has come.
+    pub status: DeploymentStatus,
+}
+
+impl Deployment {
+    /// Name of the stack.
+    #[must_use]
+    pub fn stack(&self) -> &str {
+        &self.annotations.name
+    }
+
+    /// The service of that name, and its status.
+    #[must_use]
+    pub fn service(&self, name: &str) -> Option<(&DeployedService, &ServiceStatus)> {
+        self.entries().find(|(service, _)| service.name == name)
+    }
+
+    /// Each service with its status.
+    pub fn entries(&self) -> impl Iterator<Item = (&DeployedService, &ServiceStatus)> {
+        self.services.iter().zip(&self.status.services)
+    }
+
+    /// The specs that a rollback may write again. Their networks, secrets, configs and images must stay.
+    pub fn retained_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        let state = self.status.state;
+        let keeps_after = matches!(state, DeploymentState::Running | DeploymentState::Completed);
+        let keeps_before =
+            !matches!(state, DeploymentState::Completed | DeploymentState::RolledBack);
+        self.services.iter().flat_map(move |service| {
+            let after = service.spec.as_ref().filter(|_| keeps_after);
+            after.into_iter().chain(service.before.as_ref().filter(|_| keeps_before))
+        })
+    }
+}
+
+/// A service in a deployment.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeployedService {
+    /// Its name.
+    pub name: String,
+    /// What the deployment does with it.
+    pub action: DeployAction,
+    /// Its spec in this deployment; `None` if the deployment removes it.
+    pub spec: Option<ServiceSpec>,
+    /// The spec that an automatic rollback restores; `None` for a new service, and with
+    /// [`DeployAction::Keep`]. After an unfinished deployment, this is the spec before that one.
+    pub before: Option<ServiceSpec>,
+    /// The files name no number of replicas.
+    pub keeps_scale: bool,
+    /// What the deployment does if this service fails.
+    pub failure_action: FailureAction,
+}
+
+/// What a deployment does with an object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DeployAction {
+    /// The object is unchanged. Such a service neither delays nor fails the deployment.
+    Keep,
+    /// The service has its spec from an unfinished deployment or update. This deployment waits for it.
+    Await,
+    /// The object is new.
+    Create,
+    /// The object changes.
+    Update,
+    /// The object is removed.
+    Remove,
+}
+
+/// The name of a secret or config passed from one version to another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VersionChange {
+    /// The name.
+    pub name: String,
+    /// The version that had it.
+    pub before: ObjectId,
+    /// The version that got it.
+    pub after: ObjectId,
+}
+
+/// How far a deployment has come.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeploymentStatus {
+    /// Its state.
+    pub state: DeploymentState,
+    /// One for each of [`Deployment::services`], in the same order.
+    pub services: Vec<ServiceStatus>,
+    /// Highest number of ready tasks and services so far. A rollback counts again from 0.
+    pub progress: u64,
+    /// When that number last grew, on the cluster's clock; 0 before the planner's first look.
+    pub progressed_at: Timestamp,
+    /// Why it did not complete. A second entry says why the rollback failed too.
+    pub failures: Vec<DeploymentFailure>,
+}
+
+/// State of a deployment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DeploymentState {
+    /// Its services roll out.
+    Running,
+    /// All of its services are healthy, and its jobs have completed.
+    Completed,
+    /// It has failed, and its services return to their earlier specs.
+    RollingBack,
+    /// It has failed, and its services are healthy with their earlier specs.
+    RolledBack,
+    /// It has failed and stays in place, or its rollback has failed too.
+    Failed,
+    /// A later deployment or a change by hand replaced it before it ended.
+    Superseded,
+}
+
+impl DeploymentState {
+    /// All states.
+    pub const ALL: [Self; 6] = [
+        Self::Running,
+        Self::Completed,
+        Self::RollingBack,
+        Self::RolledBack,
+        Self::Failed,
+        Self::Superseded,
+    ];
+
+    /// True while the planner drives the deployment.
+    #[must_use]
+    pub const fn is_active(self) -> bool {
+        matches!(self, Self::Running | Self::RollingBack)
+    }
+
+    /// The name in lists and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::RollingBack => "rolling back",
+            Self::RolledBack => "rolled back",
+            Self::Failed => "failed",
+            Self::Superseded => "superseded",
+        }
+    }
+}
+
+/// How far a service of a deployment has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ServiceStatus {
+    /// Its state.
+    pub state: RolloutState,
+    /// Number of its tasks that have failed. The task history is too short to count them.
+    pub failed_tasks: u64,
+    /// End of the last task in that number, on the cluster's clock.
+    pub counted_until: Timestamp,
+    /// A rollback cannot undo what the service did: a job has started, or a new image has started on a
+    /// volume with the scope `single`.
+    pub is_irreversible: bool,
+}
+
+/// State of a service in a deployment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RolloutState {
+    /// The deployment does not wait for the service.
+    #[default]
+    Unchanged,
+    /// Its tasks start, or have not run for the monitor period.
+    InProgress,
+    /// All of its tasks have the new spec, and run or have completed.
+    Healthy,
+    /// The service has failed.
+    Failed,
+    /// It returns to its earlier spec.
+    RollingBack,
+    /// It is healthy with its earlier spec, or was removed again.
+    RolledBack,
+    /// A rollback left the new spec in place, because the service may have rewritten its volume.
+    Retained,
+    /// A rollback left this job in place. It starts no further task.
+    Cancelled,
+}
+
+/// Why a deployment did not complete.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeploymentFailure {
+    /// The kind of failure.
+    pub reason: FailureReason,
+    /// The service that caused it; empty if none did.
+    pub service: String,
+    /// The details, for people.
+    pub message: String,
+    /// A failed task, whose output may show the cause.
+    pub task: Option<TaskId>,
+}
+
+/// Kind of a [`DeploymentFailure`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FailureReason {
+    /// The rolling update of the service paused or rolled back.
+    UpdateFailed,
+    /// Tasks keep failing, or the restart policy allows no further attempt.
+    TasksFailed,
+    /// The deployment made no progress within its deadline.
+    DeadlineExceeded,
+    /// The cluster refused the earlier specs, for example because another service has their port.
+    RollbackRefused,
+    /// A later deployment or a change by hand replaced it.
+    Superseded,
+}
+
+/// A deployment as users see it. It has no specs, and so no credentials.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeploymentView {
+    /// As in [`Deployment`].
+    pub id: DeploymentId,
+    /// Name of the stack.
+    pub stack: String,
+    /// As in [`Deployment`].
+    pub revision: u64,
+    /// As in [`Deployment`].
+    pub caller: String,
+    /// As in [`Deployment`].
+    pub is_rollback: bool,
+    /// As in [`Deployment`].
+    pub target_revision: u64,
+    /// When it began.
+    pub created_at: Timestamp,
+    /// Its state.
+    pub state: DeploymentState,
+    /// As in [`DeploymentStatus`].
+    pub failures: Vec<DeploymentFailure>,
+    /// The services that it changes or waits for.
+    pub services: Vec<ServiceView>,
+}
+
+/// A service of a [`DeploymentView`]. The numbers of tasks are those of the present time.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ServiceView {
+    /// Its name.
+    pub name: String,
+    /// What the deployment does with it.
+    pub action: DeployAction,
+    /// Its state.
+    pub state: RolloutState,
+    /// As in [`ServiceStatus`].
+    pub is_irreversible: bool,
+    /// Whether its tasks are meant to end.
+    pub is_job: bool,
+    /// Its image before the deployment; empty for a new service.
+    pub old_image: String,
+    /// Its image in the deployment; empty for a removed service.
+    pub new_image: String,
+    /// Number of slots with a running task of any spec.
+    pub serving: u64,
+    /// Number of slots whose task has the present spec, and runs or has completed.
+    pub ready: u64,
+    /// Number of slots.
+    pub desired: u64,
+    /// What the service waits for, for people; empty if nothing is known.
+    pub waits_for: String,
+}

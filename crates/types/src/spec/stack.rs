@@ -1,0 +1,77 @@
+//! A stack as one request: all objects of its compose files, and the options of the deploy.
+
+use std::time::Duration;
+
+use super::network::NetworkSpec;
+use super::secret::{ConfigSpec, SecretSpec};
+use super::service::{FailureAction, ServiceSpec};
+use crate::{NetworkId, defaults};
+
+/// Label of a service: the image as the compose file names it.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// All objects of a stack.
+///
+/// The managers resolve the references of the services. They find secrets and configs by the names in
+/// the references, and ignore the ids there. A name that the stack does not define is external.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StackSpec {
+    /// Its name.
+    pub name: String,
+    /// The networks of its services.
+    pub networks: Vec<StackNetwork>,
+    /// Its own secrets.
+    pub secrets: Vec<SecretSpec>,
+    /// Its own configs.
+    pub configs: Vec<ConfigSpec>,
+    /// Its services.
+    pub services: Vec<StackServiceSpec>,
+    /// Names of services that the files define for other profiles. A prune leaves them.
+    pub inactive_services: Vec<String>,
+}
+
+/// A network of a [`StackSpec`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StackNetwork {
+    /// A random id, by which the services of the request refer to the network. A new network gets it.
+    pub id: NetworkId,
+    /// Its spec. Only the name of an external network counts.
+    pub spec: NetworkSpec,
+    /// The network must exist, and may belong to another stack.
+    pub is_external: bool,
+}
+
+/// A service of a [`StackSpec`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StackServiceSpec {
+    /// Its spec.
+    pub spec: ServiceSpec,
+    /// The files name no number of replicas, so an existing service keeps its number.
+    pub keeps_scale: bool,
+    /// The files name a `failure_action`. Without one, the spec has Docker's default.
+    pub names_failure_action: bool,
+}
+
+/// Options of a deploy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeployOptions {
+    /// Removes the services of the stack that its files do not define.
+    pub prune: bool,
+    /// Starts ended services again, as `docker compose up` does.
+    pub run_ended: bool,
+    /// What happens if a service fails that names neither `pause` nor `continue`.
+    pub failure_action: FailureAction,
+    /// How long the deployment may make no progress before it fails.
+    pub progress_deadline: Duration,
+}
+
+impl Default for DeployOptions {
+    fn default() -> Self {
+        Self {
+            prune: false,
+            run_ended: false,
+            failure_action: FailureAction::Rollback,
+            progress_deadline: defaults::PROGRESS_DEADLINE,
+        }
+    }
+}
