@@ -29,6 +29,7 @@ fn main() -> ExitCode {
             api: false,
             even,
             volumes: false,
+            stacks: false,
         };
         match catch_unwind(|| scenario.play()) {
             Ok(played) => steps += played,

@@ -16,11 +16,13 @@ mod feasibility;
 mod fleet;
 mod rules;
 mod scenario;
+mod stacks;
 
 use std::time::Duration;
 
 use swarm_manager::{Driver, Outcome};
 use swarm_raft::ProposeError;
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
@@ -31,6 +33,7 @@ use dice::Dice;
 pub use fleet::Fleet;
 use rules::{Rules, Step};
 pub use scenario::{InvalidScenario, Scenario};
+use stacks::Releases;
 
 /// Rounds in which a cluster without faults has to come to rest.
 const ROUNDS: usize = 3_000;
@@ -47,13 +50,15 @@ pub struct Sim {
     faults: bool,
     /// Whether nodes are removed, join and get other labels.
     churn: bool,
+    /// `Some` if users deploy a stack, and create no other services.
+    releases: Option<Releases>,
 }
 
 impl Sim {
     /// The cluster of a scenario, to which nothing has happened yet.
     #[must_use]
     pub fn new(scenario: &Scenario) -> Self {
-        let Scenario { seed, nodes, churn, api, even, .. } = *scenario;
+        let Scenario { seed, nodes, churn, api, even, stacks, .. } = *scenario;
         let mut cluster = Cluster::new(nodes);
         cluster.has_api = api;
         if even {
@@ -70,6 +75,7 @@ impl Sim {
             late: Vec::new(),
             faults: true,
             churn,
+            releases: stacks.then(|| Releases::new(seed)),
         }
     }
 
@@ -83,6 +89,12 @@ impl Sim {
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.steps
+    }
+
+    /// Whether a deployment has been in that state.
+    #[must_use]
+    pub fn has_seen(&self, state: DeploymentState) -> bool {
+        self.releases.as_ref().is_some_and(|releases| releases.states.contains(&state))
     }
 
     /// The faults stop and every node comes back: all has to come to rest, and to be as it
@@ -128,7 +140,10 @@ impl Sim {
             self.change(turn);
         }
         self.settle();
-        end::check(&self.cluster);
+        match &self.releases {
+            Some(releases) => releases.check_end(&self.cluster.view()),
+            None => end::check(&self.cluster),
+        }
     }
 
     /// Two nodes never come back and every service is removed: nothing may be left.
@@ -162,6 +177,7 @@ impl Sim {
         let after = self.cluster.view();
         let (batch, now) = (&applied.events, self.cluster.now);
         self.rules.check(&Step { before: &before, after: &after, batch, now, clock: now });
+        self.releases.iter_mut().for_each(|releases| releases.check(&after));
         let results = applied.results.into_iter();
         results.map(|it| it.map(|_| ()).map_err(ProposeError::Refused)).collect()
     }
@@ -225,6 +241,9 @@ impl Sim {
     }
 
     fn happen(&mut self) {
+        if self.releases.is_some() {
+            return self.happen_to_stack();
+        }
         let view = self.cluster.view();
         let nodes: Vec<NodeId> = view.nodes().map(|node| node.id).collect();
         let services: Vec<ServiceId> = view.services().map(|service| service.id).collect();
@@ -303,6 +322,9 @@ impl Sim {
 
     /// Every node that is up brings its tasks where they should be; with faults, only some.
     fn run_agents(&mut self) -> bool {
+        if self.releases.is_some() {
+            return self.run_stack_agents();
+        }
         let moves = self.cluster.moves();
         let any = !moves.is_empty();
         for report in moves {

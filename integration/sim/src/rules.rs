@@ -286,7 +286,10 @@ fn starts_first(view: &Snapshot, service: Option<ServiceId>) -> bool {
 
 /// One task is wanted per place, and beside it at most one that takes over from it.
 fn one_wanted(view: &Snapshot, task: &Task) {
-    let wanted: Vec<_> = same_place(view, task).filter(|it| it.wanted()).collect();
+    // The ended tasks of a job's earlier runs keep their desired state.
+    let is_history = |it: &Task| it.job_iteration.is_some() && it.status.state.is_terminal();
+    let wanted: Vec<_> =
+        same_place(view, task).filter(|it| it.wanted() && !is_history(it)).collect();
     assert!(wanted.len() <= 2, "these are wanted in one place: {wanted:?}");
 }
 

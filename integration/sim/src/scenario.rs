@@ -1,7 +1,8 @@
 //! A history that can be played again, as a file keeps it: `seed 17 nodes 4 steps 250`, or
 //! `seed 17 managers 3 nodes 4 steps 250`; with `churn` behind it, nodes come and go. With `api`, the
 //! control API updates services. With `even`, the cluster moves tasks to nodes with fewer tasks.
-//! With `volumes`, services mount volumes, which users move, save and restore.
+//! With `volumes`, services mount volumes, which users move, save and restore. With `stacks`, users deploy
+//! releases of a stack.
 
 use std::fmt;
 use std::str::FromStr;
@@ -30,6 +31,8 @@ pub struct Scenario {
     pub even: bool,
     /// Whether services mount volumes. Only for histories with managers.
     pub volumes: bool,
+    /// Whether users deploy a stack. Only for histories without managers.
+    pub stacks: bool,
 }
 
 /// A text that is no scenario.
@@ -53,13 +56,14 @@ impl Scenario {
             return fleet.steps();
         }
         let endings: [fn(&mut Sim); 3] = [Sim::heal, Sim::lose, Sim::clear];
-        let played = endings.map(|end| {
+        // A migration on a lost node blocks its stack on purpose.
+        let played = endings.iter().take(if self.stacks { 1 } else { 3 }).map(|end| {
             let mut sim = Sim::new(self);
             (0..self.steps).for_each(|_| sim.step());
             end(&mut sim);
             sim.steps()
         });
-        played.iter().sum()
+        played.sum()
     }
 }
 
@@ -73,7 +77,8 @@ impl fmt::Display for Scenario {
         f.write_str(if self.churn { " churn" } else { "" })?;
         f.write_str(if self.api { " api" } else { "" })?;
         f.write_str(if self.even { " even" } else { "" })?;
-        f.write_str(if self.volumes { " volumes" } else { "" })
+        f.write_str(if self.volumes { " volumes" } else { "" })?;
+        f.write_str(if self.stacks { " stacks" } else { "" })
     }
 }
 
@@ -83,7 +88,9 @@ impl FromStr for Scenario {
     fn from_str(text: &str) -> Result<Self, InvalidScenario> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let ends_with = |words: &[&str], last| words.last() == Some(&last);
-        let volumes = ends_with(&words, "volumes");
+        let stacks = ends_with(&words, "stacks");
+        let words = &words[..words.len() - usize::from(stacks)];
+        let volumes = ends_with(words, "volumes");
         let words = &words[..words.len() - usize::from(volumes)];
         let even = ends_with(words, "even");
         let words = &words[..words.len() - usize::from(even)];
@@ -110,6 +117,7 @@ impl FromStr for Scenario {
             api,
             even,
             volumes,
+            stacks,
         })
     }
 }

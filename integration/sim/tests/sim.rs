@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use sim::{Fleet, InvalidScenario, Scenario};
+use sim::{Fleet, InvalidScenario, Scenario, Sim};
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::volume_operation::OperationKind;
 
 /// Fresh histories of a lone driver.
 const DRIVERS: u64 = 30;
 /// Fresh histories with volumes, unless `SWARM_SIM_VOLUMES` has another number.
 const VOLUMES: u64 = 6;
+/// Fresh histories with a stack, unless `SWARM_SIM_STACKS` has another number.
+const STACKS: u64 = 16;
 /// For how many seconds fresh histories of several managers are begun, one a seed from 0 on;
 /// `SWARM_SIM_SECONDS` and `SWARM_SIM_FIRST` say otherwise, `SWARM_SIM_MOST` how many at most.
 const SECONDS: u64 = 5;
@@ -30,12 +33,17 @@ fn fresh(seed: u64, managers: usize) -> Scenario {
         api: is_lone,
         even,
         volumes: false,
+        stacks: false,
     }
 }
 
 /// Operations need time, and most would fail if nodes were always being removed.
 fn with_volumes(seed: u64) -> Scenario {
     Scenario { steps: 800, churn: seed % 4 == 3, volumes: true, ..fresh(seed, 3) }
+}
+
+fn with_stack(seed: u64) -> Scenario {
+    Scenario { steps: 500, churn: false, api: false, even: false, stacks: true, ..fresh(seed, 0) }
 }
 
 /// Plays histories on all processors until one breaks a rule, and says how many.
@@ -108,6 +116,28 @@ fn histories_with_volumes_complete_each_kind_of_operation() {
     });
 
     assert!(is_complete, "no history completes {missing:?}");
+}
+
+#[test]
+fn stack_runs_one_deployment_at_rest_and_migrations_run_alone_and_only_when_ordered() {
+    let first = setting("SWARM_SIM_FIRST", 0);
+
+    play_all((first..first + setting("SWARM_SIM_STACKS", STACKS)).map(with_stack));
+}
+
+#[test]
+fn histories_with_a_stack_reach_each_end_of_a_deployment() {
+    use DeploymentState::{Completed, Failed, RolledBack};
+    let mut missing = vec![Completed, RolledBack, Failed];
+
+    let is_complete = (0..20).map(with_stack).any(|scenario| {
+        let mut sim = Sim::new(&scenario);
+        (0..scenario.steps).for_each(|_| sim.step());
+        missing.retain(|state| !sim.has_seen(*state));
+        missing.is_empty()
+    });
+
+    assert!(is_complete, "no history reaches {missing:?}");
 }
 
 #[test]

@@ -143,6 +143,7 @@ mod tests {
                 api: false,
                 even: false,
                 volumes: false,
+                stacks: false,
             };
             let mut fleet = Fleet::new(&scenario);
             (0..scenario.steps).any(|_| {
