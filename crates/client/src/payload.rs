@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 
 use futures::future::BoxFuture;
+use swarm_proto::{field, v1};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
@@ -11,6 +12,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Config, ConfigId, FreshId, Secret, SecretId, Service};
 
+use crate::retry::call;
+use crate::services::request_id;
 use crate::{Client, ClientError, Consistency};
 
 /// A secret or config.
@@ -35,13 +38,19 @@ pub(crate) trait Payload: Sized + Send {
         spec: Option<&Self::Spec>,
         dry_run: bool,
     ) -> impl Future<Output = Result<Option<Self>, ClientError>> + Send;
+    /// Rotates, and gives the new version to all services in the same write.
+    fn roll_out(
+        &self,
+        client: &Client,
+        spec: &Self::Spec,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send;
     fn remove(&self, client: &Client) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Name and id of each reference of a container.
     fn references(container: &mut ContainerSpec) -> Vec<(&str, &mut Self::Id)>;
 }
 
 macro_rules! payload {
-    ($kind:ident $id:ident $spec:ident $name:literal $all:ident $create:ident $rotate:ident $remove:ident) => {
+    ($kind:ident $id:ident $spec:ident $request:ident $name:literal $all:ident $create:ident $rotate:ident $remove:ident) => {
         impl Payload for $kind {
             const KIND: &'static str = $name;
             type Id = $id;
@@ -70,6 +79,16 @@ macro_rules! payload {
             ) -> Result<Option<Self>, ClientError> {
                 client.$rotate(self.id, spec, dry_run).await
             }
+            async fn roll_out(&self, client: &Client, spec: &$spec) -> Result<(), ClientError> {
+                let request = v1::$request {
+                    request_id: request_id(),
+                    id: field::put_id(self.id),
+                    spec: Some(spec.into()),
+                    update_services: true,
+                    ..Default::default()
+                };
+                call!(client.control().$rotate(request)).map(drop)
+            }
             async fn remove(&self, client: &Client) -> Result<(), ClientError> {
                 client.$remove(self.id).await.map(drop)
             }
@@ -81,11 +100,12 @@ macro_rules! payload {
     };
 }
 
-payload! { Secret SecretId SecretSpec "secret" secrets create_secret rotate_secret remove_secret }
-payload! { Config ConfigId ConfigSpec "config" configs create_config rotate_config remove_config }
+payload! { Secret SecretId SecretSpec RotateSecretRequest "secret" secrets create_secret rotate_secret remove_secret }
+payload! { Config ConfigId ConfigSpec RotateConfigRequest "config" configs create_config rotate_config remove_config }
 
 impl Client {
-    /// Gives a secret other data, and updates all services that use it. Returns these services.
+    /// Gives a secret other data, and updates all services that use it. Returns these services. No job
+    /// runs for it, and a paused update stays paused.
     ///
     /// # Errors
     ///
@@ -146,18 +166,22 @@ impl Client {
     ) -> Result<Vec<Service>, ClientError> {
         let annotations = present.annotations();
         let name = annotations.version_of().unwrap_or(&annotations.name);
-        let Some(next) = present.rotate(self, Some(spec), false).await? else {
-            return Ok(Vec::new());
-        };
-        let mut updated = Vec::new();
-        for row in self.services(Consistency::Linearizable).await?.value {
-            let mut spec = row.service.spec.clone();
-            if exchange::<T>(&mut spec, name, next.id()) {
-                updated.push(self.update_service(&row.service, &spec).await?.service);
-            }
-        }
+        let before = self.users::<T>(name).await?;
+        present.roll_out(self, spec).await?;
+        let mut after = self.users::<T>(name).await?;
+        after.retain(|(new, service)| {
+            before.iter().any(|(old, it)| it.id == service.id && old != new)
+        });
+        let updated = after.into_iter().map(|(_, service)| service).collect();
         self.remove_old_versions::<T>(|it| it.version_of() == Some(name)).await?;
         Ok(updated)
+    }
+
+    /// The services that use the secret or config `name`, each with its version.
+    async fn users<T: Payload>(&self, name: &str) -> Result<Vec<(T::Id, Service)>, ClientError> {
+        let rows = self.services(Consistency::Linearizable).await?.value.into_iter();
+        let version = |service: Service| Some((*ids::<T>(&service.spec).get(name)?, service));
+        Ok(rows.filter_map(|row| version(row.service)).collect())
     }
 
     /// Removes the older versions that no service has in its spec, or in the spec that it can be rolled back
@@ -203,14 +227,4 @@ pub(crate) fn references<T: Payload>(spec: &mut ServiceSpec) -> Vec<(&str, &mut 
 pub(crate) fn ids<T: Payload>(spec: &ServiceSpec) -> BTreeMap<String, T::Id> {
     let mut spec = spec.clone();
     references::<T>(&mut spec).into_iter().map(|(name, id)| (name.to_owned(), *id)).collect()
-}
-
-/// Makes references by the name lead to that version. Returns whether there was one to another version.
-fn exchange<T: Payload>(spec: &mut ServiceSpec, name: &str, version: T::Id) -> bool {
-    let mut is_changed = false;
-    for (_, id) in references::<T>(spec).into_iter().filter(|(named, _)| *named == name) {
-        is_changed |= *id != version;
-        *id = version;
-    }
-    is_changed
 }

@@ -119,6 +119,7 @@ impl Client {
             id,
             spec: spec.map(Into::into),
             dry_run,
+            update_services: false,
         };
         let answer = call!(self.control().rotate_secret(request))?;
         let next = answer.secret.map(Secret::try_from).transpose();

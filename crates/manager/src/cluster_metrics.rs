@@ -1,5 +1,7 @@
 //! Metrics of services, nodes, volumes and managers, from the replica of this manager.
 
+mod jobs;
+
 use std::collections::BTreeMap;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
@@ -65,6 +67,14 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(cluster_backup(&snapshot, core.raft.now()).into_iter().flatten());
         families.extend(nodes(&snapshot));
         families.extend(services(&snapshot));
+        let (now, ahead) = core.raft.now_and_ahead();
+        families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.before(ahead)));
+        families.push(gauge(
+            "swarm_cluster_clock_ahead_seconds",
+            "How far the clock of the cluster is ahead of this manager's wall clock.",
+            [],
+            [([], ahead.as_secs_f64())],
+        ));
         families.extend(volumes(&snapshot, core.raft.now()));
     }
     families

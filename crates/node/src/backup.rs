@@ -176,11 +176,19 @@ pub(crate) fn restored_cluster(
     // Jobs have probably run since the backup, and must not run twice.
     let scheduled = before.services().filter(|service| service.spec.is_scheduled());
     changes.extend(scheduled.filter_map(|service| {
-        let status = JobStatus { scheduled_until: now, queued: false, ..service.job? };
+        let job = service.job?;
+        let status =
+            JobStatus { scheduled_until: job.scheduled_until.max(now), queued: false, ..job };
         Some(Change::SetJobStatus(service.id, status))
     }));
     let group = Arc::new(Group { request: ids.draw(), expect: Vec::new(), changes });
-    let entry = Entry { level: LEVEL, at: now, groups: vec![group], check: None };
+    let entry = Entry {
+        level: LEVEL,
+        at: now,
+        groups: vec![group],
+        check: None,
+        clock_ahead: Default::default(),
+    };
     let applied = state.apply(state.snapshot().applied() + 1, &entry);
     let applied = applied.map_err(|error| refused(&error))?;
     applied.results.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| refused(&error))?;
@@ -227,6 +235,7 @@ mod tests {
         let entry = Entry {
             level: LEVEL,
             at: Timestamp::now(),
+            clock_ahead: Default::default(),
             groups: vec![Arc::new(first.clone())],
             check: None,
         };

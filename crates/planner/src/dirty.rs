@@ -3,6 +3,7 @@
 //! A missing mark delays a decision until the next full pass. A surplus mark costs some time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
@@ -66,6 +67,7 @@ pub struct Dirty {
     pub(crate) comparison: Comparison,
     node_set: Option<NodeSet>,
     failures: Failures,
+    pub(crate) clock_ahead: Duration,
 }
 
 /// The work of one round.
@@ -115,6 +117,13 @@ impl Dirty {
                 self.all_volumes = true;
             }
         }
+    }
+
+    /// Sets how far the time of the next round is ahead of the wall clock, which schedules follow.
+    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+        // Wake-up times of schedules depend on the difference. Between two full passes it shrinks by 6 s.
+        self.all |= self.clock_ahead.abs_diff(ahead) > Duration::from_secs(10);
+        self.clock_ahead = ahead;
     }
 
     /// Marks the objects that the events of one log entry affect. Batches must come in order. After

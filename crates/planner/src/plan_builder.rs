@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
@@ -77,6 +78,8 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) view: &'a Snapshot,
     /// The time of the decisions.
     pub(crate) now: Timestamp,
+    /// How far `now` is ahead of the wall clock.
+    pub(crate) clock_ahead: Duration,
     /// Number of objects that were examined.
     pub(crate) examined: usize,
     ids: &'a mut IdSource,
@@ -106,6 +109,7 @@ impl<'a> PlanBuilder<'a> {
         Self {
             view,
             now,
+            clock_ahead: Duration::ZERO,
             examined: 0,
             ids,
             groups: Vec::new(),

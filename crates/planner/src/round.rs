@@ -33,6 +33,7 @@ pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: Timestamp) -
 pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timestamp) -> Plan {
     let mut work = dirty.take(view, now);
     let mut builder = PlanBuilder::new(view, ids, now);
+    builder.clock_ahead = dirty.clock_ahead;
     let mut rest = Work::default();
     allocate_networks(&mut builder, &work, &mut rest);
     let evicting = evict(&mut builder, &mut work);
@@ -155,7 +156,7 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 }
 
 /// True if the slot cannot be planned alone, because an update is running or may start, because the
-/// service has a schedule, or because it was removed.
+/// service is a job, or because it was removed.
 fn is_part_of_more(view: &Snapshot, (id, node): (ServiceId, NodeId)) -> bool {
     let Some(service) = view.service(&id) else { return true };
     let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
@@ -164,7 +165,7 @@ fn is_part_of_more(view: &Snapshot, (id, node): (ServiceId, NodeId)) -> bool {
         let counts = task.wanted() || tasks.peek().is_none();
         other_spec |= counts && task.spec_version() != service.meta.spec_version;
     }
-    other_spec || service.is_updating() || service.spec.is_scheduled()
+    other_spec || service.is_updating() || service.spec.mode.is_job()
 }
 
 fn plan_tasks(

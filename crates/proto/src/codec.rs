@@ -262,6 +262,24 @@ pub(crate) mod time {
     }
 }
 
+/// The gaps of a schedule, without the unused entries at the end.
+pub(crate) mod gaps {
+    use swarm_types::object::job::{Gap, Gaps};
+
+    use super::{Decoded, list};
+    use crate::v1;
+
+    pub(crate) fn enc(it: &Gaps) -> Vec<v1::Gap> {
+        let used = it.0.iter().rposition(|gap| *gap != Gap::default()).map_or(0, |last| last + 1);
+        it.0[..used].iter().map(Into::into).collect()
+    }
+
+    pub(crate) fn dec(it: Vec<v1::Gap>, name: &str) -> Decoded<Gaps> {
+        let gaps: Vec<Gap> = list::dec(it, name)?;
+        Ok(gaps.into_iter().rfold(Gaps::default(), Gaps::with))
+    }
+}
+
 /// Points in time.
 pub(crate) mod times {
     use swarm_types::Timestamp;

@@ -12,7 +12,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, key_len, message, skip_field};
 use swarm_types::{Entry, Group, HashCheck, LEVEL, Object, Record, SnapshotHeader, known_level};
 
-use crate::codec::{hash, maybe, mirror, need, time};
+use crate::codec::{hash, maybe, mirror, need, span, time};
 use crate::error::Why;
 use crate::levels::is_known;
 use crate::shared::{TemplateReader, TemplateWriter};
@@ -31,6 +31,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     let head = v1::Entry {
         level: entry.level,
         at_ns: time::enc(&entry.at),
+        clock_ahead_ns: span::enc(&entry.clock_ahead),
         groups: Vec::new(),
         check: maybe::enc(&entry.check),
     };
@@ -60,6 +61,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     Ok(Entry {
         level: head.level,
         at: time::dec(head.at_ns, "at_ns")?,
+        clock_ahead: span::dec(head.clock_ahead_ns, "clock_ahead_ns")?,
         groups,
         check: maybe::dec(head.check, "check")?,
     })

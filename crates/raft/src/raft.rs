@@ -122,7 +122,14 @@ impl Raft {
     /// state, so delays since a time in the state are measured with it.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.0.publisher.now()
+        self.now_and_ahead().0
+    }
+
+    /// As [`Self::now`], and how far that time is ahead of this host's wall clock. It is ahead after
+    /// a leader's clock was.
+    #[must_use]
+    pub fn now_and_ahead(&self) -> (Timestamp, std::time::Duration) {
+        self.0.publisher.now_and_ahead()
     }
 
     /// The state with the entries that this member has applied, and all later changes.

@@ -106,7 +106,13 @@ impl Bench {
         let ids = &mut self.ids;
         let group = |changes| Arc::new(Group { request: ids.draw(), expect: Vec::new(), changes });
         let groups = groups.into_iter().map(group).collect();
-        Entry { level: LEVEL, at: Timestamp(1), groups, check: None }
+        Entry {
+            level: LEVEL,
+            at: Timestamp(1),
+            groups,
+            check: None,
+            clock_ahead: Default::default(),
+        }
     }
 
     fn task_entries(&mut self, count: usize, per_group: usize) -> Vec<Entry> {

@@ -7,7 +7,7 @@ use swarm_types::{Object, ObjectId, Timestamp};
 pub struct Batch {
     /// Index of the entry.
     pub index: u64,
-    /// The state's clock after the entry.
+    /// When the entry was written, by the wall clock. It can be before that of an earlier entry.
     pub at: Timestamp,
     /// The changes. Applied in order to the tables before, they give the tables after.
     pub events: Vec<Event>,

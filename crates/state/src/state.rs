@@ -120,7 +120,7 @@ impl State {
         if passed {
             self.keep_hash();
         }
-        Ok(Applied { results, events: Arc::new(Batch { index, at, events: txn.events }) })
+        Ok(Applied { results, events: Arc::new(Batch { index, at: txn.wall, events: txn.events }) })
     }
 
     /// A view of the state as it is now, in O(1).
@@ -179,6 +179,7 @@ impl State {
             results: Vec::with_capacity(entry.groups.len()),
             spoiled: false,
         };
+        pass.txn.wall = at.before(entry.clock_ahead);
         for group in &entry.groups {
             pass.group(group, savepoints, apply::group);
             if pass.spoiled {
@@ -227,11 +228,11 @@ impl Pass {
 
         let guarded = catch_unwind(AssertUnwindSafe(|| {
             act(&mut self.txn, group)?;
-            let Txn { tables, events, index, at, level, .. } = &mut self.txn;
+            let Txn { tables, events, index, wall, level, .. } = &mut self.txn;
             let events = events.get(written..).unwrap_or_default();
             tables.account(events);
             if *level >= history::FIRST_LEVEL {
-                tables.history.record(events, group, *index, *at);
+                tables.history.record(events, group, *index, *wall);
             }
             Ok(())
         }));
@@ -277,7 +278,13 @@ mod tests {
     fn a_panic_refuses_the_group_and_leaves_no_trace() {
         let state = State::new();
         let group = group("config", ConfigId::MIN);
-        let entry = Entry { level: 1, at: Timestamp(1), groups: Vec::new(), check: None };
+        let entry = Entry {
+            level: 1,
+            at: Timestamp(1),
+            groups: Vec::new(),
+            check: None,
+            clock_ahead: Default::default(),
+        };
 
         let mut fast = state.pass(1, Timestamp(1), &entry, Savepoints::None);
         fast.group(&group, Savepoints::None, half);

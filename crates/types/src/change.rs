@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use crate::object::cluster::Cluster;
 use crate::object::network::Network;
@@ -36,8 +37,10 @@ use crate::{
 pub struct Entry {
     /// Level the changes are written at. A replica that does not know it stops.
     pub level: u32,
-    /// The proposer's clock.
+    /// The cluster's clock on the proposer. It never goes back, so it orders changes.
     pub at: Timestamp,
+    /// How far `at` is ahead of the proposer's wall clock, which users see and schedules follow.
+    pub clock_ahead: Duration,
     /// Applied in order, each on the result of those before it.
     pub groups: Vec<Arc<Group>>,
     /// State hash the proposer had after an earlier entry; a replica that differs halts.
@@ -213,8 +216,11 @@ pub enum Change {
     RemoveService(ServiceId),
     /// The planner says where an update stands.
     SetUpdateStatus(ServiceId, Box<UpdateStatus>),
-    /// The planner starts a run of a job with a schedule, or decides that one does not start.
+    /// The planner records the result of a run, starts a scheduled run, or decides that one does not start.
     SetJobStatus(ServiceId, JobStatus),
+    /// A rotation gives a service this version of a secret or config. It starts no run of a job, and
+    /// resumes no paused update.
+    UseVersion(ServiceId, ObjectId),
     /// The allocator found ports and addresses.
     SetEndpoint(ServiceId, Box<Endpoint>),
 

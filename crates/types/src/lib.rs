@@ -18,6 +18,7 @@ pub mod log;
 pub mod object;
 mod reason;
 mod record;
+mod rotation;
 pub mod schedule;
 mod sensitive;
 pub mod signal;

@@ -37,6 +37,10 @@ pub enum Reason {
     RunDue,
     /// The task belongs to an earlier run of a job.
     RunAgain,
+    /// A run of a job has ended.
+    RunEnded,
+    /// The task's run has exceeded the timeout of the job.
+    RunTimedOut,
     /// The job was for a client that is gone.
     ClientGone,
     /// The slot has another task, which stays.
@@ -85,6 +89,8 @@ impl fmt::Display for Reason {
             Self::Updated => "service updated",
             Self::RunDue => "a run of the job is due",
             Self::RunAgain => "the job runs again",
+            Self::RunEnded => "a run of the job has ended",
+            Self::RunTimedOut => "job timed out",
             Self::ClientGone => "the client of the job is gone",
             Self::Superseded => "another task has its place",
             Self::Paused => "update paused",

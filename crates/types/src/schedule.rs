@@ -3,6 +3,7 @@
 //! Compose files and all tools for Docker can set labels, and have no other field for this.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
@@ -10,6 +11,8 @@ use jiff::ZonedDateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use crate::Timestamp;
+use crate::object::job::Gap;
+use crate::object::service::JobStatus;
 
 /// Label with a cron line of five fields: minute, hour, day of the month, month, day of the week.
 pub const SCHEDULE_LABEL: &str = "swarm.schedule";
@@ -19,6 +22,13 @@ pub const TIME_ZONE_LABEL: &str = "swarm.schedule.timezone";
 pub const OVERLAP_LABEL: &str = "swarm.schedule.overlap";
 /// All labels of a schedule.
 pub const LABELS: [&str; 3] = [SCHEDULE_LABEL, TIME_ZONE_LABEL, OVERLAP_LABEL];
+/// Label with the longest time of a run, such as `30m`. A job needs no schedule for it.
+pub const TIMEOUT_LABEL: &str = "swarm.job.timeout";
+/// Attempts of a task in a scheduled run, unless the restart policy has a limit.
+pub const DEFAULT_ATTEMPTS: u64 = 3;
+
+/// How long after the end of a gap its last run may still start.
+const GAP_GRACE: Duration = Duration::from_secs(60);
 
 /// Rule for a run that is due while the previous one still runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -116,6 +126,17 @@ impl Schedule {
         Some(Timestamp(next)).filter(|next| *next > after)
     }
 
+    /// When the next run of the job is due, by the wall clock.
+    #[must_use]
+    pub fn next_run(&self, job: &JobStatus, wall: Timestamp) -> Option<Timestamp> {
+        let first = |gap: &Gap| {
+            let after = if gap.after == Timestamp::default() { wall } else { gap.after };
+            self.next(after).filter(|at| *at <= gap.until)
+        };
+        let in_gaps = job.gaps.0.iter().filter(|gap| job.is_ahead(gap, wall)).filter_map(first);
+        in_gaps.min().or_else(|| self.next(job.scheduled_until))
+    }
+
     /// A time as clocks of the time zone show it, such as `2026-12-23 03:00 CET`.
     #[must_use]
     pub fn local(&self, at: Timestamp) -> String {
@@ -127,6 +148,15 @@ impl Schedule {
     fn zoned(&self, at: Timestamp) -> Option<ZonedDateTime> {
         let at = jiff::Timestamp::from_second(at.0.div_euclid(1_000_000_000)).ok()?;
         Some(at.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+impl JobStatus {
+    /// True if the wall clock has come back to a time before the end of `gap`.
+    #[must_use]
+    pub fn is_ahead(&self, gap: &Gap, wall: Timestamp) -> bool {
+        let has_come_back = wall < self.scheduled_until;
+        has_come_back && gap.after < gap.until && wall < gap.until.after(GAP_GRACE)
     }
 }
 

@@ -166,7 +166,8 @@ impl Cluster {
     /// Applies groups as one entry that was written at that time.
     pub(crate) fn apply_at(&mut self, at: Timestamp, groups: Vec<Group>) -> Applied {
         let groups = groups.into_iter().map(Arc::new).collect();
-        let entry = Entry { level: LEVEL, at, groups, check: None };
+        let entry =
+            Entry { level: LEVEL, at, groups, check: None, clock_ahead: Default::default() };
         let applied = self.state.apply(self.view().applied() + 1, &entry).unwrap();
         self.log.push(Logged { entry, hash: self.view().hash() });
         applied

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use swarm_proto::{field, v1};
-use swarm_types::spec::task::TaskRuntime;
+use swarm_types::spec::task::{RestartCondition, TaskRuntime};
 use swarm_types::{Sensitive, Task, TaskId, TaskState, Timestamp};
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ pub struct LocalTask {
 /// How the tasks of one slot ended on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Attempts {
-    /// Tasks that ended without an order.
+    /// Tasks that ended without an order, except those that were meant to complete.
     pub ended: u64,
     /// Number of these tasks that ran out of memory.
     pub out_of_memory: u64,
@@ -42,8 +42,12 @@ impl LocalTask {
         let Attempts { ended, out_of_memory } = self.earlier;
         let container = self.task.status.container.as_ref();
         let ran_out = container.is_some_and(|container| container.out_of_memory);
+        let may_complete = self.task.job_iteration.is_some()
+            || self.task.spec().restart.condition != RestartCondition::Any;
+        let counts =
+            if may_complete { self.task.has_failed() } else { self.task.ended_by_itself() };
         Attempts {
-            ended: ended + u64::from(self.task.ended_by_itself()),
+            ended: ended + u64::from(counts),
             out_of_memory: out_of_memory + u64::from(ran_out),
         }
     }
@@ -253,6 +257,27 @@ mod tests {
         tasks.follow(&[Change::Target(task.id, removed), Change::Forget(task.id)]);
         assert_eq!(states(), []);
     }
+
+    #[test]
+    fn good_runs_are_not_counted_as_restarts() {
+        use RestartCondition::{Any, OnFailure};
+        for (job_iteration, condition, state, expected) in [
+            (Some(1), Any, TaskState::Complete, 0),
+            (None, OnFailure, TaskState::Complete, 0),
+            (Some(1), Any, TaskState::Failed, 1),
+            (None, Any, TaskState::Complete, 1),
+        ] {
+            let mut task = Task { job_iteration, ..samples::task(1, |_| {}) };
+            Arc::make_mut(&mut task.template).spec.restart.condition = condition;
+            task.status.state = state;
+            let earlier = Attempts::default();
+
+            let local = LocalTask { task, is_leaving: false, health: None, earlier };
+
+            assert_eq!(local.attempts().ended, expected, "{job_iteration:?} {condition:?} {state}");
+        }
+    }
+
     #[test]
     fn attempts_of_a_slot_are_counted_when_their_tasks_are_gone() {
         let tasks = LocalTasks::of(&StoredState::default());

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_types::object::job::RunOutcome;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Service, Task, TaskId, TaskState};
 
@@ -38,11 +39,16 @@ impl Failures {
         service: &Service,
         ends: bool,
     ) -> Option<String> {
+        if service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut) {
+            self.last = tasks.iter().max_by_key(|task| task.meta.created_at).map(|task| task.id);
+            return Some("the run timed out; fix the job, or raise --job-timeout".to_owned());
+        }
         let has_failed = |task: &&Task| {
             let ended_early =
                 || task.status.state == TaskState::Complete && !ends && runs_on(service);
             let is_of_run = task.job_iteration == service.job.map(|job| job.iteration);
-            (task.has_failed() || ended_early()) && is_of_run && task.is_up_to_date(service)
+            let has_spec = service.job.is_some() || task.is_up_to_date(service);
+            (task.has_failed() || ended_early()) && is_of_run && has_spec
         };
         let mut failed: Vec<&Task> = tasks.iter().filter(has_failed).collect();
         failed.sort_by_key(|task| task.meta.created_at);

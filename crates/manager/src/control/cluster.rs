@@ -26,7 +26,7 @@ impl Control {
     ) -> Result<v1::GetClusterResponse, Status> {
         let view = self.view(request.stale).await?;
         Ok(v1::GetClusterResponse {
-            cluster: Some(cluster_view(&view.snapshot, self.core.raft.now())?),
+            cluster: Some(cluster_view(&view.snapshot, self.core.raft.now_and_ahead())?),
             applied_index: view.index(),
             age_ms: view.age_ms,
         })
@@ -69,7 +69,7 @@ impl Control {
         }
         self.change_all(request, expect, changes).await?;
         let snapshot = self.core.raft.snapshot();
-        let cluster = Some(cluster_view(&snapshot, self.core.raft.now())?);
+        let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
         Ok(v1::UpdateClusterResponse { cluster, warnings })
     }
 
@@ -125,10 +125,19 @@ pub(super) fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
 }
 
 /// The cluster without its secrets.
-fn cluster_view(snapshot: &Snapshot, now: Timestamp) -> Result<v1::ClusterView, Status> {
+fn cluster_view(
+    snapshot: &Snapshot,
+    (now, ahead): (Timestamp, std::time::Duration),
+) -> Result<v1::ClusterView, Status> {
     let cluster = cluster(snapshot)?;
     let tls = wanted_tls_info(&cluster.root_ca).ok().as_ref().map(Into::into);
-    Ok(v1::ClusterView { tls, backup: schedule::view(snapshot, now), ..cluster.into() })
+    let clock_ahead_ms = u64::try_from(ahead.as_millis()).unwrap_or(u64::MAX);
+    Ok(v1::ClusterView {
+        tls,
+        clock_ahead_ms,
+        backup: schedule::view(snapshot, now),
+        ..cluster.into()
+    })
 }
 
 /// The new settings without any key. Fails if they contain unsupported ones. Docker's settings for

@@ -10,7 +10,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::versions::{Version, name_of, rotation};
+use super::versions::{Version, name_of, rotation, use_version};
 use super::{Control, invalid, object_id};
 
 impl Control {
@@ -108,7 +108,11 @@ impl Control {
             let config = Config { id, meta: Meta::default(), spec };
             Change::CreateConfig(Box::new(config))
         };
-        let next = self.rotate(request, rotation, create, rotate.dry_run).await?;
+        let follow = |id| match rotate.update_services {
+            true => use_version(&snapshot, name, ObjectId::Config(id)),
+            false => Vec::new(),
+        };
+        let next = self.rotate(request, rotation, create, follow, rotate.dry_run).await?;
         let config = next.map(|id| stored(&self.core.raft.snapshot(), id)).transpose()?;
         Ok(v1::RotateConfigResponse { config })
     }

@@ -210,6 +210,7 @@ mod tests {
         let stored = shop.stored();
         let back = stored.previous.unwrap().spec.task.resources.limits.pids;
         assert_eq!((stored.spec.task.resources.limits.pids, back), (9, 0));
+        assert_eq!(stored.job.unwrap().iteration, 2, "each update is one run");
     }
 
     /// The example in Docker's manual.

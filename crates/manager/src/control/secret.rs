@@ -11,7 +11,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::versions::{Version, name_of, rotation};
+use super::versions::{Version, name_of, rotation, use_version};
 use super::{Control, invalid, object_id};
 
 impl Control {
@@ -116,7 +116,11 @@ impl Control {
             let secret = Secret { id, meta: Meta::default(), spec, internal: false };
             Change::CreateSecret(Box::new(secret))
         };
-        let next = self.rotate(request, rotation, create, rotate.dry_run).await?;
+        let follow = |id| match rotate.update_services {
+            true => use_version(&snapshot, name, ObjectId::Secret(id)),
+            false => Vec::new(),
+        };
+        let next = self.rotate(request, rotation, create, follow, rotate.dry_run).await?;
         let secret = next.map(|id| stored(&self.core.raft.snapshot(), id)).transpose()?;
         Ok(v1::RotateSecretResponse { secret })
     }

@@ -4,8 +4,9 @@
 //! name it follow. The older version stays for tasks and rollbacks, as `NAME.vN`, with its old name in the
 //! label [`VERSION_OF_LABEL`]. So a name always leads to the present data, also for Docker's clients.
 
+use swarm_state::Snapshot;
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
-use swarm_types::{Change, FreshId, RequestId};
+use swarm_types::{Change, FreshId, ObjectId, RequestId};
 use tonic::Status;
 
 use super::Control;
@@ -33,11 +34,14 @@ pub(super) struct Rotation<I> {
 impl Control {
     /// Carries out a rotation. If no version has the data, `create` makes one with the id of the request.
     /// Returns the version that has the name then; `None` for a dry run that would create it.
+    ///
+    /// `follow` returns the changes that give the version to services. They are part of the same write.
     pub(super) async fn rotate<I: FreshId + Copy>(
         &self,
         request: RequestId,
         Rotation { next, mut changes }: Rotation<I>,
         create: impl FnOnce(I) -> Change,
+        follow: impl FnOnce(I) -> Vec<Change>,
         dry_run: bool,
     ) -> Result<Option<I>, Status> {
         if dry_run {
@@ -47,11 +51,18 @@ impl Control {
         if next.is_none() {
             changes.push(create(version));
         }
+        changes.extend(follow(version));
         if !changes.is_empty() {
             self.change_all(request, Vec::new(), changes).await?;
         }
         Ok(Some(version))
     }
+}
+
+/// The changes that give `version` to all services that use another version of the secret or config `name`.
+pub(super) fn use_version(snapshot: &Snapshot, name: &str, version: ObjectId) -> Vec<Change> {
+    let users = snapshot.services().filter(|service| service.needs_version(name, version));
+    users.map(|service| Change::UseVersion(service.id, version)).collect()
 }
 
 /// The name that leads to an object. An older version, which a repeated request finds, has lost it.

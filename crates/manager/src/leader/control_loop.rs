@@ -61,6 +61,11 @@ impl Driver {
         self.dirty.mark(Scope::All);
     }
 
+    /// Sets how far the time of the next round is ahead of the wall clock.
+    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+        self.dirty.set_clock_ahead(ahead);
+    }
+
     /// Whether there are objects to plan.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
@@ -180,7 +185,8 @@ impl LeaderLoop<'_> {
     async fn drive(mut self) -> Result<(), WatchError> {
         let mut full_pass = Instant::now() + FULL_PASS;
         loop {
-            let now = self.core.raft.now();
+            let (now, ahead) = self.core.raft.now_and_ahead();
+            self.driver.set_clock_ahead(ahead);
             let planning = self.core.metrics.rounds.start_timer();
             let plan = self.driver.round(&self.view, now);
             planning.observe_duration();

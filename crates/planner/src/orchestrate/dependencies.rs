@@ -69,7 +69,7 @@ fn is_met(view: &Snapshot, dependency: &Dependency) -> bool {
     }
 }
 
-/// True if each slot of a service has a completed task of its present spec and, for jobs, of the
+/// True if each slot of a service has a completed task of its present spec or, for jobs, of the
 /// present run. For a global service, nodes that are down are ignored.
 fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
@@ -77,7 +77,7 @@ fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let mut slots = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
         let slot_key = (task.slot, task.node.filter(|_| task.template.global));
-        if !task.is_up_to_date(service) || task.job_iteration != iteration {
+        if task.job_iteration != iteration || iteration.is_none() && !task.is_up_to_date(service) {
             // The tasks before this one belong to an earlier release, which may have had the same spec.
             slots.remove(&slot_key);
         } else if counts(task) {

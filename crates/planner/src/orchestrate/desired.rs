@@ -4,16 +4,18 @@
 //! dirty if only its placement differs and its node also satisfies the new one. The same applies if
 //! only the options for pulling the image differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::task::SpecDiff;
-use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
-use swarm_types::{Service, Task, TaskId, TaskState, Template};
+use swarm_types::spec::service::{ServiceSpec, UpdateConfig, UpdateOrder};
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Reason, Service, Task, TaskId, TaskState, Template};
 
+use super::dependencies::is_meant_to_end;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
 
@@ -26,6 +28,10 @@ pub(super) struct DesiredService<'a> {
     /// Constraints for the nodes of its tasks.
     pub(super) constraints: Constraints,
     versions: BTreeMap<u64, SpecDiff>,
+    /// Spec versions of tasks that may end permanently, and that only rotations have outdated.
+    rotated: BTreeSet<u64>,
+    /// True if a rotation does not replace running tasks either, as those of a migration.
+    runs_to_end: bool,
 }
 
 /// The tasks that have to be replaced once the service is as `service` says.
@@ -33,26 +39,35 @@ pub(super) struct DesiredService<'a> {
 pub fn replaced_tasks(view: &Snapshot, service: &Service) -> Vec<TaskId> {
     let tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
     let tasks: Vec<Arc<Task>> = tasks.cloned().collect();
-    let desired = DesiredService::of(service, &tasks);
+    let desired = DesiredService::of(view, service, &tasks);
     tasks.iter().filter(|task| desired.differs_from(view, task)).map(|task| task.id).collect()
 }
 
 impl<'a> DesiredService<'a> {
     /// Compares `service` with its `tasks`. Tasks of a job are never dirty: the next run uses the
     /// new spec.
-    pub(super) fn of(service: &'a Service, tasks: &[Arc<Task>]) -> Self {
-        let mut versions = BTreeMap::new();
+    pub(super) fn of(view: &Snapshot, service: &'a Service, tasks: &[Arc<Task>]) -> Self {
+        let (mut versions, mut rotated) = (BTreeMap::new(), BTreeSet::new());
         let is_job = service.spec.mode.is_job();
         let compare = |task: &Task| match is_job {
             true => SpecDiff::Nothing,
             false => task.template.difference(service),
         };
         for task in tasks {
-            versions.entry(task.spec_version()).or_insert_with(|| compare(task));
+            versions.entry(task.spec_version()).or_insert_with(|| {
+                let may_end = task.spec().restart.condition != RestartCondition::Any;
+                if may_end && task.template.is_rotated_in(&service.spec) {
+                    rotated.insert(task.spec_version());
+                }
+                compare(task)
+            });
         }
-        let constraints = Constraints::read(&service.spec.task.placement.constraints);
-        let template = Template::of(service.id, service.meta.spec_version, &service.spec);
-        Self { service, template: Arc::new(template), constraints, versions }
+        let runs_to_end = !rotated.is_empty() && is_meant_to_end(view, service);
+        let present = (service.meta.spec_version, &service.spec);
+        let (version, spec) = spec_of_run(view, service, tasks).unwrap_or(present);
+        let constraints = Constraints::read(&spec.task.placement.constraints);
+        let template = Arc::new(Template::of(service.id, version, spec));
+        Self { service, template, constraints, versions, rotated, runs_to_end }
     }
 
     /// True if some tasks may be dirty.
@@ -66,6 +81,11 @@ impl<'a> DesiredService<'a> {
     }
 
     fn differs_from(&self, view: &Snapshot, task: &Task) -> bool {
+        let is_kept =
+            task.status.state == TaskState::Complete || self.runs_to_end && task.may_run();
+        if is_kept && self.rotated.contains(&task.spec_version()) {
+            return false;
+        }
         match self.versions.get(&task.spec_version()) {
             Some(SpecDiff::Nothing) => false,
             Some(SpecDiff::Placement) => {
@@ -105,9 +125,22 @@ impl<'a> DesiredService<'a> {
     /// paused or waits for another service. Managers only store two specs of a service.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
         let waits = self.is_paused() || builder.held_back(self.service.id).is_some();
-        let previous = self.service.previous.as_ref().map(|it| it.spec_version);
+        let has_previous = || {
+            self.service.previous.as_ref().is_some_and(|previous| {
+                previous.spec_version == task.spec_version()
+                    || task.template.is_rotated_in(&previous.spec)
+            })
+        };
         let has_begun = task.status.state > TaskState::New;
-        waits && has_begun && previous == Some(task.spec_version()) && self.is_dirty(builder, task)
+        waits && has_begun && has_previous() && self.is_dirty(builder, task)
+    }
+
+    /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.
+    pub(super) fn kept_template(&self, task: &Task) -> Arc<Template> {
+        match self.service.previous.as_ref().filter(|it| it.spec_version != task.spec_version()) {
+            Some(it) => Arc::new(Template::of(self.service.id, it.spec_version, &it.spec)),
+            None => Arc::clone(&task.template),
+        }
     }
 
     /// How long the successor of `old` must run before it counts as stable. Returning to a spec
@@ -129,4 +162,23 @@ impl<'a> DesiredService<'a> {
         let config = if self.rolls_back() { &spec.rollback } else { &spec.update };
         config.as_ref().map_or_else(UpdateOrder::default, |config| config.order)
     }
+}
+
+/// The previous spec of a job, with its version, if the present run began with it and has not ended. A
+/// run whose task found no node takes the present spec instead, which may correct that.
+fn spec_of_run<'s>(
+    view: &Snapshot,
+    service: &'s Service,
+    tasks: &[Arc<Task>],
+) -> Option<(u64, &'s ServiceSpec)> {
+    let job = service.job.filter(|job| job.outcome().is_none())?;
+    let previous = service.previous.as_ref()?;
+    let of_run = || tasks.iter().filter(|task| task.job_iteration == Some(job.iteration));
+    let found_node = |task: &Task| {
+        task.status.state >= TaskState::Assigned && task.desired_reason != Some(Reason::RunAgain)
+    };
+    let goes_on = of_run().any(|task| task.spec_version() == previous.spec_version)
+        && of_run().all(|task| found_node(task))
+        && view.can_take(service.id, &previous.spec);
+    goes_on.then_some((previous.spec_version, &previous.spec))
 }

@@ -79,10 +79,10 @@ pub(super) fn service(
 
 pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
-    let platforms = &desired.service.spec.task.placement.platforms;
+    let platforms = &desired.template.spec.placement.platforms;
     let suits = desired.constraints.met_by(node)
         && filter::platform(platforms, &node.description.platform)
-        && filter::forbidden(&desired.service.spec.task, node).is_none();
+        && filter::forbidden(&desired.template.spec, node).is_none();
     let is_down = node.status.state == NodeState::Down;
     match node.spec.availability {
         Availability::Active | Availability::Pause if is_down => Eligibility::Paused,

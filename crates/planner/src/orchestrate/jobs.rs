@@ -2,18 +2,20 @@
 //!
 //! Each update of a job starts a new run with new tasks. A job with a schedule also runs when it is
 //! due. Tasks of earlier runs are stopped and stay as history. Within a run, a slot is finished
-//! when its task has completed.
+//! when its task has completed. A spec that changes without a new run starts no task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_types::object::job::RunOutcome;
 use swarm_types::{NodeId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
 use super::global::{Eligibility, standing};
+use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
 use super::slot::{Slot, nodes, slots};
-use super::{Slots, remove, restart, scheduled_runs, serve, stop};
+use super::{Slots, remove, restart, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// Plans a job that needs `total` completed tasks, and runs at most `at_once` of them in parallel.
@@ -29,10 +31,12 @@ pub(super) fn replicated(
     let running = stay.iter().filter(|slot| runs(builder, desired, slot)).count();
     let [at_once, total] = [at_once, total].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
     let left = total.saturating_sub(stay.len());
-    if scheduled_runs::decide(builder, desired, running + left == 0) {
+    let mut run = run(desired, &stay, running + left == 0);
+    // A task on a node that is down is about to be replaced, or may still complete.
+    run.outcome = run.outcome.filter(|_| run.running_since.is_none());
+    if !goes_on(builder, desired, run, tasks) {
         return;
     }
-    stop_earlier(builder, desired, tasks);
     let numbers = free_numbers(&stay, at_once.saturating_sub(running).min(left)).into_iter();
     let fill: Vec<_> = numbers.map(|it| rest.remove(&it).unwrap_or(Slot::new(it))).collect();
     serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
@@ -71,10 +75,9 @@ pub(super) fn global(
             Eligibility::Gone => gone.push(slot),
         }
     }
-    if scheduled_runs::decide(builder, desired, is_over && fill.is_empty()) {
+    if !goes_on(builder, desired, run(desired, &stay, is_over && fill.is_empty()), tasks) {
         return;
     }
-    stop_earlier(builder, desired, tasks);
     for (node, slot) in leave {
         for task in slot.wanted().filter(|it| !it.status.state.is_terminal()) {
             let expect = vec![builder.unchanged(node)];
@@ -85,6 +88,46 @@ pub(super) fn global(
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
     }
     serve(builder, desired, Slots { stay: &stay, fill: &fill, apart: &[], exchange: true });
+}
+
+/// The state of the present run. `slots` are those that have a task of it.
+fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
+    let is_of_run = |task: &Task| task.job_iteration == desired.iteration();
+    let is_complete = |task: &Task| is_of_run(task) && task.status.state == TaskState::Complete;
+    let open: Vec<_> =
+        slots.iter().filter(|it| !it.tasks.iter().any(|it| is_complete(it))).collect();
+    let running = open.iter().filter(|slot| slot.wanted().any(is_of_run));
+    let running = running.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
+    let outcome = if open.is_empty() { RunOutcome::Succeeded } else { RunOutcome::Failed };
+    Run {
+        is_idle,
+        outcome: (is_idle && !slots.is_empty()).then_some(outcome),
+        running_since: running.map(|task| task.meta.created_at).min(),
+    }
+}
+
+/// Updates the status of the job, and stops the tasks that must not run. Returns true if the slots
+/// of the run should be planned.
+fn goes_on(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    run: Run,
+    tasks: &[Arc<Task>],
+) -> bool {
+    let next = job_status::decide(builder, desired.service, run);
+    if next == Next::Wait {
+        return false;
+    }
+    stop_earlier(builder, desired, tasks);
+    if next == Next::Stop {
+        for task in tasks.iter().filter(|it| it.wanted() && it.status.state != TaskState::Complete)
+        {
+            stop(builder, task, Reason::RunTimedOut, decided_service(desired.service).into());
+        }
+        // Completes a rollback.
+        serve(builder, desired, Slots { stay: &[], fill: &[], apart: &[], exchange: true });
+    }
+    next == Next::Continue
 }
 
 /// True if the slot has a task of the present run. A task that was stopped before it ran does not

@@ -8,6 +8,7 @@ mod attached_jobs;
 mod dependencies;
 mod desired;
 mod global;
+mod job_status;
 mod jobs;
 mod new_task;
 mod occupants;
@@ -55,7 +56,7 @@ pub(crate) fn service(
     tasks: &[Arc<Task>],
 ) {
     let Some(service) = builder.view.service(&id).cloned() else { return };
-    let desired = DesiredService::of(&service, tasks);
+    let desired = DesiredService::of(builder.view, &service, tasks);
     if attached_jobs::remove_left(builder, &desired, tasks) {
         return;
     }

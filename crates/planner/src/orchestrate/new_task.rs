@@ -8,7 +8,7 @@ use swarm_types::{
 };
 
 use super::desired::DesiredService;
-use super::restart::Attempts;
+use super::restart::{self, Attempts};
 use super::restart_delay;
 use super::slot::Slot;
 use crate::allocate;
@@ -47,12 +47,12 @@ impl NewTask<'_> {
         let before: Vec<&Task> =
             self.slot.tasks.iter().copied().filter(|task| Some(task.id) != beside).collect();
         let start_time = restart_delay::start_time(builder, before.iter().copied(), start_after);
-        let template = self.template();
-        let run = (template.spec_version, self.desired.iteration());
+        let template = &self.template();
+        let run = restart::run(template.spec_version, self.desired.iteration());
         let earlier = match builder.view.cluster().is_some_and(|cluster| cluster.level < REMEMBERS)
         {
             true => Attempts::default(),
-            false => Attempts::to_remember(&self.slot.tasks, run, &template.spec.restart, now),
+            false => Attempts::to_remember(&self.slot.tasks, run, template, now),
         };
         let id = builder.task_id();
         expect.extend(decided_service(service));
@@ -96,8 +96,9 @@ impl NewTask<'_> {
         self.moves_to.or(self.slot.node)
     }
 
-    fn template(&self) -> &Arc<Template> {
-        self.again.map_or(&self.desired.template, |task| &task.template)
+    fn template(&self) -> Arc<Template> {
+        let present = || Arc::clone(&self.desired.template);
+        self.again.map_or_else(present, |task| self.desired.kept_template(task))
     }
 
     fn waiting(
@@ -110,7 +111,7 @@ impl NewTask<'_> {
         PendingTask {
             task,
             slot: self.slot.number,
-            template: Arc::clone(self.template()),
+            template: self.template(),
             node: self.node(),
             is_held: desired == TaskState::Ready,
             leaves: self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node),

@@ -18,7 +18,7 @@ pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {
     let tasks: Vec<Arc<Task>> = view.tasks_in_slot(&service.id, old.slot).cloned().collect();
     let slot =
         Slot { number: old.slot, node: None, tasks: tasks.iter().map(Arc::as_ref).collect() };
-    let desired = DesiredService::of(service, &tasks);
+    let desired = DesiredService::of(builder.view, service, &tasks);
     let new_task = NewTask {
         desired: &desired,
         slot: &slot,

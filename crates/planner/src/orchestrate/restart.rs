@@ -3,19 +3,45 @@
 //! The attempts in a slot are computed from its tasks. Each task also stores the attempts before
 //! it, because [`reap`](crate::reap) may have deleted their tasks.
 
+use std::time::Duration;
+
+use swarm_types::schedule::{DEFAULT_ATTEMPTS, SCHEDULE_LABEL};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{Reason, Task, TaskState, Timestamp};
+use swarm_types::{Reason, Task, TaskState, Template, Timestamp};
 
 use super::restart_delay::SKEW;
 
 /// Maximum number of start times in a task. A higher limit within a window can never be reached.
 const MAX_STARTS: usize = 1_000;
 
-/// Version of the spec, and the run of a job.
-type Run = (u64, Option<u64>);
+/// The tasks of a slot whose attempts count together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Run {
+    /// Those with this version of the spec.
+    Spec(u64),
+    /// Those of this run of a job, also if the spec changes during the run.
+    Job(u64),
+}
+
+pub(super) fn run(spec_version: u64, iteration: Option<u64>) -> Run {
+    iteration.map_or(Run::Spec(spec_version), Run::Job)
+}
 
 fn run_of(task: &Task) -> Run {
-    (task.spec_version(), task.job_iteration)
+    run(task.spec_version(), task.job_iteration)
+}
+
+/// The restart policy of a task. A scheduled run always has a limit, because endless attempts would
+/// block all later runs.
+fn policy(template: &Template) -> RestartPolicy {
+    let policy = template.spec.restart.clone();
+    let is_scheduled = template.service_annotations.labels.contains_key(SCHEDULE_LABEL);
+    match is_scheduled && policy.max_attempts == 0 {
+        true => {
+            RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }
+        }
+        false => policy,
+    }
 }
 
 /// Attempts at one spec in one slot. The greater value has more attempts.
@@ -49,9 +75,10 @@ impl Attempts {
     pub(super) fn to_remember(
         slot: &[&Task],
         run: Run,
-        policy: &RestartPolicy,
+        template: &Template,
         now: Timestamp,
     ) -> Self {
+        let policy = policy(template);
         if policy.max_attempts == 0 {
             return Self::default();
         }
@@ -77,7 +104,7 @@ impl Attempts {
 /// drained or unsuitable. A task that a user restarted is replaced under every policy.
 ///
 /// `slot` has all tasks of the slot, oldest first. Every attempt except the first, with the same
-/// spec and in the same run of a job, is a restart. With a window, a restart only counts if it
+/// spec or in the same run of a job, is a restart. With a window, a restart only counts if it
 /// started at most that long before the task ended. For a task that has not ended, the time of the
 /// order to stop counts, or else `now`.
 ///
@@ -87,7 +114,7 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool
     if is_restarted(task) {
         return true;
     }
-    let policy = &task.spec().restart;
+    let policy = policy(&task.template);
     let after_this_end = match policy.condition {
         RestartCondition::None => {
             return policy.replace_lost && is_lost && !task.status.state.is_terminal();

@@ -76,7 +76,7 @@ pub(crate) fn resume(builder: &mut PlanBuilder<'_>, id: ServiceId, fill: ScaleUp
     let resumable =
         |it: &Arc<Service>| it.meta.version == fill.version && it.spec.depends_on.is_empty();
     let Some(service) = service.filter(resumable) else { return Filled::Changed };
-    let desired = DesiredService::of(&service, &[]);
+    let desired = DesiredService::of(builder.view, &service, &[]);
     let taken = builder.view.tasks_in_slots(&id, fill.next, fill.last).next().map(|task| task.slot);
     for number in fill.next..=fill.last {
         builder.examined += 1;

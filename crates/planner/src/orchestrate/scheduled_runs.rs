@@ -1,77 +1,87 @@
-//! Starts the runs of jobs with a schedule.
+//! Decides which runs of a schedule start.
 //!
 //! The state contains the time up to which all runs have been decided. So a new leader neither
-//! repeats nor skips a run. If several runs are due, it starts the last one and counts the earlier
-//! ones as missed.
+//! repeats nor skips a run. If several runs are due, it starts the last one, and records the earlier
+//! ones as a gap.
+//!
+//! Schedules follow the wall clock. If that clock was ahead and comes back, the runs in the gaps start
+//! at their times. Runs that started while it was ahead do not start again.
 
+use swarm_types::Timestamp;
+use swarm_types::object::job::Gap;
 use swarm_types::object::service::JobStatus;
 use swarm_types::schedule::{Overlap, Schedule};
-use swarm_types::{Change, ObjectId, Reason, Timestamp};
-
-use super::desired::DesiredService;
-use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// Maximum number of missed runs to count: those of a week, with one run per minute.
 const MAX_MISSED: usize = 10_000;
 
-/// Decides about a run that is due. `is_over` is true if the present run has ended.
-///
-/// Returns true if no tasks should be planned now, because a run was just decided, or because none
-/// was due yet.
+/// Decides about the runs that are due at `wall`. `is_over` is true if the present run has ended.
+/// Returns true if a run starts now.
 pub(super) fn decide(
-    builder: &mut PlanBuilder<'_>,
-    desired: &DesiredService<'_>,
+    schedule: &Schedule,
+    job: &mut JobStatus,
     is_over: bool,
+    wall: Timestamp,
 ) -> bool {
-    let service = desired.service;
-    let Some(job) = service.job else { return false };
-    // The schedule may have ended before the first run.
-    let has_run = job.last_execution != Timestamp::default();
-    // The labels were validated when they were stored.
-    let Ok(Some(schedule)) = Schedule::of(&service.spec.annotations.labels) else {
-        return !has_run;
+    let Some(due) = due_in_gap(schedule, job, wall).or_else(|| due_next(schedule, job, wall))
+    else {
+        return is_over && std::mem::take(&mut job.queued);
     };
-    let next = next(&schedule, job, is_over || !has_run, builder.now);
-    if next == job {
-        if let Some(at) = schedule.next(job.scheduled_until) {
-            builder.wake(service.id, at);
-        }
-        return !has_run;
+    match schedule.overlap {
+        _ if is_over => return true,
+        Overlap::Replace => return true,
+        Overlap::Queue if !job.queued => job.queued = true,
+        Overlap::Queue | Overlap::Skip => (job.skipped, job.last_missed) = (job.skipped + 1, due),
     }
-    let change = Change::SetJobStatus(service.id, next);
-    let about = ObjectId::Service(service.id);
-    builder.decide(Reason::RunDue, about, decided_service(service).into(), vec![change]);
-    true
+    false
 }
 
-/// The state of the job after the runs that are due at `now`. Unchanged if no run is due.
-fn next(schedule: &Schedule, job: JobStatus, is_over: bool, now: Timestamp) -> JobStatus {
-    let run = |job: JobStatus| JobStatus {
-        iteration: job.iteration.saturating_add(1),
-        last_execution: now,
-        completions: 0,
-        ..job
-    };
-    let due = std::iter::successors(schedule.next(job.scheduled_until), |at| schedule.next(*at));
-    let due: Vec<Timestamp> = due.take_while(|at| *at <= now).take(MAX_MISSED).collect();
-    let Some((&last, missed)) = due.split_last() else {
-        let starts = job.queued && is_over;
-        return if starts { JobStatus { queued: false, ..run(job) } } else { job };
-    };
-    let mut next = JobStatus { scheduled_until: last, ..job };
-    if let Some(&at) = missed.last() {
-        next.missed += missed.len() as u64;
-        next.last_missed = at;
+/// The last run that has become due after `scheduled_until`.
+fn due_next(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option<Timestamp> {
+    let due = times(schedule, Gap { after: job.scheduled_until, until: wall });
+    let last = take_last(job, &due)?;
+    let is_cut = due.len() == MAX_MISSED;
+    if due.len() > 1 {
+        let until = if is_cut { wall } else { job.last_missed };
+        job.gaps = job.gaps.with(Gap { after: job.scheduled_until, until });
     }
-    if due.len() == MAX_MISSED {
-        next.scheduled_until = now;
-    }
-    match schedule.overlap {
-        _ if is_over => run(next),
-        Overlap::Replace => run(next),
-        Overlap::Queue if !job.queued => JobStatus { queued: true, ..next },
-        Overlap::Queue | Overlap::Skip => {
-            JobStatus { skipped: next.skipped + 1, last_missed: last, ..next }
+    job.scheduled_until = if is_cut { wall } else { last };
+    Some(last)
+}
+
+/// The last run that has become due in a gap, because the wall clock has come back.
+fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option<Timestamp> {
+    let (mut gaps, before) = (job.gaps, *job);
+    let mut due = Vec::new();
+    // The oldest gap has the earliest times.
+    for gap in gaps.0.iter_mut().rev().filter(|gap| before.is_ahead(gap, wall)) {
+        if gap.after == Timestamp::default() {
+            // The job got its schedule while the clock was ahead.
+            gap.after = wall;
+        } else if before.last_missed >= gap.until && gap.until > wall {
+            // These runs were counted as missed, but they are still to come.
+            job.missed = job.missed.saturating_sub(times(schedule, *gap).len() as u64);
+            job.last_missed = Timestamp::default();
         }
+        let times = times(schedule, Gap { until: gap.until.min(wall), ..*gap });
+        if !times.is_empty() {
+            gap.after = wall;
+        }
+        due.extend(times);
     }
+    job.gaps = gaps;
+    take_last(job, &due)
+}
+
+/// Returns the last of these times, and counts the others as missed.
+fn take_last(job: &mut JobStatus, due: &[Timestamp]) -> Option<Timestamp> {
+    let (last, missed) = due.split_last()?;
+    job.missed += missed.len() as u64;
+    job.last_missed = missed.last().copied().unwrap_or(job.last_missed);
+    Some(*last)
+}
+
+fn times(schedule: &Schedule, span: Gap) -> Vec<Timestamp> {
+    let all = std::iter::successors(schedule.next(span.after), |at| schedule.next(*at));
+    all.take_while(|at| *at <= span.until).take(MAX_MISSED).collect()
 }

@@ -31,6 +31,8 @@ pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) dirty: Dirty,
     pub(crate) now: Timestamp,
+    /// How far `now` is ahead of the wall clock.
+    pub(crate) clock_ahead: Duration,
     ids: IdSource,
     planner_ids: IdSource,
 }
@@ -42,6 +44,7 @@ impl World {
             state: State::new(),
             dirty: Dirty::default(),
             now: Timestamp(1_000_000_000_000_000_000),
+            clock_ahead: Duration::ZERO,
             ids: IdSource::seeded(1),
             planner_ids: IdSource::seeded(2),
         };
@@ -62,11 +65,28 @@ impl World {
     /// Applies groups as one entry.
     pub(crate) fn apply(&mut self, groups: Vec<Group>) -> Applied {
         let groups = groups.into_iter().map(Arc::new).collect();
-        let entry = Entry { level: LEVEL, at: self.now, groups, check: None };
+        let entry = Entry {
+            level: LEVEL,
+            at: self.now,
+            groups,
+            check: None,
+            clock_ahead: self.clock_ahead,
+        };
         let index = self.view().applied() + 1;
         let applied = self.state.apply(index, &entry).expect("the level is known");
         self.dirty.note(&applied.events);
         applied
+    }
+
+    /// Applies changes as one group.
+    pub(crate) fn change_all(&mut self, changes: Vec<Change>) {
+        let group = Group { request: self.ids.draw(), expect: Vec::new(), changes };
+        self.apply(vec![group]).results.remove(0).expect("the changes are allowed");
+    }
+
+    /// Draws the id of an object.
+    pub(crate) fn id<T: swarm_types::FreshId>(&mut self) -> T {
+        self.ids.draw()
     }
 
     /// Applies one change and returns its result.
@@ -95,6 +115,7 @@ impl World {
     /// As [`Self::step`], but the state may reject groups because a port or address is in use.
     pub(crate) fn try_step(&mut self) -> (Plan, Vec<Refusal>) {
         let (view, mut refusals) = (self.view(), Vec::new());
+        self.dirty.set_clock_ahead(self.clock_ahead);
         let plan = round(&view, &mut self.dirty, &mut self.planner_ids, self.now);
         if !plan.groups.is_empty() {
             let applied = self.apply(plan.groups.clone());

@@ -100,6 +100,7 @@ changes! {
         ExplainTask ExplainTask "explain_task" { task: id, message: same }
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }
+        UseVersion UseVersion "use_version" { service: id, version: need }
         SetEndpoint SetEndpoint "set_endpoint" { service: id, endpoint: boxed }
         UpdateNode UpdateNode "update_node" { node: id, spec: need }
         SetNodeRole SetNodeRole "set_node_role" { node: id, role: word }

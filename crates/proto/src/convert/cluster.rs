@@ -99,6 +99,7 @@ impl From<&Cluster> for v1::ClusterView {
             tls: None,
             // Depends on the time and on other objects.
             backup: None,
+            clock_ahead_ms: 0,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Services.
 
 use swarm_types::Service;
+use swarm_types::object::job::{Gap, RunOutcome, RunResult};
 use swarm_types::object::service::{
     Endpoint, JobStatus, PreviousSpec, UpdateState, UpdateStatus, VirtualIp,
 };
@@ -20,6 +21,7 @@ words! {
     Protocol { Tcp, Udp, Sctp }
     PublishMode { Ingress, Host }
     DependencyCondition { Started, Healthy, Completed }
+    RunOutcome { Succeeded, Failed, TimedOut, Replaced }
     UpdateState {
         Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted
     }
@@ -71,11 +73,17 @@ mirror!(JobStatus {
     skipped: same,
     missed: same,
     completions: same,
+    last_run: maybe,
+    gaps: gaps,
 } as {
+    clock_ahead_ns = clock_ahead: span,
     last_execution_ns = last_execution: time,
     scheduled_until_ns = scheduled_until: time,
     last_missed_ns = last_missed: time,
 });
+mirror!(RunResult { iteration: same, outcome: word, failures: same }
+    as { ended_at_ns = ended_at: time, succeeded_at_ns = succeeded_at: time });
+mirror!(Gap {} as { after_ns = after: time, until_ns = until: time });
 
 impl From<&ServiceMode> for v1::ServiceMode {
     fn from(it: &ServiceMode) -> Self {

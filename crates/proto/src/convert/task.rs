@@ -22,7 +22,8 @@ words! {
         Removable, History, Orphaned, NeverAssigned, Allocated, NotAllocated, ServiceRemoved,
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
-        VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation
+        VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
+        RunEnded, RunTimedOut
     }
 }
 

@@ -98,7 +98,10 @@ impl Proposer {
     /// An entry without groups, at the level of the cluster.
     fn blank(&self) -> Entry {
         let level = self.publisher.snapshot().level();
-        Entry { level, at: self.publisher.now(), groups: Vec::new(), check: None }
+        let (at, ahead) = self.publisher.now_and_ahead();
+        // Managers of level 1 do not know the field.
+        let clock_ahead = if level > 1 { ahead } else { Default::default() };
+        Entry { level, at, clock_ahead, groups: Vec::new(), check: None }
     }
 
     /// Writes an empty entry.

@@ -5,7 +5,7 @@
 //! It does not stop, because that would delay every timeout.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use swarm_types::Timestamp;
 
@@ -23,8 +23,8 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The present time; `state` is the time of the state.
-    pub(crate) fn now(&self, state: Timestamp) -> Timestamp {
+    /// The present time, and how far it is ahead of the wall clock; `state` is the time of the state.
+    pub(crate) fn now(&self, state: Timestamp) -> (Timestamp, Duration) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let reading = Reading::now(state).following(&last);
         let jump_s = reading.jump(&last);
@@ -36,7 +36,7 @@ impl Clock {
             );
         }
         *last = reading;
-        reading.cluster_time()
+        (reading.cluster_time(), reading.state.since(reading.wall))
     }
 }
 
@@ -76,7 +76,6 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use swarm_types::{Entry, LEVEL};
 
@@ -137,7 +136,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let raft = found(options(dir.path())).await;
         let ahead = Timestamp::now().after(2 * HOUR);
-        let entry = Entry { level: LEVEL, at: ahead, groups: Vec::new(), check: None };
+        let entry = Entry {
+            level: LEVEL,
+            at: ahead,
+            groups: Vec::new(),
+            check: None,
+            clock_ahead: Default::default(),
+        };
         raft.openraft().client_write(Arc::new(entry)).await.unwrap();
 
         put(&raft, "first", b"").await;
@@ -147,6 +152,10 @@ mod tests {
 
         assert!(ahead <= first && first < second, "{ahead:?}, {first:?}, {second:?}");
         assert!(raft.now() >= second);
+        assert!(raft.now_and_ahead().1 > HOUR);
+        let (_, mut watch) = raft.watch();
+        put(&raft, "third", b"").await;
+        assert!(watch.next().await.unwrap().at <= Timestamp::now(), "events show the wall clock");
         raft.shutdown().await;
     }
 }

@@ -40,8 +40,8 @@ impl Publisher {
         self.current.read().unwrap_or_else(PoisonError::into_inner).snapshot.clone()
     }
 
-    /// The timestamp of an entry that is written now.
-    pub(crate) fn now(&self) -> Timestamp {
+    /// The timestamp of an entry that is written now, and how far it is ahead of the wall clock.
+    pub(crate) fn now_and_ahead(&self) -> (Timestamp, std::time::Duration) {
         self.clock.now(self.snapshot().at())
     }
 

@@ -8,6 +8,7 @@ mod hostname;
 mod network;
 mod node;
 mod open;
+mod rotation;
 mod secret;
 mod service;
 mod session;
@@ -35,7 +36,10 @@ pub(crate) struct Txn {
     pub(crate) tables: Tables,
     pub(crate) events: Vec<Event>,
     pub(crate) index: u64,
+    /// The cluster's clock, for ordering and delays.
     pub(crate) at: Timestamp,
+    /// The wall clock, for schedules and for times that users see.
+    pub(crate) wall: Timestamp,
     /// Level of the entry.
     pub(crate) level: u32,
     /// None once a group is through.
@@ -98,7 +102,7 @@ pub(crate) fn exists(tables: &Tables, object: &ObjectId) -> bool {
 
 impl Txn {
     pub(crate) fn new(tables: Tables, index: u64, at: Timestamp, level: u32) -> Self {
-        Self { tables, events: Vec::new(), index, at, level, open: None }
+        Self { tables, events: Vec::new(), index, at, wall: at, level, open: None }
     }
 
     /// Goes back to the tables before a group, and to as many events.
@@ -234,6 +238,7 @@ impl Txn {
             Change::RemoveService(id) => self.remove_service(*id),
             Change::SetUpdateStatus(id, status) => self.set_update_status(*id, status),
             Change::SetJobStatus(id, status) => self.set_job_status(*id, *status),
+            Change::UseVersion(id, version) => self.use_version(*id, *version),
             Change::SetEndpoint(id, endpoint) => self.set_endpoint(*id, endpoint),
             Change::CreateTask(_)
             | Change::AssignTask(_)

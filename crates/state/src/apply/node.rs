@@ -106,7 +106,7 @@ impl Txn {
             if !task.status.state.is_terminal() {
                 task.status.state = TaskState::Orphaned;
                 task.status.message = "the node was removed".to_owned();
-                (task.status.at, task.status.applied_at) = (self.at, self.at);
+                (task.status.at, task.status.applied_at) = (self.wall, self.at);
                 self.update(task, Writer::Planner)?;
             }
         }

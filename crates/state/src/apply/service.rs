@@ -1,5 +1,6 @@
 //! Services. Users write the spec, and the planner writes the rest of the object.
 
+use swarm_types::object::job::Gaps;
 use swarm_types::object::service::{Endpoint, JobStatus, PreviousSpec, UpdateStatus};
 use swarm_types::schedule::LABELS;
 use swarm_types::spec::Annotations;
@@ -16,8 +17,8 @@ impl Txn {
         self.need_referenced(&service.spec)?;
         self.need_endpoint(&service.endpoint)?;
         let job = service.spec.mode.is_job().then(|| match service.spec.is_scheduled() {
-            true => JobStatus { scheduled_until: self.at, ..JobStatus::default() },
-            false => JobStatus { last_execution: self.at, ..JobStatus::default() },
+            true => self.new_schedule(JobStatus::default()),
+            false => self.new_run(0, JobStatus::default()),
         });
         self.create(Service { previous: None, update_status: None, job, ..service.clone() })
     }
@@ -45,19 +46,23 @@ impl Txn {
         if self.level > 1 && is_scaled(old, spec) {
             previous.spec.mode = spec.mode;
         }
+        // After a swap, the previous spec is the one that this update really replaces.
+        let is_swapped = old.update_status == Some(UpdateStatus::swapped());
+        let replaced = old.previous.as_ref().filter(|_| is_swapped && old.job.is_some());
+        let replaced = replaced.map(|it| Service { spec: it.spec.clone(), ..(**old).clone() });
         let service = Service {
             spec: spec.clone(),
             previous: Some(previous),
             endpoint: self.retained_endpoint(old, spec),
             update_status: None,
-            job: self.next_run(old, spec),
+            job: self.next_run(replaced.as_ref().unwrap_or(old), spec),
             ..(**old).clone()
         };
         self.update(service, Writer::User)
     }
 
     /// A version names one spec: tasks share their template by it.
-    fn need_new_version(&self, old: &Service) -> Result<(), Refusal> {
+    pub(super) fn need_new_version(&self, old: &Service) -> Result<(), Refusal> {
         let previous = old.previous.as_ref().map(|previous| previous.spec_version);
         if old.meta.spec_version == self.index || previous == Some(self.index) {
             return invalid(format!("service {} was changed at the same moment: retry", old.id));
@@ -80,7 +85,10 @@ impl Txn {
         let previous = PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
         let mut service = Service {
             endpoint: self.retained_endpoint(old, &spec),
-            job: self.next_run(old, &spec),
+            job: match *status == UpdateStatus::swapped() {
+                true => old.job,
+                false => self.same_run(old, &spec),
+            },
             spec,
             previous: Some(previous),
             update_status: Some(status.clone()),
@@ -109,23 +117,36 @@ impl Txn {
     /// the end of its schedule starts no run either.
     fn next_run(&self, old: &Service, spec: &ServiceSpec) -> Option<JobStatus> {
         let iteration = old.job.map_or(0, |job| job.iteration.saturating_add(1));
-        let run = JobStatus { iteration, last_execution: self.at, ..JobStatus::default() };
         let is_forced = spec.task.force_update != old.spec.task.force_update;
         let waits = spec.is_scheduled() || old.spec.is_scheduled() && !is_forced;
-        let (true, Some(before)) = (waits, old.job) else {
-            return spec.mode.is_job().then_some(run);
+        let Some(same) = self.same_run(old, spec).filter(|_| waits) else {
+            let last_run = old.job.and_then(|job| job.last_run);
+            let unscheduled = JobStatus { last_run, ..JobStatus::default() };
+            return spec.mode.is_job().then(|| self.new_run(iteration, unscheduled));
         };
+        Some(if is_forced { self.new_run(iteration, same) } else { same })
+    }
+
+    /// The status of a job that gets `spec` without an order to run.
+    pub(super) fn same_run(&self, old: &Service, spec: &ServiceSpec) -> Option<JobStatus> {
+        let job = JobStatus { completions: old.completions(), ..old.job? };
         let labels =
             |spec: &ServiceSpec| LABELS.map(|label| spec.annotations.labels.get(label).cloned());
-        let next = match labels(spec) != labels(&old.spec) {
-            true => JobStatus { scheduled_until: self.at, queued: false, ..before },
-            false => before,
-        };
-        let JobStatus { iteration, last_execution, completions, .. } = run;
-        Some(match is_forced {
-            true => JobStatus { iteration, last_execution, completions, ..next },
-            false => JobStatus { completions: old.completions(), ..next },
-        })
+        Some(if labels(spec) == labels(&old.spec) { job } else { self.new_schedule(job) })
+    }
+
+    fn new_run(&self, iteration: u64, job: JobStatus) -> JobStatus {
+        let clock_ahead = self.at.since(self.wall);
+        JobStatus { iteration, last_execution: self.at, clock_ahead, completions: 0, ..job }
+    }
+
+    fn new_schedule(&self, job: JobStatus) -> JobStatus {
+        JobStatus {
+            scheduled_until: self.wall,
+            gaps: Gaps::before(self.wall),
+            queued: false,
+            ..job
+        }
     }
 
     /// Refuses to go back behind a run that a user began.

@@ -33,7 +33,7 @@ impl Txn {
             }
             NewTemplate::Attachment(spec) => self.attachment(new, spec)?,
         };
-        self.open_task(task(new, template, self.at))
+        self.open_task(task(new, template, (self.wall, self.at)))
     }
 
     /// The template of a service at a version of its spec: the shared one, or a first one.
@@ -105,12 +105,16 @@ fn served(new: &CreateTask, service: ServiceId, by: TaskId) -> Result<(), Refusa
     invalid(format!("slot {slot} of service {service} is served by task {by}: decide again"))
 }
 
-fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp) -> Task {
+fn task(
+    new: &CreateTask,
+    template: Arc<Template>,
+    (at, applied_at): (Timestamp, Timestamp),
+) -> Task {
     let status = TaskStatus {
         state: TaskState::New,
         at,
         message: "created".to_owned(),
-        applied_at: at,
+        applied_at,
         ..TaskStatus::default()
     };
     Task {

@@ -67,7 +67,7 @@ impl Txn {
             return Ok(());
         }
         why.clone_into(&mut task.status.err);
-        (task.status.at, task.status.applied_at) = (self.at, self.at);
+        (task.status.at, task.status.applied_at) = (self.wall, self.at);
         self.rewrite(task, Writer::Planner)
     }
 
@@ -117,7 +117,7 @@ impl Txn {
             TaskState::Orphaned => return invalid(format!("the node of task {id} is not down")),
             _ => return invalid(format!("a manager cannot end a task as {state}")),
         }
-        let (at, applied_at) = (self.at, self.at);
+        let (at, applied_at) = (self.wall, self.at);
         let message = message.to_owned();
         task.status = TaskStatus { state, message, at, applied_at, ..task.status };
         self.rewrite(task, Writer::Planner)
@@ -176,6 +176,6 @@ impl Txn {
 
     fn status(&self, state: TaskState, message: &str) -> TaskStatus {
         let message = message.to_owned();
-        TaskStatus { state, at: self.at, message, applied_at: self.at, ..TaskStatus::default() }
+        TaskStatus { state, at: self.wall, message, applied_at: self.at, ..TaskStatus::default() }
     }
 }

@@ -35,7 +35,8 @@ impl World {
     pub(crate) fn entry(&mut self, groups: Vec<Arc<Group>>) -> Applied {
         self.index += 1;
         let at = Timestamp(self.at);
-        let entry = Entry { level: self.level, at, groups, check: None };
+        let entry =
+            Entry { level: self.level, at, groups, check: None, clock_ahead: Default::default() };
         self.state.apply(self.index, &entry).unwrap()
     }
 

@@ -94,7 +94,13 @@ fn oldest_requests_are_dropped_first_while_clock_is_stopped() {
     let mut wanted = before[1..].to_vec();
     wanted.push(RequestId::MIN);
     assert_eq!(requests(&world), wanted);
-    let entry = Entry { level: LEVEL, at: Timestamp(1), groups: vec![smallest], check: None };
+    let entry = Entry {
+        level: LEVEL,
+        at: Timestamp(1),
+        groups: vec![smallest],
+        check: None,
+        clock_ahead: Default::default(),
+    };
     copy.apply(world.index, &entry).unwrap();
     assert_eq!(copy.snapshot().hash(), world.view().hash());
     assert!(copy.snapshot().records().eq(world.view().records()));

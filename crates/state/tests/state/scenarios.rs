@@ -203,6 +203,7 @@ fn unknown_levels_old_entries_and_other_hashes_halt() {
     let entry = |level, hash| Entry {
         level,
         at: Timestamp(1),
+        clock_ahead: Default::default(),
         groups: vec![],
         check: Some(HashCheck { index: CHECK_EVERY, hash }),
     };

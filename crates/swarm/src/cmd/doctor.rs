@@ -3,11 +3,13 @@
 //! Checks all nodes and the ways between them. A worker checks only itself. Fails if there are faults.
 
 mod findings;
+mod schedules;
 
 use futures::{StreamExt, stream};
 use serde_json::json;
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
+use swarm_types::Timestamp;
 
 use crate::output::{Exit, Printer};
 use findings::{Facts, Finding, NodeFacts, findings};
@@ -93,8 +95,11 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     let volumes = client.cluster_volumes(Stale).await?.value;
-    let cluster_backup = client.cluster_as(Stale).await?.backup;
-    Ok(Facts { nodes, managers, cluster_backup, volumes })
+    let cluster = client.cluster_as(Stale).await?;
+    let services = client.services(Stale).await?.value.into_iter().map(|row| row.service).collect();
+    let schedules =
+        schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
+    Ok(Facts { nodes, managers, cluster_backup: cluster.backup, volumes, schedules })
 }
 
 #[cfg(test)]

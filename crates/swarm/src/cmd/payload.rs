@@ -266,7 +266,17 @@ async fn converged(
 ) -> anyhow::Result<()> {
     updated.iter().try_for_each(|service| out.line(&service.spec.annotations.name))?;
     for service in updated {
-        wait::converged(wait, service, client, out).await?;
+        let name = &service.spec.annotations.name;
+        if service.job.is_some() {
+            out.note(format_args!("job {name} gets the new version with its next run"));
+        } else if service.is_paused() {
+            out.warn(format_args!(
+                "the update of service {name} stays paused: its running tasks keep the old version; \
+                 run `swarm service rollback {name}`, or update the service again"
+            ));
+        } else {
+            wait::converged(wait, service, client, out).await?;
+        }
     }
     Ok(())
 }

@@ -1,7 +1,12 @@
-//! Flags for a job's schedule. The service's labels store it.
+//! Flags for a job's schedule and timeout. The service's labels store them.
 
-use swarm_types::schedule::{LABELS, OVERLAP_LABEL, SCHEDULE_LABEL, Schedule, TIME_ZONE_LABEL};
+use std::time::Duration;
+
+use swarm_types::schedule::{
+    LABELS, OVERLAP_LABEL, SCHEDULE_LABEL, Schedule, TIME_ZONE_LABEL, TIMEOUT_LABEL,
+};
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::text::{format_duration, parse_duration};
 
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 pub(crate) struct ScheduleFlags {
@@ -15,6 +20,9 @@ pub(crate) struct ScheduleFlags {
     /// skip]
     #[arg(long, value_name = "ACTION")]
     schedule_overlap: Option<String>,
+    /// Stop a run of the job after this time, including all attempts; 0 removes the limit
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    job_timeout: Option<Duration>,
 }
 
 impl ScheduleFlags {
@@ -26,6 +34,17 @@ impl ScheduleFlags {
     /// Applies the given flags.
     pub(crate) fn apply(self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         let labels = &mut spec.annotations.labels;
+        match self.job_timeout {
+            Some(Duration::ZERO) => _ = labels.remove(TIMEOUT_LABEL),
+            Some(timeout) => {
+                anyhow::ensure!(
+                    spec.mode.is_job(),
+                    "--job-timeout is only for jobs: use --mode replicated-job or global-job"
+                );
+                labels.insert(TIMEOUT_LABEL.to_owned(), format_duration(timeout));
+            }
+            None => {}
+        }
         let ends = self.schedule.as_ref().is_some_and(String::is_empty);
         anyhow::ensure!(
             !ends || labels.contains_key(SCHEDULE_LABEL),
@@ -59,6 +78,20 @@ mod tests {
     struct Line {
         #[command(flatten)]
         schedule: ScheduleFlags,
+    }
+
+    #[test]
+    fn timeout_is_set_and_removed_only_for_jobs() {
+        use swarm_types::spec::service::ServiceMode;
+        let apply = |spec: &mut ServiceSpec, timeout| {
+            let line = Line::try_parse_from(["x", "--job-timeout", timeout]).unwrap();
+            line.schedule.apply(spec).map(|()| spec.job_timeout()).map_err(|it| it.to_string())
+        };
+        let mut job = ServiceSpec { mode: ServiceMode::GlobalJob, ..ServiceSpec::default() };
+
+        assert_eq!(apply(&mut job, "90m"), Ok(Some(Duration::from_secs(5400))));
+        assert_eq!(apply(&mut job, "0"), Ok(None));
+        assert!(apply(&mut ServiceSpec::default(), "1m").unwrap_err().contains("only for jobs"));
     }
 
     #[test]

@@ -1,37 +1,53 @@
-//! Formats a job's schedule.
+//! Formats a job's schedule and the results of its runs.
 
 use swarm_types::schedule::{SCHEDULE_LABEL, Schedule};
+use swarm_types::text::format_duration;
 use swarm_types::{Service, Timestamp};
 
 use super::ago;
 
 /// Returns the job's next run in its time zone, or `None` without a schedule.
-pub(crate) fn next_run(service: &Service) -> Option<String> {
+pub(crate) fn next_run(service: &Service, now: Timestamp) -> Option<String> {
     let schedule = Schedule::of(&service.spec.annotations.labels).ok()??;
-    Some(schedule.local(schedule.next(service.job?.scheduled_until)?))
+    Some(schedule.local(schedule.next_run(&service.job?, now)?))
 }
 
-/// Returns the lines for `service inspect --pretty`. Empty without a schedule.
+/// Returns the result and time of the last run that has ended, such as `failed 2 hours ago (3 in a row)`.
+pub(crate) fn last_run(service: &Service, now: Timestamp) -> Option<String> {
+    let run = service.job?.last_run?;
+    let streak = (run.failures > 1).then(|| format!(" ({} in a row)", run.failures));
+    Some(format!(
+        "{} {}{}",
+        run.outcome.as_str(),
+        ago(run.ended_at, now),
+        streak.unwrap_or_default()
+    ))
+}
+
+/// Returns the lines for `service inspect --pretty`. Empty unless the service is a job.
 pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
+    let Some(job) = service.job else { return Vec::new() };
+    let mut lines = Vec::new();
+    let timeout = service.spec.job_timeout().map(format_duration);
+    lines.extend(timeout.map(|timeout| format!("Job Timeout:\t{timeout}")));
+    lines.extend(last_run(service, now).map(|last| format!("Last Run:\t{last}")));
+    let started = job.started_at().filter(|_| job.outcome().is_none());
+    lines.extend(started.map(|at| format!("Present Run:\tstarted {}", ago(at, now))));
     let labels = &service.spec.annotations.labels;
-    let (Ok(Some(schedule)), Some(job)) = (Schedule::of(labels), service.job) else {
-        return Vec::new();
-    };
+    let Ok(Some(schedule)) = Schedule::of(labels) else { return lines };
     let line = labels.get(SCHEDULE_LABEL).map_or("", String::as_str);
-    let mut lines = vec![format!("Schedule:\t{line}")];
-    lines.extend(next_run(service).map(|next| format!(" Next Run:\t{next}")));
-    if job.last_execution != Timestamp::default() {
-        lines.push(format!(" Last Run:\t{}", ago(job.last_execution, now)));
-    }
+    lines.push(format!("Schedule:\t{line}"));
+    lines.extend(next_run(service, now).map(|next| format!(" Next Run:\t{next}")));
     if job.queued {
         lines.push(" Waiting:\ta run, until the last one has ended".to_owned());
     }
     if job.skipped + job.missed > 0 {
+        let last = Some(job.last_missed).filter(|at| *at != Timestamp::default());
         lines.push(format!(
-            " Missed Runs:\t{} while the last one was running, {} without a leader; the last at {}",
+            " Missed Runs:\t{} while the last one was running, {} without a leader{}",
             job.skipped,
             job.missed,
-            schedule.local(job.last_missed)
+            last.map(|at| format!("; the last at {}", schedule.local(at))).unwrap_or_default()
         ));
     }
     lines
@@ -39,6 +55,7 @@ pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::object::job::{RunOutcome, RunResult};
     use swarm_types::object::service::JobStatus;
 
     use super::*;
@@ -55,14 +72,22 @@ mod tests {
             last_execution: fixture::at(3600),
             scheduled_until: fixture::at(3600),
             skipped: 2,
+            last_run: Some(RunResult {
+                iteration: 0,
+                outcome: RunOutcome::TimedOut,
+                ended_at: fixture::at(0),
+                failures: 2,
+                succeeded_at: Timestamp::default(),
+            }),
             last_missed: fixture::at(1800),
             ..JobStatus::default()
         });
 
         let expected = [
+            "Last Run:\ttimed out 3 hours ago (2 in a row)",
+            "Present Run:\tstarted 2 hours ago",
             "Schedule:\t0 3 * * *",
             " Next Run:\t1970-01-01 03:00 UTC",
-            " Last Run:\t2 hours ago",
             " Missed Runs:\t2 while the last one was running, 0 without a leader; the last at \
              1970-01-01 00:30 UTC",
         ];

@@ -1,10 +1,11 @@
 //! The table that `swarm service ls` prints.
 
 use swarm_client::ServiceRow;
+use swarm_types::Timestamp;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::text::{natural_cmp, short_id};
 
-use super::{familiar, ports};
+use super::{familiar, ports, schedule};
 use crate::output::{List, ListKind, Row};
 
 static KIND: ListKind = ListKind {
@@ -16,6 +17,8 @@ static KIND: ListKind = ListKind {
         ("Replicas", "REPLICAS"),
         ("Image", "IMAGE"),
         ("Ports", "PORTS"),
+        ("LastRun", "LAST RUN"),
+        ("NextRun", "NEXT RUN"),
     ],
     raw: &[
         ("id", "{{.ID}}"),
@@ -29,10 +32,17 @@ static KIND: ListKind = ListKind {
     config_key: "servicesFormat",
 };
 
+/// The table for a list with jobs.
+static WITH_JOBS: ListKind = ListKind {
+    table: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}\t{{.LastRun}}\t{{.NextRun}}",
+    ..KIND
+};
+
 /// Returns the rows, sorted by name.
 pub(crate) fn list(mut services: Vec<ServiceRow>) -> List {
     services.sort_by(|a, b| natural_cmp(name(a), name(b)));
-    List::new(&KIND, services.iter().map(row).collect())
+    let has_jobs = services.iter().any(|row| row.service.job.is_some());
+    List::new(if has_jobs { &WITH_JOBS } else { &KIND }, services.iter().map(row).collect())
 }
 
 fn row(row: &ServiceRow) -> Row {
@@ -45,6 +55,8 @@ fn row(row: &ServiceRow) -> Row {
         ("Replicas", replicas(row)),
         ("Image", familiar(image)),
         ("Ports", ports::of_service(&row.service.endpoint.ports)),
+        ("LastRun", schedule::last_run(&row.service, Timestamp::now()).unwrap_or_default()),
+        ("NextRun", schedule::next_run(&row.service, Timestamp::now()).unwrap_or_default()),
     ])
 }
 

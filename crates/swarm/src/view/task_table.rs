@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
-use swarm_types::{Node, NodeId, Task, Timestamp};
+use swarm_types::{Node, NodeId, Reason, Task, Timestamp};
 
 use super::{ago, capitalized, familiar, ports};
 use crate::output::{List, ListKind, Row};
@@ -24,6 +24,7 @@ static KIND: ListKind = ListKind {
         ("CurrentState", "CURRENT STATE"),
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
+        ("Run", "RUN"),
     ],
     raw: &[
         ("id", "{{.ID}}"),
@@ -37,6 +38,12 @@ static KIND: ListKind = ListKind {
     ],
     quiet: "{{.ID}}",
     config_key: "tasksFormat",
+};
+
+/// The table for a list that has only tasks of jobs.
+static OF_JOBS: ListKind = ListKind {
+    table: "{{.ID}}\t{{.Name}}\t{{.Run}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+    ..KIND
 };
 
 /// Options for the length of a table's cells.
@@ -80,14 +87,23 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
             ("Node", node.unwrap_or_default()),
             ("DesiredState", capitalized(task.desired.as_str())),
             ("CurrentState", current_state(task, now)),
-            ("Error", format_error(&task.status.err, width)),
+            ("Error", format_error(&error(task), width)),
             ("Ports", ports::of_task(&task.status.ports)),
+            ("Run", task.job_iteration.map(|run| run.to_string()).unwrap_or_default()),
         ]);
         let is_older = name == above;
         rows.push(if is_older { row.in_tables("Name", format!(r" \_ {name}")) } else { row });
         above = name;
     }
-    List::new(&KIND, rows)
+    let are_runs = !tasks.is_empty() && tasks.iter().all(|task| task.job_iteration.is_some());
+    List::new(if are_runs { &OF_JOBS } else { &KIND }, rows)
+}
+
+fn error(task: &Task) -> String {
+    match task.desired_reason {
+        Some(reason @ Reason::RunTimedOut) if task.status.err.is_empty() => reason.to_string(),
+        _ => task.status.err.clone(),
+    }
 }
 
 /// Returns the node's name, or else its host name.

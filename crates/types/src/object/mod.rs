@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod host_facts;
+pub mod job;
 pub mod network;
 pub mod node;
 pub mod secret;

@@ -180,6 +180,7 @@ impl Task {
     #[must_use]
     pub fn is_up_to_date(&self, service: &Service) -> bool {
         self.template.difference(service) != SpecDiff::More
+            || self.has_finished_before_rotation(service)
     }
 
     /// True if the task was assigned with the volume of that name.

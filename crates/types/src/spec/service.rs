@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Annotations;
 use super::task::TaskSpec;
-use crate::schedule::SCHEDULE_LABEL;
+use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
 
 /// Wanted state of a service. Defaults are filled in before it is stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,6 +31,12 @@ impl ServiceSpec {
     #[must_use]
     pub fn is_scheduled(&self) -> bool {
         self.mode.is_job() && self.annotations.labels.contains_key(SCHEDULE_LABEL)
+    }
+
+    /// The longest time of a run; `None` without a limit.
+    #[must_use]
+    pub fn job_timeout(&self) -> Option<Duration> {
+        crate::text::parse_duration(self.annotations.labels.get(TIMEOUT_LABEL)?).ok()
     }
 
     /// Takes over the number of replicas of `present`, an earlier spec of the service.

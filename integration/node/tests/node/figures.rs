@@ -55,6 +55,11 @@ fn manager_exports_prometheus_metrics() {
         &["sleep", "100000"],
     );
     let _ = node.running("web", 2);
+    // The metrics of jobs need a schedule and a run that has ended.
+    let job =
+        ["service", "create", "--name", "job", "--schedule", "0 0 29 2 *", "--network", "host"];
+    let _ = node.swarm(&[&job[..], &["busybox:test", "true"]].concat()).ok();
+    let _ = node.swarm(&["service", "run", "job"]).ok();
     // The metrics of backups need a volume and a repository.
     let folder = tempfile::tempdir().unwrap();
     let (repository, env_file) = (folder.path().to_str().unwrap(), folder.path().join("env"));
@@ -82,6 +87,7 @@ fn manager_exports_prometheus_metrics() {
             "swarm_dispatcher_assignments_total",
             "swarm_dispatcher_reports_total{outcome=\"committed\"}",
             "swarm_objects{kind=\"service\"}",
+            "swarm_job_last_success_timestamp_seconds{stack=\"\",service=\"job\"}",
             "swarm_tasks{state=\"running\"}",
         ])
     });

@@ -23,7 +23,14 @@ fn restart(node: &Node) {
 fn a_job_runs_to_completion_and_again_when_it_is_forced() {
     let node = Node::ready();
     let job = ["--name", "job", "--mode", "replicated-job", "--replicas", "3"];
-    let rest = ["--max-concurrent", "2", "--network", "host", "busybox:test", "echo", "done"];
+    let rest = ["--max-concurrent", "2", "--network", "host", "busybox:test", "cat", "/page"];
+    let job = [&job[..], &["--config", "page"]].concat();
+    let page = tempfile::NamedTempFile::new().unwrap();
+    let write_page = |verb: &str, text: &str| {
+        std::fs::write(&page, text).unwrap();
+        node.swarm(&["config", verb, "page", page.path().to_str().unwrap()])
+    };
+    let _ = write_page("create", "done\n").ok();
 
     let _ = node.swarm(&[&["service", "create"], &job[..], &rest].concat()).ok();
 
@@ -33,10 +40,14 @@ fn a_job_runs_to_completion_and_again_when_it_is_forced() {
     let logs = node.swarm(&["service", "logs", "--raw", "job"]);
     assert_eq!(logs.ok(), "done\ndone\ndone");
 
+    let rotated = write_page("rotate", "again\n");
+    assert!(rotated.ok() == "job" && rotated.stderr.contains("with its next run"), "{rotated}");
     let _ = node.swarm(&["service", "update", "--force", "job"]).ok();
 
     assert_eq!(replicas(&node), "replicated job: 0/2 (3/3 completed)");
     assert_eq!(node.history("job").len(), 6);
+    let logs = node.swarm(&["service", "logs", "--raw", "job"]);
+    assert_eq!(logs.ok().matches("again").count(), 3, "{logs}");
 }
 
 #[test]
@@ -50,6 +61,17 @@ fn a_job_that_fails_ends_the_command_with_its_reason() {
     assert_eq!(failed.code, Some(1), "{failed}");
     assert!(failed.stderr.contains("exit (3)") && failed.stderr.contains("why"), "{failed}");
     assert_eq!(node.history("job").len(), 2);
+
+    let hang = ["--job-timeout", "1s", "--stop-grace-period", "0s", "--args", "sleep 1000", "job"];
+    let late = node.swarm(&[&["service", "update"], &hang[..]].concat());
+
+    assert!(late.code == Some(1) && late.stderr.contains("the run timed out"), "{late}");
+    let listed = node.swarm(&["service", "ls"]);
+    assert!(listed.ok().contains("timed out") && listed.ok().contains("(2 in a row)"), "{listed}");
+    let runs = node.swarm(&["--format", "{{.Run}}", "service", "ps", "job"]);
+    assert_eq!(runs.ok(), "1\n0\n0");
+    let doctor = node.swarm(&["doctor"]);
+    assert!(doctor.stdout.contains("the last run of job job timed out"), "{doctor}");
 }
 
 #[test]
@@ -83,4 +105,14 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     assert_eq!(node.history("job").len(), 3);
     let output = node.swarm(&["service", "inspect", "--pretty", "job"]);
     assert!(output.ok().contains(" Next Run:") && !output.ok().contains("Missed"), "{output}");
+
+    // The clock is corrected. A schedule then follows the wall clock, and not the cluster's.
+    node.set_clock(Duration::ZERO);
+    let in_two_hours = format!("0 {} * * *", (hours + 2) % 24);
+    let _ = node.swarm(&["service", "update", "--schedule", &in_two_hours, "job"]).ok();
+    let doctor = node.swarm(&["doctor"]);
+    assert!(doctor.stdout.contains("the cluster's clock is 1"), "{doctor}");
+    node.set_clock(Duration::from_secs(2 * 3600));
+    let _ = node.swarm(&["service", "update", "--label-add", "a=c", "job"]).ok();
+    let _ = node.history_when("the run has started at its time", "job", |rows| rows.len() == 4);
 }

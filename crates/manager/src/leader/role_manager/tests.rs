@@ -161,8 +161,13 @@ fn world(nodes: &[Node]) -> State {
 }
 
 fn write(state: &mut State, index: u64, group: Group) {
-    let entry =
-        Entry { level: LEVEL, at: Timestamp::now(), groups: vec![group.into()], check: None };
+    let entry = Entry {
+        level: LEVEL,
+        at: Timestamp::now(),
+        groups: vec![group.into()],
+        check: None,
+        clock_ahead: Default::default(),
+    };
     let applied = state.apply(index, &entry).unwrap();
     assert!(applied.results.iter().all(Result::is_ok), "{:?}", applied.results);
 }

@@ -6,7 +6,13 @@ use super::{Choices, Draw, cases, fields};
 
 impl Draw for Entry {
     fn draw(from: &mut Choices) -> Self {
-        Self { level: LEVEL, at: from.draw(), check: from.draw(), groups: from.draw() }
+        Self {
+            level: LEVEL,
+            at: from.draw(),
+            clock_ahead: from.draw(),
+            check: from.draw(),
+            groups: from.draw(),
+        }
     }
 }
 
@@ -88,6 +94,7 @@ cases! {
         |from| Change::RemoveService(from.draw()),
         |from| Change::SetUpdateStatus(from.draw(), from.draw()),
         |from| Change::SetJobStatus(from.draw(), from.draw()),
+        |from| Change::UseVersion(from.draw(), from.draw()),
         |from| Change::SetEndpoint(from.draw(), from.draw()),
         |from| Change::CreateTask(from.draw()),
         |from| Change::AssignTask(from.draw()),

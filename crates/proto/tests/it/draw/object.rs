@@ -2,6 +2,7 @@
 
 use swarm_types::object::cluster::*;
 use swarm_types::object::host_facts::HostFacts;
+use swarm_types::object::job::*;
 use swarm_types::object::node::*;
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
@@ -47,8 +48,11 @@ fields! {
     VirtualIp { network, address }
     UpdateStatus { state, started_at, completed_at, unplaced_tasks, message }
     JobStatus {
-        iteration, last_execution, scheduled_until, queued, skipped, missed, last_missed, completions
+        iteration, last_execution, scheduled_until, queued, skipped, missed, last_missed, completions,
+        clock_ahead, last_run, gaps
     }
+    RunResult { iteration, outcome, ended_at, failures, succeeded_at }
+    Gap { after, until }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move
@@ -96,7 +100,13 @@ cases! {
         |_| Reason::Paused, |_| Reason::Update, |_| Reason::NotReplaced, |_| Reason::MayStart,
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
+        |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
+    RunOutcome [
+        |_| RunOutcome::Succeeded, |_| RunOutcome::Failed, |_| RunOutcome::TimedOut,
+        |_| RunOutcome::Replaced,
+    ]
+    Gaps [|_| Gaps::default(), |from| Gaps::before(from.draw()).with(from.draw())]
     OperationKind [
         |_| OperationKind::Move, |_| OperationKind::Backup, |_| OperationKind::Check,
         |_| OperationKind::Restore, |_| OperationKind::RestoreAs, |_| OperationKind::Import,

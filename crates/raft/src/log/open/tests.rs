@@ -31,7 +31,8 @@ fn write_beyond(dir: &Path, level: u32) -> u64 {
     let last = manifest.get().last.unwrap();
     let log_id = LogId::new(last.id.leader_id, last.id.index + 1);
     let groups = vec![create("beyond", &LARGE)];
-    let entry = Entry { level, at: Timestamp::now(), groups, check: None };
+    let entry =
+        Entry { level, at: Timestamp::now(), groups, check: None, clock_ahead: Default::default() };
     let entry = LogEntry { log_id, payload: EntryPayload::Normal(Arc::new(entry)) };
     let mut puts = Vec::new();
     tree.put_entry(&mut puts, &entry, &last.tag.unwrap());

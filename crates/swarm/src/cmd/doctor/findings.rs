@@ -24,6 +24,7 @@ pub(super) struct Facts {
     pub(super) cluster_backup: Option<swarm_client::ClusterBackupView>,
     pub(super) managers: Managers,
     pub(super) volumes: Vec<ClusterVolume>,
+    pub(super) schedules: super::schedules::Facts,
 }
 
 /// What is known about a node.
@@ -69,6 +70,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     found.extend(facts.volumes.iter().filter_map(|volume| of_volume(volume, facts)));
     found.extend(facts.volumes.iter().flat_map(volume_faults));
     found.extend(without_backup(&facts.volumes));
+    found.extend(super::schedules::findings(&facts.schedules));
     let mut found = merged(found);
     found.sort_by_key(|finding| !finding.is_fault);
     found

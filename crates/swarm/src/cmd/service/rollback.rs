@@ -36,5 +36,11 @@ pub(super) async fn back(
         out.warn(warning);
     }
     out.line(name)?;
+    if changed.service.job.is_some() {
+        out.note(format_args!(
+            "a rollback starts no run; to start one: `swarm service run {name}`"
+        ));
+        return Ok(());
+    }
     wait::converged(wait, &changed.service, client, out).await
 }

@@ -55,7 +55,7 @@ pub(crate) async fn converged(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    match schedule::next_run(service) {
+    match schedule::next_run(service, swarm_types::Timestamp::now()) {
         Some(next) if !wait.detach => out.note(format_args!("next run: {next}")),
         None if !service.waits_for_schedule() => until_done(wait, service, client, out).await?,
         _ => {}

@@ -8,7 +8,7 @@ use super::form::{bad_dns_name, bad_label, quote_value, too_long, twice};
 use crate::Timestamp;
 use crate::defaults;
 use crate::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use crate::schedule::{SCHEDULE_LABEL, Schedule};
+use crate::schedule::{SCHEDULE_LABEL, Schedule, TIMEOUT_LABEL};
 use crate::spec::service::{
     Dependency, EndpointMode, FailureAction, PortConfig, PublishMode, ServiceMode, ServiceSpec,
     UpdateConfig,
@@ -109,6 +109,31 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         breaks: |spec| {
             let label = (SCHEDULE_LABEL.to_owned(), "0 3 * * *".to_owned());
             spec.annotations.labels.extend([label]);
+        },
+    },
+    Rule {
+        id: "job-timeout-label",
+        field: "Labels",
+        says: "label swarm.job.timeout must be a duration above zero, such as 30m",
+        found: |spec| {
+            let timeout = spec.annotations.labels.get(TIMEOUT_LABEL)?;
+            spec.job_timeout().is_none_or(|it| it.is_zero()).then(|| quote_value(timeout))
+        },
+        breaks: |spec| {
+            (spec.mode, spec.update, spec.rollback) = (ServiceMode::GlobalJob, None, None);
+            spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "0s".to_owned());
+        },
+    },
+    Rule {
+        id: "job-timeout-mode",
+        field: "Mode",
+        says: "a service with a job timeout must have the mode replicated-job or global-job",
+        found: |spec| {
+            let timeout = spec.annotations.labels.get(TIMEOUT_LABEL);
+            timeout.filter(|_| !spec.mode.is_job()).map(|timeout| quote_value(timeout))
+        },
+        breaks: |spec| {
+            spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "30m".to_owned());
         },
     },
     Rule {

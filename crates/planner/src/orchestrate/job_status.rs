@@ -1,0 +1,119 @@
+//! Writes the status of a job: the result of each run, its timeout, and the start of scheduled runs.
+//!
+//! The result is stored because the tasks of a run are soon deleted as history.
+
+use std::time::Duration;
+
+use swarm_types::object::job::{RunOutcome, RunResult};
+use swarm_types::object::service::JobStatus;
+use swarm_types::schedule::Schedule;
+use swarm_types::{Change, ObjectId, Reason, Service, Timestamp};
+
+use super::scheduled_runs;
+use crate::plan_builder::{PlanBuilder, decided_service};
+
+/// Level of the cluster from which managers know the results of runs.
+const RESULTS: u32 = 2;
+
+/// The present run, as its tasks show it.
+#[derive(Clone, Copy)]
+pub(super) struct Run {
+    /// True if no task runs on a node that is up, and no slot needs its first task.
+    pub(super) is_idle: bool,
+    /// The result; `None` while tasks may still complete.
+    pub(super) outcome: Option<RunOutcome>,
+    /// Creation of the oldest task in the slots that are still running.
+    pub(super) running_since: Option<Timestamp>,
+}
+
+/// What to do with the tasks of a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Nothing: the status has just changed, or no run was due yet.
+    Wait,
+    /// Stop them, because the run has timed out.
+    Stop,
+    /// Continue the run.
+    Continue,
+}
+
+/// Updates the status of the job.
+pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run) -> Next {
+    let Some(job) = service.job else { return Next::Continue };
+    let wall = builder.now.before(builder.clock_ahead);
+    let has_run = job.started_at().is_some();
+    let records = has_run && builder.view.cluster().is_none_or(|it| it.level >= RESULTS);
+    let (mut next, mut reason) = (job, Reason::RunEnded);
+    if records && let Some(outcome) = outcome(builder, service, &job, run) {
+        record(&mut next, outcome, wall);
+    }
+    // The labels were validated when they were stored.
+    if let Ok(Some(schedule)) = Schedule::of(&service.spec.annotations.labels) {
+        let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
+        if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
+            if records && next.outcome().is_none() {
+                let outcome = if is_over { RunOutcome::Failed } else { RunOutcome::Replaced };
+                record(&mut next, outcome, wall);
+            }
+            next.iteration = next.iteration.saturating_add(1);
+            (next.last_execution, next.clock_ahead) = (builder.now, builder.clock_ahead);
+            (next.completions, reason) = (0, Reason::RunDue);
+        }
+        if let Some(at) = schedule.next_run(&next, wall) {
+            builder.wake(service.id, builder.now.after(cluster_time(builder, at.since(wall))));
+        }
+    }
+    if next != job {
+        let (about, change) =
+            (ObjectId::Service(service.id), Change::SetJobStatus(service.id, next));
+        builder.decide(reason, about, decided_service(service).into(), vec![change]);
+        return Next::Wait;
+    }
+    match job.outcome() {
+        _ if !has_run => Next::Wait,
+        Some(RunOutcome::TimedOut) => Next::Stop,
+        _ => Next::Continue,
+    }
+}
+
+/// How much the cluster's clock advances in that time. It runs 10 % slower while it is ahead.
+fn cluster_time(builder: &PlanBuilder<'_>, time: Duration) -> Duration {
+    time - (time / 10).min(builder.clock_ahead)
+}
+
+/// The result to record now. A result can only get worse, when a global job runs on a node that came later.
+fn outcome(
+    builder: &mut PlanBuilder<'_>,
+    service: &Service,
+    job: &JobStatus,
+    run: Run,
+) -> Option<RunOutcome> {
+    let started = match (job.outcome(), run.outcome) {
+        (Some(RunOutcome::TimedOut), _) => return None,
+        (None, Some(outcome))
+        | (Some(RunOutcome::Succeeded), Some(outcome @ RunOutcome::Failed)) => {
+            return Some(outcome);
+        }
+        (Some(_), Some(_)) => return None,
+        (None, None) => job.last_execution,
+        (Some(_), None) => run.running_since?,
+    };
+    let deadline = started.after(service.spec.job_timeout()?);
+    if deadline > builder.now {
+        builder.wake(service.id, deadline);
+        return None;
+    }
+    Some(RunOutcome::TimedOut)
+}
+
+fn record(job: &mut JobStatus, outcome: RunOutcome, wall: Timestamp) {
+    let (failures, succeeded_at) =
+        job.last_run.map(|last| (last.failures, last.succeeded_at)).unwrap_or_default();
+    let (failures, succeeded_at) = match (outcome, job.outcome()) {
+        (RunOutcome::Succeeded, _) => (0, wall),
+        (_, None | Some(RunOutcome::Succeeded)) => (failures + 1, succeeded_at),
+        (_, Some(_)) => (failures, succeeded_at),
+    };
+    let iteration = job.iteration;
+    job.last_run = Some(RunResult { iteration, outcome, ended_at: wall, failures, succeeded_at });
+}
