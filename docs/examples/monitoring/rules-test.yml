@@ -56,6 +56,21 @@ tests:
         eval_time: 2m
         exp_samples: [{value: 1}]
 
+  - name: a job that fails and then succeeds, and one that hangs
+    interval: 1m
+    input_series:
+      - series: swarm_job_failed_runs{instance="m1",stack="",service="backup"}
+        values: 1x4 0x5
+      - series: swarm_job_skipped_runs_total{instance="m1",stack="",service="import"}
+        values: 2x5 3x4
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~"Job.*"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="JobFailed"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertname=~"Job.*"})
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="JobSkipsRuns"}', value: 1}]
+
   - name: a task that fails again and again, in the end for lack of memory
     interval: 1m
     input_series:

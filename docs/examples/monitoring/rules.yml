@@ -41,6 +41,21 @@ groups:
           summary: Task {{ $labels.task }} ran out of memory
           description: Raise the memory limit of service {{ $labels.service }}, or find the leak.
 
+  - name: jobs
+    rules:
+      - alert: JobFailed
+        expr: max by (stack, service) (swarm_job_failed_runs) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The last run of job {{ $labels.service }} has failed
+          description: '`swarm service ps {{ $labels.service }}` shows why.'
+      - alert: JobSkipsRuns
+        expr: max by (stack, service) (increase(swarm_job_skipped_runs_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Job {{ $labels.service }} skips runs because the previous run has not ended
+          description: Limit its runs with `swarm service update --job-timeout`.
+
   - name: volumes
     rules:
       - alert: VolumeBackupFailed
