@@ -19,6 +19,7 @@ pub mod object;
 mod principal;
 mod reason;
 mod record;
+mod rotation;
 pub mod schedule;
 mod sensitive;
 pub mod signal;

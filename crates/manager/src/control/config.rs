@@ -11,7 +11,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::versions::name_of;
+use super::versions::{name_of, use_version};
 use super::{Control, invalid, object_id};
 
 impl Control {
@@ -109,7 +109,11 @@ impl Control {
             let config = Config { id, meta: Meta::default(), spec };
             Change::CreateConfig(Box::new(config))
         };
-        let next = self.rotate(request, rotation, create, rotate.dry_run).await?;
+        let follow = |id| match rotate.update_services {
+            true => use_version(&snapshot, name, ObjectId::Config(id)),
+            false => Vec::new(),
+        };
+        let next = self.rotate(request, rotation, create, follow, rotate.dry_run).await?;
         let config = next.map(|id| stored(&self.core.raft.snapshot(), id)).transpose()?;
         Ok(v1::RotateConfigResponse { config })
     }

@@ -15,7 +15,9 @@ use swarm_types::{Change, IdSource, Service, Timestamp};
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
-use super::{DeployError, DeployPlan, DeploymentOrigin, jobs, newest, services_of};
+use super::{
+    DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, newest, services_of,
+};
 use crate::orchestrate::is_meant_to_end;
 use crate::rollback_target::update_service;
 
@@ -127,12 +129,17 @@ impl<'a> Candidate<'a> {
     }
 
     /// Whether the deploy replaces tasks that the restart policy has given up: all of them for
-    /// `swarm up`, and else the failed ones of a service that the deployment waits for.
+    /// `swarm up`, and else the failed ones of a service that the deployment waits for. New data in a
+    /// secret or config also orders a run, which a rotation alone does not.
     fn runs_again(&self, view: &Snapshot, present: &Service, options: &DeployOptions) -> bool {
-        let is_awaited = self.action != DeployAction::Keep;
-        (options.run_ended || is_awaited)
-            && !present.waits_for_schedule()
-            && Health::of(view, present).exhausted().any(|it| options.run_ended || it.has_failed())
+        if present.waits_for_schedule() || !options.run_ended && self.action == DeployAction::Keep {
+            return false;
+        }
+        let health = Health::of(view, present);
+        let has_new_data =
+            is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
+        health.has_timed_out()
+            || health.exhausted().any(|it| options.run_ended || has_new_data || it.has_failed())
     }
 
     /// Writes the spec, and resumes a paused update.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::FailureReason;
+use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::ServiceMode;
@@ -127,10 +128,19 @@ impl<'v> Health<'v> {
         last.filter(is_final).filter(|task| !task.wanted() || !task.has_failed())
     }
 
+    /// Whether the present run of a job was stopped at its time limit.
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut)
+    }
+
     /// Judges the service. `failed_tasks` is the number of its failed tasks since `since`.
     pub(super) fn verdict(&self, failed_tasks: u64, since: Timestamp, now: Timestamp) -> Verdict {
         if self.service.waits_for_schedule() {
             return Verdict::Healthy;
+        }
+        if self.has_timed_out() {
+            let message = "the run timed out; fix the job, or raise its swarm.job.timeout";
+            return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
         }
         let stable_at = self.stable_at_all();
         // A running update judges its failed tasks itself, but it would repeat a migration forever.

@@ -81,7 +81,7 @@ pub(super) fn service(
 /// The nodes that should have a task of a global service now. `None` if no node satisfies its
 /// requirements, not even one that is down or paused.
 pub(crate) fn slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeId>> {
-    let desired = DesiredService::of(service, &[]);
+    let desired = DesiredService::of(view, service, &[]);
     let with = |wanted: Eligibility| {
         let desired = &desired;
         view.nodes().filter(move |node| standing(desired, Some(node)) == wanted)
@@ -93,10 +93,10 @@ pub(crate) fn slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeI
 
 pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
-    let platforms = &desired.service.spec.task.placement.platforms;
+    let platforms = &desired.template.spec.placement.platforms;
     let suits = desired.constraints.met_by(node)
         && filter::platform(platforms, &node.description.platform)
-        && filter::forbidden(&desired.service.spec.task, node).is_none();
+        && filter::forbidden(&desired.template.spec, node).is_none();
     let is_down = node.status.state == NodeState::Down;
     match node.spec.availability {
         Availability::Active | Availability::Pause if is_down => Eligibility::Paused,

@@ -4,6 +4,7 @@
 pub mod cluster;
 pub mod deployment;
 pub mod host_facts;
+pub mod job;
 pub mod network;
 pub mod node;
 pub mod secret;

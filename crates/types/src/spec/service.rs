@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Annotations;
 use super::task::{TaskRuntime, TaskSpec};
 use crate::image::ImageRef;
-use crate::schedule::SCHEDULE_LABEL;
+use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
 
 /// Wanted state of a service. Defaults are filled in before it is stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -59,6 +59,12 @@ impl ServiceSpec {
         {
             new.pull.clone_from(&old.pull);
         }
+    }
+
+    /// The longest time of a run; `None` without a limit.
+    #[must_use]
+    pub fn job_timeout(&self) -> Option<Duration> {
+        crate::text::parse_duration(self.annotations.labels.get(TIMEOUT_LABEL)?).ok()
     }
 
     /// Takes over the number of replicas of `present`, an earlier spec of the service.

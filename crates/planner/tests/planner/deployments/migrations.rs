@@ -8,7 +8,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::stack::DeployOptions;
 use swarm_types::spec::task::RestartCondition;
 
-use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration};
+use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration, with_secret};
 
 #[test]
 fn no_rollback_runs_the_old_migration() {
@@ -25,6 +25,24 @@ fn no_rollback_runs_the_old_migration() {
         rig.pass(30);
         assert_eq!(rig.running(), ["app:1", "app:1"], "{mode:?}");
         assert_eq!(rig.started("m:"), ["m:1-ends", "m:2-ends"], "{mode:?}");
+    }
+}
+
+#[test]
+fn new_secret_orders_a_migration_by_a_deploy_but_not_by_a_rotation() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        let with = |data| with_secret(with_migration(mode, "m:ends", "app:1"), data);
+        rig.deploy(&with("one"));
+        rig.rotate("two");
+        rig.pass(60);
+        assert_eq!((rig.deploy(&with("two")), rig.started("m:").len()), (Completed, 1), "{mode:?}");
+
+        assert_eq!(
+            (rig.deploy(&with("three")), rig.started("m:").len()),
+            (Completed, 2),
+            "{mode:?}"
+        );
     }
 }
 

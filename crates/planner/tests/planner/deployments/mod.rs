@@ -239,7 +239,7 @@ impl Rig {
             ..(**old).clone()
         })));
         for service in self.world.view().services() {
-            self.world.update(service.id, |spec| container(spec).secrets[0].id = id);
+            self.world.change(Change::UseVersion(service.id, swarm_types::ObjectId::Secret(id)));
         }
     }
 }
