@@ -24,13 +24,6 @@ pub(crate) trait Payload: Sized + Send {
     fn id(&self) -> Self::Id;
     fn annotations(&self) -> &Annotations;
     fn all(client: &Client) -> impl Future<Output = Result<Vec<Self>, ClientError>> + Send;
-    /// As [`Client::rotate_secret`].
-    fn rotate(
-        &self,
-        client: &Client,
-        spec: Option<&Self::Spec>,
-        dry_run: bool,
-    ) -> impl Future<Output = Result<Option<Self>, ClientError>> + Send;
     /// Rotates, and gives the new version to all services in the same write.
     fn roll_out(
         &self,
@@ -56,14 +49,6 @@ macro_rules! payload {
             }
             async fn all(client: &Client) -> Result<Vec<Self>, ClientError> {
                 Ok(client.$all(Consistency::Linearizable).await?.value)
-            }
-            async fn rotate(
-                &self,
-                client: &Client,
-                spec: Option<&$spec>,
-                dry_run: bool,
-            ) -> Result<Option<Self>, ClientError> {
-                client.$rotate(self.id, spec, dry_run).await
             }
             async fn roll_out(&self, client: &Client, spec: &$spec) -> Result<(), ClientError> {
                 let request = v1::$request {
