@@ -25,8 +25,8 @@ const PACKET: Duration = Duration::from_millis(50);
 const HEADERS: usize = 28;
 /// Size of a small request.
 const SMALL: usize = 56;
-const ECHO_REQUEST: u8 = 8;
-const ECHO_REPLY: u8 = 0;
+pub(crate) const ECHO_REQUEST: u8 = 8;
+pub(crate) const ECHO_REPLY: u8 = 0;
 
 /// The way to another node through one UDP port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

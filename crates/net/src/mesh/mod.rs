@@ -36,6 +36,8 @@ use crate::netlink::route::Mac;
 
 pub use balancer::Balancer;
 pub(crate) use ingress::{move_datagrams, remove, sync, sync_host};
+#[cfg(test)]
+pub(crate) use rules::beside_ipvs;
 pub(crate) use rules::sample;
 pub(crate) use task::{sync_routes, table as task_table};
 pub(crate) use task_side::{GatewayLink, TaskSide};

@@ -15,6 +15,7 @@ use crate::netlink::Socket;
 use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
+use crate::paths::{ECHO_REPLY, ECHO_REQUEST};
 use crate::ruleset::LOOPBACK;
 
 const TABLE: &str = "swarm-mesh";
@@ -193,19 +194,17 @@ fn distribute(
 
 /// In the ingress namespace with IPVS. No rule may need conntrack, which would double the work for
 /// each packet. Tasks must not reach each other or the host through this namespace.
-fn beside_ipvs(outer: &str, inner: &str) -> Table {
+pub(crate) fn beside_ipvs(outer: &str, inner: &str) -> Table {
     let from = |link: &str| Expr::From(link.to_owned());
     // IPVS has translated the source of replies before this chain.
     let reply = vec![from(inner), Expr::Ipv4, Expr::NotSource(INNER.into()), Expr::Drop];
     let forward = vec![Rule(reply), Rule(vec![from(outer), Expr::Ipv4, Expr::Drop])];
+    // Nodes test the paths between them with echo requests to this namespace. Other ICMP messages
+    // stay out, because IPVS would forward errors to the clients.
+    let echo = |kind| Rule(vec![from(inner), Expr::Ipv4, Expr::Icmp(kind), Expr::Accept]);
+    let input = vec![echo(ECHO_REQUEST), echo(ECHO_REPLY), Rule(vec![from(inner), Expr::Drop])];
     let chains = vec![
-        RuleChain::base(
-            "input",
-            "filter",
-            Hook::Input,
-            0,
-            vec![Rule(vec![from(inner), Expr::Drop])],
-        ),
+        RuleChain::base("input", "filter", Hook::Input, 0, input),
         RuleChain::base(BESIDE_IPVS, "filter", Hook::Forward, 200, forward),
     ];
     Table { family: Family::Inet, name: TABLE, chains }

@@ -12,6 +12,7 @@ mod host_facts;
 mod mesh;
 mod mesh_ipv6;
 mod overlay;
+mod paths;
 mod publish;
 mod repair;
 mod services;

@@ -31,6 +31,8 @@ pub(crate) enum Expr {
     /// Matches IPv6 packets to any address but `::1`.
     NotToIpv6Loopback,
     Udp,
+    /// Matches ICMP messages of this type. Only for IPv4.
+    Icmp(u8),
     /// Matches packets that came in through this link.
     From(String),
     /// Matches packets that came in through any other link.
@@ -208,6 +210,10 @@ impl Expr {
                 compare(payload(list, 1, 24, 16, 0), 1, &Ipv6Addr::LOCALHOST.octets())
             }
             Self::Udp => equal(meta(list, L4PROTO, 0), &[17]),
+            Self::Icmp(kind) => {
+                let icmp = equal(meta(list, L4PROTO, 0), &[1]);
+                equal(payload(icmp, 2, 0, 1, 0), &[*kind])
+            }
             Self::From(name) => equal(meta(list, 6, 0), &padded(name)),
             Self::NotFrom(name) => compare(meta(list, 6, 0), 1, &padded(name)),
             Self::To(name) => equal(meta(list, 7, 0), &padded(name)),
