@@ -130,7 +130,7 @@ fn within(inside: &mut Inside, link: &str, op: &Op) -> io::Result<()> {
 /// packet may be lost and sent again.
 pub(crate) fn await_port(route: &mut RouteSocket, name: &str) -> io::Result<()> {
     let start = Instant::now();
-    while !route::link(route, name)?.is_some_and(|link| link.forwarding) {
+    while !is_ready(route, name)? {
         if start.elapsed() > PORT_TIMEOUT {
             warn!(link = name, "the bridge does not pass frames of this port yet");
             break;
@@ -138,6 +138,15 @@ pub(crate) fn await_port(route: &mut RouteSocket, name: &str) -> io::Result<()> 
         std::thread::sleep(PAUSE);
     }
     Ok(())
+}
+
+/// With its first forwarding port a bridge gets its carrier. The kernel then starts the bridge's own
+/// queue in a second step of the work queue, and drops routed packets until that step.
+fn is_ready(route: &mut RouteSocket, port: &str) -> io::Result<bool> {
+    match route::link(route, port)? {
+        Some(port) if port.forwarding => route::is_running(route, port.master),
+        _ => Ok(false),
+    }
 }
 
 fn inside(kernel: &mut Kernel) -> io::Result<&mut Inside> {

@@ -279,6 +279,17 @@ pub(crate) fn link(route: &mut RouteSocket, name: &str) -> io::Result<Option<Lin
     }
 }
 
+/// Whether the link with this index is operational. Until then the kernel drops every packet that
+/// this host sends through it.
+pub(crate) fn is_running(route: &mut RouteSocket, index: u32) -> io::Result<bool> {
+    let link = LinkUnspec::new_with_index(index).append_extra_attribute(plain()).build();
+    let answers = route.ask(&question(RouteNetlinkMessage::GetLink(link), 0))?;
+    Ok(answers.iter().any(|answer| match answer {
+        RouteNetlinkMessage::NewLink(link) => link.header.flags.contains(LinkFlags::Running),
+        _ => false,
+    }))
+}
+
 /// Excludes the statistics of links, which are expensive and not used.
 fn plain() -> LinkAttribute {
     LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])
