@@ -126,7 +126,7 @@ pub struct NetworkService {
     pub virtual_ip: Option<Ipv4Addr>,
     /// Additional names of the service.
     pub aliases: Vec<String>,
-    /// Its stack; empty without one.
+    /// The stack whose tasks resolve the aliases; empty if all tasks do.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stack: String,
 }

@@ -20,6 +20,9 @@ pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub const SHUTDOWN_DELAY_LABEL: &str = "swarm.shutdown-delay";
 /// Service label that sets the time after which a disconnected node stops the task.
 pub const STOP_AFTER_DISCONNECT_LABEL: &str = "swarm.stop-after-disconnect";
+/// Label of a service. With the value `true`, tasks of other stacks resolve its short name and its
+/// aliases too.
+pub const SHARED_NAMES_LABEL: &str = "swarm.dns.shared";
 /// Label of a service or container. Its only value, [`API_READ`], makes mounts of the Docker API's
 /// socket answer only reads.
 pub const API_LABEL: &str = "swarm.api";

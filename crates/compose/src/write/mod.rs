@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_yaml::Value;
 use swarm_types::NetworkId;
-use swarm_types::defaults::NETWORK_DRIVER;
+use swarm_types::defaults::{NETWORK_DRIVER, SHARED_NAMES_LABEL};
 use swarm_types::object::volume::GROUP_LABEL;
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, FileTarget, SecretSpec};
@@ -90,6 +90,8 @@ fn adopt(service: &mut ServiceSpec, stack: &str) {
     for network in &mut service.task.networks {
         if matches!(network.target, NetworkTarget::Network(_)) {
             network.aliases.push(key.clone());
+            // Other stacks have resolved the name so far.
+            service.annotations.labels.insert(SHARED_NAMES_LABEL.to_owned(), "true".to_owned());
         }
     }
     if let TaskRuntime::Container(container) = &mut service.task.runtime {

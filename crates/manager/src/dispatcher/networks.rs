@@ -467,7 +467,11 @@ fn network_service(id: NetworkId, service: &Service) -> Option<v1::NetworkServic
         name: service.spec.annotations.name.clone(),
         virtual_ip: vip.map(|vip| vip.address.ip().to_string()).unwrap_or_default(),
         aliases: attachment.aliases.clone(),
-        stack: service.spec.annotations.stack().to_owned(),
+        stack: match service.spec.annotations.labels.get(swarm_types::defaults::SHARED_NAMES_LABEL)
+        {
+            Some(is_shared) if is_shared == "true" => String::new(),
+            _ => service.spec.annotations.stack().to_owned(),
+        },
     })
 }
 

@@ -12,7 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::answer::{Reply, Transport, reply, server_failure};
-use super::zone::Zone;
+use super::zone::{Found, Zone, by_name};
 use crate::cluster::{ClusterNetwork, DataPath, Endpoint, NetworkService};
 
 /// Network `10.0.NUMBER.0/24` without endpoints.
@@ -286,6 +286,31 @@ fn a_name_means_the_service_of_the_callers_own_stack_first() {
     ] {
         let found = ask_for(task, &networks, name, RecordType::A);
         assert_eq!(found, answer(addresses), "{task} asks for {name}");
+    }
+}
+
+/// The stack `one` has lost its own `db`, and shares a network with the stack `two`.
+#[test]
+fn short_names_of_another_stack_do_not_resolve() {
+    let mut shared = network("shared", 1);
+    add_service(&mut shared, "two_db", Some([10, 0, 1, 3]), &["db", "database"]);
+    "two".clone_into(&mut shared.services.get_mut("id-two_db").unwrap().stack);
+    for (service, stack, last) in [("one_app", "one", 12), ("two_db", "two", 13), ("lone", "", 14)]
+    {
+        add_task(&mut shared, service, [10, 0, 1, last], true);
+        let endpoint = shared.endpoints.get_mut(&[10, 0, 1, last].into()).unwrap();
+        stack.clone_into(&mut endpoint.stack);
+        endpoint.names.push(format!("host{last}"));
+    }
+    let zones = [Rc::new(Zone::new(&shared))];
+    let resolves = |task, name| by_name(&zones, task, name) != Found::Unknown;
+
+    for name in ["db", "database", "db.shared", "tasks.db", "tasks.database.shared", "host13"] {
+        let found = ["task-12", "task-13", "task-14"].map(|task| resolves(task, name));
+        assert_eq!(found, [false, true, true], "{name}");
+    }
+    for name in ["two_db", "two_db.shared", "tasks.two_db", "two_db.13", "host14"] {
+        assert!(resolves("task-12", name), "{name}");
     }
 }
 

@@ -6,9 +6,12 @@ use std::rc::Rc;
 
 use ipnetwork::Ipv4Network;
 
-use crate::cluster::{ClusterNetwork, Endpoint, NetworkService};
+use crate::cluster::{ClusterNetwork, Endpoint};
 
 const LOCALHOST: &str = "localhost";
+/// Stands in for the stack of names that every task resolves: full names of services and tasks, and
+/// all names that belong to no stack.
+const SHARED: &str = "";
 
 /// Addresses of each name, by the stack of their service. Stacks from the same file use the same
 /// names. A known name can have no addresses at the moment.
@@ -70,9 +73,9 @@ impl Zone {
                 (Some(address), _) => vec![address],
                 (None, serving) => serving.unwrap_or_else(|| running.clone()),
             };
-            for name in names_of(service) {
-                add(&mut self.services, format!("tasks.{name}"), &service.stack, &running);
-                add(&mut self.services, name, &service.stack, &own);
+            for (name, stack) in scoped([&service.name], &service.aliases, &service.stack) {
+                add(&mut self.services, format!("tasks.{name}"), stack, &running);
+                add(&mut self.services, name, stack, &own);
             }
             if let Some(address) = service.virtual_ip {
                 self.names.insert(address, format!("{}.{}", service.name, network.name));
@@ -83,9 +86,8 @@ impl Zone {
     fn add_endpoints(&mut self, network: &ClusterNetwork) {
         for (address, endpoint) in &network.endpoints {
             let addresses = if endpoint.is_named() { &[*address][..] } else { &[] };
-            let names = endpoint.names.iter().map(|name| name.to_lowercase());
-            for name in names.collect::<BTreeSet<_>>() {
-                add(&mut self.containers, name, &endpoint.stack, addresses);
+            for (name, stack) in scoped(endpoint.names.first(), &endpoint.names, &endpoint.stack) {
+                add(&mut self.containers, name, stack, addresses);
             }
             if let Some(name) = endpoint.names.first() {
                 self.names.insert(*address, format!("{name}.{}", network.name));
@@ -134,23 +136,31 @@ fn tasks(network: &ClusterNetwork, counts: fn(&Endpoint) -> bool) -> BTreeMap<&s
     tasks
 }
 
-fn names_of(service: &NetworkService) -> BTreeSet<String> {
-    std::iter::once(&service.name).chain(&service.aliases).map(|name| name.to_lowercase()).collect()
+/// The names of a service or container, each with the stack whose tasks resolve it. Only the `full`
+/// name is unique in the cluster, so only that name is shared.
+fn scoped<'a>(
+    full: impl IntoIterator<Item = &'a String>,
+    short: &[String],
+    stack: &'a str,
+) -> BTreeSet<(String, &'a str)> {
+    let full = full.into_iter().flat_map(|name| [(name, SHARED), (name, stack)]);
+    let full = full.map(|(name, stack)| (name.to_lowercase(), stack));
+    full.chain(short.iter().map(|name| (name.to_lowercase(), stack))).collect()
 }
 
 /// Looks up a name for a task. The name is in lower case and has no final dot.
 ///
-/// If the task's own stack has the name, only that entry counts, even without addresses: a task
-/// must never reach the database of another stack. Tasks and services without a stack form one
-/// stack together.
+/// If the task's own stack has the name, only that entry counts, even without addresses. A task of a
+/// stack never resolves a short name of another stack: its own service with that name may have been
+/// removed, or may not exist yet. A task without a stack resolves the short names of all stacks.
 ///
 /// `zones` are the task's networks in its order. The first network with an address answers.
 pub(super) fn by_name(zones: &[Rc<Zone>], task: &str, name: &str) -> Found {
     if name == LOCALHOST || name.strip_suffix(LOCALHOST).is_some_and(|rest| rest.ends_with('.')) {
         return Found::Addresses(vec![Ipv4Addr::LOCALHOST]);
     }
-    let own = zones.iter().find_map(|zone| zone.stacks.get(task)).map_or("", String::as_str);
-    for stack in [Some(own), None] {
+    let own = zones.iter().find_map(|zone| zone.stacks.get(task)).map(String::as_str);
+    for stack in own.map_or([Some(SHARED), None], |own| [Some(own), Some(SHARED)]) {
         let plain = zones.iter().filter_map(|zone| zone.find(name, stack));
         let qualified = zones.iter().filter_map(|zone| zone.find(zone.unqualified(name)?, stack));
         let mut known = plain.chain(qualified).peekable();

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::thread;
 
 use netns_test::Cluster;
+use node_test::until;
 
 use crate::files::Folder;
 
@@ -59,4 +60,18 @@ fn dns_resolves_host_and_own_stack_tasks_regardless_of_health() {
     });
     assert_eq!(inside("one", &format!("wget -q -O - http://gw:{PORT}/")), "the host");
     server.join().unwrap();
+
+    // A stack without a `db` finds that of another stack only by its full name, or if it is shared.
+    let _ = folder.swarm(&["service", "rm", "two_db"]).ok();
+    let create = "service create -q --name two_app --network shared \
+        --label com.docker.stack.namespace=two busybox:test sleep 1000000";
+    let _ = folder.swarm(&create.split(' ').collect::<Vec<_>>()).ok();
+    let resolves = |name: &str| {
+        let script = format!("nslookup -timeout=1 {name} | grep '^Address: *10[.]'");
+        folder.swarm(&["exec", "two_app", "sh", "-c", &script]).code == Some(0)
+    };
+    assert!(resolves("one_db") && !resolves("db"));
+    let share = ["service", "update", "-d", "--label-add", "swarm.dns.shared=true", "one_db"];
+    let _ = folder.swarm(&share).ok();
+    until("the shared name resolves", || resolves("db").then_some(()).ok_or(String::new()));
 }

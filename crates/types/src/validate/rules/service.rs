@@ -57,6 +57,19 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         },
     },
     Rule {
+        id: "shared-names-label",
+        field: "Labels",
+        says: "label swarm.dns.shared must be true or false",
+        found: |spec| {
+            let value = spec.annotations.labels.get(defaults::SHARED_NAMES_LABEL)?;
+            value.parse::<bool>().is_err().then(|| quote_value(value))
+        },
+        breaks: |spec| {
+            let label = (defaults::SHARED_NAMES_LABEL.to_owned(), "yes".to_owned());
+            spec.annotations.labels.extend([label]);
+        },
+    },
+    Rule {
         id: "volumes-label",
         field: "Labels",
         says: "label swarm.volumes must be compose",
