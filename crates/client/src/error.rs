@@ -98,10 +98,13 @@ impl ClientError {
         Self::NotFound { kind, name: name.to_owned(), similar }
     }
 
-    /// The existing name that the user may have meant.
+    /// The same error without a similar name. Commands that delete must not suggest another object.
     #[must_use]
-    pub fn similar(&self) -> Option<&str> {
-        if let Self::NotFound { similar, .. } = self { similar.as_deref() } else { None }
+    pub fn without_suggestion(self) -> Self {
+        match self {
+            Self::NotFound { kind, name, .. } => Self::NotFound { kind, name, similar: None },
+            other => other,
+        }
     }
 
     /// True if the requested object does not exist.
@@ -222,7 +225,7 @@ mod tests {
     fn a_misspelled_name_is_recognized() {
         let similar = |wanted: &str| {
             let error = ClientError::not_found("service", wanted, ["web", "shop_db", ""].iter());
-            error.similar().map(str::to_owned)
+            if let ClientError::NotFound { similar, .. } = error { similar } else { None }
         };
 
         assert_eq!(similar("webb").as_deref(), Some("web"));
@@ -230,6 +233,7 @@ mod tests {
         assert_eq!((similar("we"), similar("nope")), (None, None));
         let error = ClientError::not_found("service", "wbe", ["web"].iter());
         assert_eq!(error.to_string(), "no such service: wbe; did you mean web?");
+        assert_eq!(error.without_suggestion().to_string(), "no such service: wbe");
     }
 
     #[test]

@@ -32,6 +32,7 @@ mod secrets;
 mod services;
 mod stacks;
 mod tar;
+mod task_lookup;
 mod tasks;
 mod ui;
 mod usage;
@@ -84,6 +85,7 @@ pub use swarm_proto::v1::check_node_response as node_check;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
 pub use tar::Tar;
+pub use task_lookup::{Prefer, ServiceOrTask};
 pub use tasks::{
     Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, LogPart, LogQuery, Logs, Often,
     StatsSample, StatsStream, TaskStats, TerminalSize,

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_proto::{DecodeError, field};
+use swarm_types::lookup::{self, Match};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{Node, NodeId, TaskId};
 
-use crate::resolve::pick;
+use crate::resolve;
 use crate::retry::call;
 use crate::services::{self, request_id};
 use crate::{Answer, Client, ClientError, Consistency};
@@ -252,26 +253,10 @@ impl Client {
 /// Finds the node. The host name also works for a node with a name of its own. Several hosts can
 /// have the same host name.
 fn meant<'a>(nodes: &'a [Node], wanted: &str) -> Result<&'a Node, ClientError> {
-    let is = |name: &str| !name.is_empty() && name.eq_ignore_ascii_case(wanted);
-    let named = |node: &&Node| is(&node.spec.annotations.name) || is(&node.description.hostname);
-    let named: Vec<&Node> = nodes.iter().filter(named).collect();
-    let exact = nodes.iter().any(|node| node.id.as_str() == wanted);
-    match named.as_slice() {
-        [only] if !exact => Ok(only),
-        [_, _, ..] if !exact => {
-            let (name, count) = (wanted.to_owned(), named.len());
-            Err(ClientError::Ambiguous { kind: "node", name, count })
-        }
-        _ => pick("node", wanted, nodes, |node| node.id.as_str(), |node| node.id.as_str()).map_err(
-            |error| match error {
-                ClientError::NotFound { kind, .. } => {
-                    let hosts = nodes.iter().map(|node| &node.description.hostname);
-                    ClientError::not_found(kind, wanted, hosts)
-                }
-                error => error,
-            },
-        ),
-    }
+    let matches = |node: &&Node| Match::of(wanted, node.id.as_str(), node.has_name(wanted));
+    let hosts = nodes.iter().map(|node| &node.description.hostname);
+    let found = lookup::find(nodes, matches).map(|(node, _)| node);
+    found.map_err(|miss| resolve::error(miss, "node", wanted, hosts))
 }
 
 fn managers(answer: v1::ListNodesResponse) -> Result<Managers, DecodeError> {

@@ -1,5 +1,7 @@
 //! Finds an object by id, name, or unique start of an id.
 
+use swarm_types::lookup::{self, Match, Miss};
+
 use crate::ClientError;
 
 /// Selects the candidate that matches `wanted`. An id has priority over a name, and a name over the
@@ -11,18 +13,21 @@ pub(crate) fn pick<'a, T>(
     id: impl Fn(&T) -> &str,
     name: impl Fn(&T) -> &str,
 ) -> Result<&'a T, ClientError> {
-    if let Some(exact) = candidates.iter().find(|it| id(it) == wanted) {
-        return Ok(exact);
-    }
-    if let Some(named) = candidates.iter().find(|it| name(it).eq_ignore_ascii_case(wanted)) {
-        return Ok(named);
-    }
-    let starts: Vec<&T> =
-        candidates.iter().filter(|it| !wanted.is_empty() && id(it).starts_with(wanted)).collect();
-    match starts.as_slice() {
-        [only] => Ok(only),
-        [] => Err(ClientError::not_found(kind, wanted, candidates.iter().map(name))),
-        many => Err(ClientError::Ambiguous { kind, name: wanted.to_owned(), count: many.len() }),
+    let matches = |it: &&T| Match::of(wanted, id(it), name(it).eq_ignore_ascii_case(wanted));
+    let found = lookup::find(candidates, matches).map(|(found, _)| found);
+    found.map_err(|miss| error(miss, kind, wanted, candidates.iter().map(&name)))
+}
+
+/// The error of a lookup. `names` are the existing names, of which it may suggest one.
+pub(crate) fn error(
+    miss: Miss,
+    kind: &'static str,
+    wanted: &str,
+    names: impl Iterator<Item = impl AsRef<str>>,
+) -> ClientError {
+    match miss {
+        Miss::Unknown => ClientError::not_found(kind, wanted, names),
+        Miss::Ambiguous(count) => ClientError::Ambiguous { kind, name: wanted.to_owned(), count },
     }
 }
 

@@ -1,19 +1,18 @@
-//! Calls that concern tasks: find a task, read its output, run a command in it, measure its
+//! Calls that concern tasks: read their output, run a command in them, measure their
 //! resource usage.
 
 use futures::future::BoxFuture;
 use swarm_proto::v1::tasks_client::TasksClient;
 use swarm_proto::{field, v1};
-use swarm_types::{Node, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{TaskId, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::resolve::pick;
 use crate::retry::call;
-use crate::services::{TaskFilter, request_id};
-use crate::{CALL_DEADLINE, Client, ClientError, Consistency};
+use crate::services::request_id;
+use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// Maximum number of messages to a command that wait for the daemon.
 const IN_FLIGHT: usize = 16;
@@ -170,45 +169,6 @@ pub struct StatsStream {
 impl Client {
     pub(crate) fn task_service(&self) -> TasksClient<Channel> {
         TasksClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
-    }
-
-    /// Finds a task by id, unique start of an id, `SERVICE.SLOT` or `SERVICE.NODE`. If a slot has
-    /// several tasks, returns the newest running one, or else the newest one.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::NotFound`], [`ClientError::Ambiguous`], and those of [`Self::tasks`].
-    pub fn task<'a>(
-        &'a self,
-        wanted: &'a str,
-        consistency: Consistency,
-    ) -> BoxFuture<'a, Result<Task, ClientError>> {
-        Box::pin(async move { self.found_task(wanted, consistency, runs).await })
-    }
-
-    /// The same, but of several tasks in a slot it returns the newest one that has not ended. That
-    /// task may still wait for a node.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::task`].
-    pub fn newest_task<'a>(
-        &'a self,
-        wanted: &'a str,
-        consistency: Consistency,
-    ) -> BoxFuture<'a, Result<Task, ClientError>> {
-        Box::pin(async move { self.found_task(wanted, consistency, lives).await })
-    }
-
-    async fn found_task(
-        &self,
-        wanted: &str,
-        consistency: Consistency,
-        comes_first: fn(&Task) -> bool,
-    ) -> Result<Task, ClientError> {
-        let tasks = self.tasks(&TaskFilter::default(), consistency).await?.value;
-        let nodes = self.nodes(consistency).await?.value;
-        find(wanted, &tasks, &nodes, comes_first).cloned()
     }
 
     /// Output of tasks. A manager returns it from all nodes, a worker only from itself.
@@ -459,60 +419,3 @@ impl StatsStream {
 fn size(size: TerminalSize) -> v1::TerminalSize {
     v1::TerminalSize { rows: size.rows.into(), columns: size.columns.into() }
 }
-
-fn runs(task: &Task) -> bool {
-    task.status.state == TaskState::Running
-}
-
-fn lives(task: &Task) -> bool {
-    !task.status.state.is_terminal()
-}
-
-/// Of several tasks in a slot, selects the newest preferred one, or else the newest one.
-fn find<'a>(
-    wanted: &str,
-    tasks: &'a [Task],
-    nodes: &[Node],
-    comes_first: fn(&Task) -> bool,
-) -> Result<&'a Task, ClientError> {
-    if let Some(exact) = tasks.iter().find(|task| task.id.as_str() == wanted) {
-        return Ok(exact);
-    }
-    let named = tasks.iter().filter(|task| is_named(task, wanted, nodes));
-    let rank = |task: &&Task| (comes_first(task), task.meta.created_at);
-    match named.max_by_key(rank) {
-        Some(task) => Ok(task),
-        None => {
-            pick("task", wanted, tasks, |task| task.id.as_str(), |_| "").map_err(
-                |error| match error {
-                    ClientError::NotFound { kind, .. } => {
-                        let live = tasks.iter().filter(|task| lives(task) && !task.template.global);
-                        let names = live.map(|task| {
-                            format!("{}.{}", task.template.service_annotations.name, task.slot)
-                        });
-                        ClientError::not_found(kind, wanted, names)
-                    }
-                    error => error,
-                },
-            )
-        }
-    }
-}
-
-fn is_named(task: &Task, wanted: &str, nodes: &[Node]) -> bool {
-    let service = &task.template.service_annotations.name;
-    let Some(place) = wanted.strip_prefix(service.as_str()).and_then(|it| it.strip_prefix('.'))
-    else {
-        return false;
-    };
-    let on = |node: &Node| {
-        let names = [&node.spec.annotations.name, &node.description.hostname];
-        Some(node.id) == task.node
-            && (node.id.as_str() == place
-                || names.iter().any(|name| !name.is_empty() && name.eq_ignore_ascii_case(place)))
-    };
-    (!task.template.global && place.parse() == Ok(task.slot)) || nodes.iter().any(on)
-}
-
-#[cfg(test)]
-mod tests;

@@ -36,6 +36,25 @@ const DOCKER_COMMAND_HINTS: [(&str, &str); 16] = [
     ("wait", "`swarm service update` and `swarm up`, which wait"),
 ];
 
+/// Commands and flags that delete or overwrite objects or data, or skip the checks before that. They
+/// are never suggested for a misspelled word.
+const DESTRUCTIVE: [&str; 14] = [
+    "down",
+    "failover",
+    "leave",
+    "prune",
+    "remove",
+    "reset",
+    "restore",
+    "rm",
+    "--force",
+    "--force-new-cluster",
+    "--prune",
+    "--purge",
+    "--rm",
+    "--volumes",
+];
+
 /// Formats an error of the command line `args`, which begins with the program. Help and versions
 /// are printed unchanged.
 pub(crate) fn text(error: &Error, args: &[String]) -> String {
@@ -84,10 +103,11 @@ fn habit(error: &Error, root: &Command) -> Option<String> {
 
 /// Returns the command or flag that was probably misspelled.
 fn similar(error: &Error, path: &str) -> Option<String> {
+    let is_harmless = |word: &&String| !DESTRUCTIVE.contains(&word.as_str());
     let best = |kind| match error.get(kind)? {
-        ContextValue::String(text) => Some(text.clone()),
-        // The most similar one comes last.
-        ContextValue::Strings(texts) => texts.last().cloned(),
+        ContextValue::String(text) => Some(text).filter(is_harmless).cloned(),
+        // The most similar one comes last. A less similar one would be a poor guess.
+        ContextValue::Strings(texts) => texts.last().filter(is_harmless).cloned(),
         _ => None,
     };
     let command = || best(ContextKind::SuggestedSubcommand).map(|name| format!("{path} {name}"));
@@ -249,6 +269,14 @@ mod tests {
                 "swarm node lsit",
                 "unknown command: swarm node lsit; did you mean `swarm node list`?",
             ),
+            ("swarm network move a", "unknown command: swarm network move"),
+            ("swarm service remve a", "unknown command: swarm service remve"),
+            ("swarm image prun", "unknown command: swarm image prun"),
+            ("swarm volume rest a", "unknown command: swarm volume rest"),
+            ("swarm dwon", "unknown command: swarm dwon"),
+            ("swarm leaves", "unknown command: swarm leaves"),
+            ("swarm daemon --purg", "unknown flag: --purg"),
+            ("swarm down --volume", "unknown flag: --volume"),
             ("swarm images", "unknown command: swarm images; there is `swarm image ls`"),
             ("swarm push web", "unknown command: swarm push; there is `swarm image push`"),
             (

@@ -15,6 +15,7 @@ pub mod host;
 mod id;
 pub mod image;
 pub mod log;
+pub mod lookup;
 pub mod object;
 mod reason;
 mod record;

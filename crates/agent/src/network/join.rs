@@ -9,8 +9,10 @@ use std::sync::Arc;
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_net::Endpoint;
 use swarm_proto::v1;
+use swarm_types::lookup::Match;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::NetworkSpec;
+use swarm_types::text::short_id;
 use swarm_types::{Network, NetworkId, TaskId};
 
 use super::local::LocalNetworkError;
@@ -54,9 +56,17 @@ impl Networks {
     /// Resolves the name or id of a network to its name; `None` if there is no such network. An unknown
     /// name may belong to a network of the cluster.
     pub(crate) fn name_of(&self, wanted: &str) -> Option<String> {
-        let local = self.shared.local.find(wanted).map(|network| network.spec.annotations.name);
         let in_cluster = self.shared.attachments().is_some();
+        let local = self.find_local(wanted).map(|network| network.spec.annotations.name);
         local.or_else(|| in_cluster.then(|| wanted.to_owned()))
+    }
+
+    /// The local network that `wanted` means. A node does not know the names of all networks of its
+    /// cluster. So in a cluster, the start of an id must be as long as the ids in tables.
+    fn find_local(&self, wanted: &str) -> Option<Network> {
+        let (network, how) = self.shared.local.find(wanted)?;
+        let is_short = how == Match::IdPrefix && wanted.len() < short_id(network.id.as_str()).len();
+        (!is_short || self.shared.attachments().is_none()).then_some(network)
     }
 
     /// Releases the addresses of all containers on local networks but `running`.
@@ -77,7 +87,7 @@ impl Networks {
     ) -> Result<Vec<NetworkAttachment>, ExecError> {
         let mut joined = Vec::new();
         for network in wanted {
-            joined.push(match self.shared.local.find(&network.network) {
+            joined.push(match self.find_local(&network.network) {
                 Some(local) => {
                     let names = [name.to_owned(), container.short_hex()];
                     let names = names.into_iter().chain(network.aliases.iter().cloned()).collect();

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL};
 use swarm_proto::v1;
+use swarm_types::lookup::{self, Match};
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
@@ -110,16 +111,12 @@ impl LocalNetworks {
         self.all().values().map(|it| it.network.clone()).collect()
     }
 
-    /// The network with that name, id or unique start of an id.
-    pub(super) fn find(&self, wanted: &str) -> Option<Network> {
+    /// The network with that name, id or unique start of an id, and how the text has matched it.
+    pub(super) fn find(&self, wanted: &str) -> Option<(Network, Match)> {
         let all = self.all();
-        let named = all.values().find(|it| name(&it.network) == wanted);
-        let mut starts = all.values().filter(|it| it.network.id.as_str().starts_with(wanted));
-        let found = named.or_else(|| match (starts.next(), starts.next()) {
-            (Some(only), None) if !wanted.is_empty() => Some(only),
-            _ => None,
-        });
-        found.map(|it| it.network.clone())
+        let matches = |it: &&Network| Match::of(wanted, it.id.as_str(), name(it) == wanted);
+        let found = lookup::find(all.values().map(|it| &it.network), matches);
+        found.ok().map(|(network, how)| (network.clone(), how))
     }
 
     /// Creates a network. `used` are subnets of the host and of other networks.
@@ -355,7 +352,7 @@ mod tests {
         }
         let again = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
         assert_eq!(again.list().len(), 2);
-        assert_eq!(again.find(&front.id.as_str()[..20]).as_ref(), Some(&front));
+        assert_eq!(again.find(&front.id.as_str()[..20]), Some((front.clone(), Match::IdPrefix)));
         again.remove(back.id).unwrap();
         assert_eq!(
             LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap().list(),

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json as object};
 use swarm_client::{Consistency, ContainerChange, RefusalCode, TaskFilter};
+use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Network, NodeId, Task, Timestamp};
@@ -149,17 +150,21 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>, query:
     }
     let mut networks = all(&api).await?;
     networks.retain(|network| scope.is_empty() || network["Scope"] == scope);
-    let is = |network: &&Value| network["Id"] == name.as_str() || network["Name"] == name.as_str();
-    if let Some(network) = networks.iter().find(is) {
-        return with_containers(&api, network).await;
-    }
-    let starts = |it: &&Value| it["Id"].as_str().is_some_and(|id| id.starts_with(&name));
-    match networks.iter().filter(starts).collect::<Vec<_>>()[..] {
-        [network] => with_containers(&api, network).await,
-        [] => Err(ApiError::not_found("network", &name)),
-        ref many => {
-            let text = format!("network {name} is ambiguous ({} matches found)", many.len());
-            Err(ApiError::invalid(text))
+    with_containers(&api, pick(&networks, &name)?).await
+}
+
+/// Selects a network by id, name or unique start of an id. Of a local network and a network of the
+/// cluster with the same name, the local one is meant.
+fn pick<'a>(networks: &'a [Value], wanted: &str) -> Result<&'a Value, ApiError> {
+    let named = networks.iter().find(|it| it["Name"] == wanted).map(|it| &it["Id"]);
+    let matches = |it: &&Value| {
+        Match::of(wanted, it["Id"].as_str().unwrap_or_default(), named == Some(&it["Id"]))
+    };
+    match lookup::find(networks, matches) {
+        Ok((network, _)) => Ok(network),
+        Err(Miss::Unknown) => Err(ApiError::not_found("network", wanted)),
+        Err(Miss::Ambiguous(count)) => {
+            Err(ApiError::invalid(format!("network {wanted} is ambiguous ({count} matches found)")))
         }
     }
 }
@@ -243,16 +248,20 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     reply::created(&object!({ "Id": created.network.id.as_str(), "Warning": warning }))
 }
 
-/// The network of this node with that name, id or unique start of an id.
+/// The network of this node that `wanted` means; `None` if it means another network.
 async fn find_local(api: &Api, wanted: &str) -> Result<Option<Network>, ApiError> {
     let networks = api.client.bridge_networks().await?;
-    let named = networks.iter().find(|it| it.spec.annotations.name == wanted);
-    let mut starts = networks.iter().filter(|it| it.id.as_str().starts_with(wanted));
-    let only = match (starts.next(), starts.next()) {
-        (Some(only), None) if !wanted.is_empty() => Some(only),
-        _ => None,
+    let matches =
+        |it: &Network| Match::of(wanted, it.id.as_str(), it.spec.annotations.name == wanted);
+    let (network, how) = match lookup::find(networks, matches) {
+        Ok(found) => found,
+        Err(Miss::Unknown) => return Ok(None),
+        Err(Miss::Ambiguous(_)) => return pick(&all(api).await?, wanted).map(|_| None),
     };
-    Ok(named.or(only).cloned())
+    // Only the start of an id needs the networks of the cluster, which may have no quorum.
+    let is_meant =
+        how != Match::IdPrefix || pick(&all(api).await?, wanted)?["Id"] == network.id.as_str();
+    Ok(is_meant.then_some(network))
 }
 
 /// Adds a network to a container of this node that belongs to no service, also while it runs.

@@ -1,6 +1,7 @@
 //! The template of a service's tasks.
 
 use swarm_types::NetworkId;
+use swarm_types::lookup::{self, Match};
 use swarm_types::spec::task::{
     GenericResource, Limits, NetworkAttachmentConfig, NetworkTarget, Placement,
     PlacementPreference, Platform, Reservations, Resources, RestartCondition, RestartPolicy,
@@ -18,16 +19,10 @@ pub(crate) struct Networks(pub(crate) Vec<(NetworkId, String)>);
 impl Networks {
     /// The network of that id, name or unique start of an id.
     fn find(&self, wanted: &str) -> Option<NetworkId> {
-        let exact = self.0.iter().find(|(id, _)| id.as_str() == wanted);
-        let named = || self.0.iter().find(|(_, name)| name.eq_ignore_ascii_case(wanted));
-        if let Some((id, _)) = exact.or_else(named) {
-            return Some(*id);
-        }
-        let mut starts = self.0.iter().filter(|(id, _)| id.as_str().starts_with(wanted));
-        match (starts.next(), starts.next()) {
-            (Some((id, _)), None) => Some(*id),
-            _ => None,
-        }
+        let matches = |(id, name): &&(NetworkId, String)| {
+            Match::of(wanted, id.as_str(), name.eq_ignore_ascii_case(wanted))
+        };
+        lookup::find(&self.0, matches).ok().map(|((id, _), _)| *id)
     }
 }
 

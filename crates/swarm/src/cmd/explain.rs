@@ -3,7 +3,7 @@
 //! Shows for each node whether it can run the task, and if not, why. For `SERVICE.SLOT` this is the
 //! newest task of the slot that has not ended.
 
-use swarm_client::{Client, NodeVerdict, TaskFilter, Verdict, reasons};
+use swarm_client::{Client, NodeVerdict, Prefer, TaskFilter, Verdict, reasons};
 
 use crate::cmd::{task, waiting};
 use crate::output::{List, ListKind, Printer, Row};
@@ -37,8 +37,8 @@ pub(crate) struct Explain {
 }
 
 pub(crate) async fn run(args: Explain, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let found = client.newest_task(&args.task, args.read.consistency()).await;
-    let task = task::or_service(found, "swarm service ps", client).await?;
+    let found = client.service_or_task(&args.task, Prefer::Live, args.read.consistency()).await?;
+    let task = task::only_task(found, "swarm service ps", client).await?;
     let verdicts = client.explain(task.id, args.read.consistency()).await?;
     let verdicts = args.read.unwrap(verdicts, out);
     let services = task.service().into_iter().collect();

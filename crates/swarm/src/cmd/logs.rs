@@ -8,7 +8,11 @@
 mod format;
 mod reader;
 
-use swarm_client::{Client, ClientError, Consistency, LogPart, LogQuery, TaskFilter, WholeLines};
+use swarm_client::{
+    Client, ClientError, Consistency, LogPart, LogQuery, Prefer, ServiceOrTask, TaskFilter,
+    WholeLines,
+};
+use swarm_types::lookup::Match;
 use swarm_types::{ServiceId, Task, Timestamp};
 
 use crate::cmd::task;
@@ -98,26 +102,13 @@ pub(crate) enum Source {
 impl Source {
     /// Finds a service or task. The name of a task means its slot, an id only that task.
     async fn find(name: &str, client: &Client) -> anyhow::Result<Self> {
-        let unknown = match client.service(name, Consistency::Linearizable).await {
-            Ok(service) => return Ok(Self::Service(service.value.id, None)),
-            Err(error @ ClientError::NotFound { .. }) => error,
-            Err(error) => return Err(error.into()),
-        };
-        match client.task(name, Consistency::Linearizable).await {
-            Ok(task) => Ok(match task.service() {
-                Some(id) if !task.id.as_str().starts_with(name) => {
-                    Self::Service(id, Some(Box::new(task)))
-                }
-                _ => Self::Task(Box::new(task)),
-            }),
-            Err(ClientError::NotFound { similar, .. }) => Err(ClientError::NotFound {
-                kind: "service or task",
-                name: name.to_owned(),
-                similar: unknown.similar().map(str::to_owned).or(similar),
-            }
-            .into()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(match client.service_or_task(name, Prefer::Running, Consistency::Linearizable).await? {
+            ServiceOrTask::Service(service) => Self::Service(service.id, None),
+            ServiceOrTask::Task(task, how) => match task.service() {
+                Some(id) if how == Match::Name => Self::Service(id, Some(task)),
+                _ => Self::Task(task),
+            },
+        })
     }
 
     /// Tasks that may have written output.

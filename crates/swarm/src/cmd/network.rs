@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json};
-use swarm_client::{Client, Consistency, TaskFilter};
+use swarm_client::{Client, ClientError, Consistency, TaskFilter};
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
@@ -319,7 +319,8 @@ async fn rm(args: &Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()>
     let mut failed = Vec::new();
     for name in &args.networks {
         let removed = async {
-            let network = client.network(name, Consistency::Linearizable).await?.value;
+            let found = client.network(name, Consistency::Linearizable).await;
+            let network = found.map_err(ClientError::without_suggestion)?.value;
             client.remove_network(network.id).await
         };
         match removed.await {

@@ -192,7 +192,8 @@ pub(crate) async fn run_config(
         }
         ConfigCommand::Rm(args) => {
             let remove = async |name: &str| {
-                let config = client.config(name, Consistency::Linearizable).await?.value;
+                let found = client.config(name, Consistency::Linearizable).await;
+                let config = found.map_err(ClientError::without_suggestion)?.value;
                 let warnings = client.remove_config(config.id).await?;
                 client.remove_old_configs(&config.spec.annotations.name).await.map(|()| warnings)
             };
@@ -248,7 +249,8 @@ pub(crate) async fn run_secret(
         }
         SecretCommand::Rm(args) => {
             let remove = async |name: &str| {
-                let secret = client.secret(name, Consistency::Linearizable).await?.value;
+                let found = client.secret(name, Consistency::Linearizable).await;
+                let secret = found.map_err(ClientError::without_suggestion)?.value;
                 let warnings = client.remove_secret(secret.id).await?;
                 client.remove_old_secrets(&secret.spec.annotations.name).await.map(|()| warnings)
             };

@@ -2,9 +2,9 @@
 
 mod restart;
 
-use swarm_client::{Client, ClientError, Consistency, TaskFilter};
+use swarm_client::{Client, ClientError, Consistency, Prefer, ServiceOrTask, TaskFilter};
 use swarm_types::text::short_id;
-use swarm_types::{Task, Timestamp};
+use swarm_types::{Service, Task, Timestamp};
 
 use crate::output::Printer;
 use crate::view::{ago, task_table};
@@ -31,28 +31,29 @@ pub(super) async fn run(
 /// Finds a task by name or id. The name of a service works too if the service has a single task.
 /// `instead` is the command that the error suggests for services with several tasks.
 pub(super) async fn find(wanted: &str, instead: &str, client: &Client) -> anyhow::Result<Task> {
-    let found = client.task(wanted, Consistency::Linearizable).await;
-    or_service(found, instead, client).await
+    let found = client.service_or_task(wanted, Prefer::Running, Consistency::Linearizable).await?;
+    only_task(found, instead, client).await
 }
 
 /// Finds a task by name or id, or all tasks of a service that have not ended. The list is not empty.
 pub(super) async fn find_all(wanted: &str, client: &Client) -> anyhow::Result<Vec<Task>> {
-    match client.task(wanted, Consistency::Linearizable).await {
-        Ok(task) => Ok(vec![task]),
-        Err(error) => Ok(of_service(error, client).await?.1),
+    match client.service_or_task(wanted, Prefer::Running, Consistency::Linearizable).await? {
+        ServiceOrTask::Task(task, _) => Ok(vec![*task]),
+        ServiceOrTask::Service(service) => live_tasks(&service, client).await,
     }
 }
 
-/// Looks for a service if no task has the name, as [`find`] does.
-pub(super) async fn or_service(
-    found: Result<Task, ClientError>,
+/// Returns the task, or the single task of the service, as [`find`] does.
+pub(super) async fn only_task(
+    found: ServiceOrTask,
     instead: &str,
     client: &Client,
 ) -> anyhow::Result<Task> {
-    let (name, mut tasks) = match found {
-        Ok(task) => return Ok(task),
-        Err(error) => of_service(error, client).await?,
+    let service = match found {
+        ServiceOrTask::Task(task, _) => return Ok(*task),
+        ServiceOrTask::Service(service) => service,
     };
+    let (name, mut tasks) = (&service.spec.annotations.name, live_tasks(&service, client).await?);
     anyhow::ensure!(
         tasks.len() == 1,
         "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
@@ -62,21 +63,17 @@ pub(super) async fn or_service(
     Ok(tasks.remove(0))
 }
 
-/// Returns the name that `error` did not find as a task, and the tasks of the service with that
-/// name. Fails if the service has no task that has not ended.
-async fn of_service(error: ClientError, client: &Client) -> anyhow::Result<(String, Vec<Task>)> {
-    let ClientError::NotFound { name, .. } = &error else { return Err(error.into()) };
-    let Ok(service) = client.service(name, Consistency::Stale).await else {
-        return Err(error.into());
-    };
-    let filter = TaskFilter { services: vec![service.value.id], ..TaskFilter::default() };
+/// Returns the tasks of the service that have not ended. Fails if there is none.
+async fn live_tasks(service: &Service, client: &Client) -> anyhow::Result<Vec<Task>> {
+    let name = &service.spec.annotations.name;
+    let filter = TaskFilter { services: vec![service.id], ..TaskFilter::default() };
     let mut tasks = client.tasks(&filter, Consistency::Linearizable).await?.value;
     tasks.retain(|task| task.wanted() && !task.status.state.is_terminal());
     anyhow::ensure!(
         !tasks.is_empty(),
         "the service {name} has no task now: see `swarm service ps {name}`"
     );
-    Ok((name.clone(), tasks))
+    Ok(tasks)
 }
 
 /// Replaces the error of a lookup if `wanted` is a container of this node that belongs to no

@@ -59,7 +59,9 @@ impl TaskFilters {
         if wanted == "self" {
             return self.own == Some(id);
         }
-        let node = nodes.iter().find(|node| node.id == id);
-        id.as_str().starts_with(wanted) || node.is_some_and(|it| task_table::host(it) == wanted)
+        match nodes.iter().any(|node| node.has_name(wanted)) {
+            true => nodes.iter().any(|node| node.id == id && node.has_name(wanted)),
+            false => id.as_str().starts_with(wanted),
+        }
     }
 }

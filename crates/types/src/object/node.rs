@@ -123,6 +123,48 @@ impl Node {
         format!("swarm node update --allow {} {}", Vec::from_iter(all).join(","), self.id)
     }
 
+    /// True if commands find the node by this name: its own name, or its host name.
+    #[must_use]
+    pub fn has_name(&self, name: &str) -> bool {
+        let names = [&self.spec.annotations.name, &self.description.hostname];
+        !name.is_empty() && names.iter().any(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    /// The word for this node in messages and commands: its host name, or its id if another of
+    /// `nodes` has that name too.
+    #[must_use]
+    pub fn reference<'a>(&self, nodes: impl IntoIterator<Item = &'a Self>) -> String {
+        let host = &self.description.hostname;
+        let is_shared = nodes.into_iter().any(|other| other.id != self.id && other.has_name(host));
+        if host.is_empty() || is_shared { self.id.to_string() } else { host.clone() }
+    }
+
+    /// The shell command that removes this node if its host is lost. `volumes` is the number of
+    /// volumes whose only copy is on the node. `nodes` are all nodes of the cluster.
+    #[must_use]
+    pub fn removal_command<'a>(
+        &self,
+        nodes: impl IntoIterator<Item = &'a Self>,
+        volumes: usize,
+    ) -> String {
+        let node = self.reference(nodes);
+        let force = if volumes > 0 || self.is_up() { " --force" } else { "" };
+        let remove = format!("swarm node rm{force} {node}");
+        if self.is_manager() { format!("swarm node demote {node} && {remove}") } else { remove }
+    }
+
+    /// True if the node is a manager, or is about to become one.
+    #[must_use]
+    pub fn is_manager(&self) -> bool {
+        self.role == NodeRole::Manager || self.spec.role == NodeRole::Manager
+    }
+
+    /// True if the node is connected, or only its daemon has stopped.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        matches!(self.status.state, NodeState::Ready | NodeState::Disconnected)
+    }
+
     /// True if the scheduler may assign new tasks to the node.
     #[must_use]
     pub fn takes_tasks(&self) -> bool {
@@ -158,7 +200,7 @@ impl Node {
         if message.is_empty() && *hostname_taken && *state == NodeState::Ready {
             return format!(
                 "another node has the host name {}, so constraints on node.hostname do not select \
-                 this one: rename this host, or remove the other node with `swarm node rm`",
+                 this one: rename this host, or remove the other node as `swarm doctor` advises",
                 self.description.hostname
             );
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
-use axum::http::StatusCode;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
 use swarm_types::{Task, Timestamp};
@@ -78,10 +77,7 @@ fn created(
     key: &str,
 ) -> Result<Option<Timestamp>, ApiError> {
     let Some(wanted) = filters.values(key).last() else { return Ok(None) };
-    let is_wanted = |task: &Task| task.name() == wanted || task.id.to_hex().starts_with(wanted);
-    let found = tasks.iter().find(|local| is_wanted(&local.task));
-    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"));
-    found.map(|local| Some(local.task.meta.created_at)).ok_or_else(missing)
+    Ok(Some(super::pick(tasks, wanted)?.task.meta.created_at))
 }
 
 /// Whether a port lies in a range such as `80`, `80/tcp` or `8000-8100/udp`.

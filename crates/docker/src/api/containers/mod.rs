@@ -21,6 +21,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, Consistency, ContainerChange, Image, LocalTask, TaskFilter};
 use swarm_proto::v1::wait_request::Condition;
+use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::{Api, Shared};
@@ -75,13 +76,23 @@ async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError
     if let Some(local) = all.iter().find(|local| named(&local.task)) {
         return Ok(local.clone());
     }
-    let mut starts = all.iter().filter(|local| local.task.id.to_hex().starts_with(wanted));
-    match (starts.next(), starts.next()) {
-        (Some(local), None) if !wanted.is_empty() => Ok(local.clone()),
-        (Some(_), Some(_)) if !wanted.is_empty() => {
+    pick(&all, wanted).cloned()
+}
+
+/// Selects a container by id, name or unique start of an id. The name of a service is never taken
+/// for the start of an id: `docker exec db` must not reach the container `db12...`.
+fn pick<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, ApiError> {
+    let matches =
+        |it: &&LocalTask| Match::of(wanted, &it.task.id.to_hex(), it.task.name() == wanted);
+    let is_service = |it: &LocalTask| it.task.template.service_annotations.name == wanted;
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"));
+    match lookup::find(all, matches) {
+        Ok((_, Match::IdPrefix)) if all.iter().any(is_service) => Err(missing()),
+        Ok((found, _)) => Ok(found),
+        Err(Miss::Unknown) => Err(missing()),
+        Err(Miss::Ambiguous(_)) => {
             Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {wanted}")))
         }
-        _ => Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"))),
     }
 }
 

@@ -118,9 +118,17 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     };
     let digested = |image: &&Image| image.repo_digests.contains(&canonical);
     let found = images.iter().find(named).or_else(|| images.iter().find(digested));
-    found
-        .or_else(|| images.iter().find(begins))
-        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}")))
+    if let Some(found) = found {
+        return Ok(found);
+    }
+    // One image is listed once for each of its names.
+    let mut found = images.iter().filter(begins);
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"));
+    let first = found.next().ok_or_else(missing)?;
+    match found.all(|image| image.digest == first.digest) {
+        true => Ok(first),
+        false => Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {name}"))),
+    }
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {

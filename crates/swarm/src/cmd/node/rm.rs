@@ -3,7 +3,7 @@
 //! Prints each node as it was typed.
 
 use anyhow::Context;
-use swarm_client::{Client, Consistency, Removal};
+use swarm_client::{Client, ClientError, Consistency, Removal};
 
 use crate::output::Printer;
 
@@ -24,6 +24,7 @@ pub(crate) async fn run(args: Rm, client: &Client, out: &mut Printer) -> anyhow:
 }
 
 async fn remove(name: &str, removal: Removal, client: &Client) -> anyhow::Result<Vec<String>> {
-    let node = client.node(name, Consistency::Linearizable).await?.value;
+    let found = client.node(name, Consistency::Linearizable).await;
+    let node = found.map_err(ClientError::without_suggestion)?.value;
     client.remove_node(node.id, removal).await.with_context(|| format!("remove node {name}"))
 }

@@ -2,7 +2,7 @@
 //!
 //! Prints each service as it was typed. The tasks end in the background.
 
-use swarm_client::{Client, Consistency};
+use swarm_client::{Client, ClientError, Consistency};
 
 use crate::output::Printer;
 
@@ -15,7 +15,8 @@ pub(crate) struct Rm {
 
 pub(crate) async fn run(args: Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let remove = async |name: &str| {
-        let service = client.service(name, Consistency::Linearizable).await?.value;
+        let found = client.service(name, Consistency::Linearizable).await;
+        let service = found.map_err(ClientError::without_suggestion)?.value;
         client.remove_service(service.id).await
     };
     crate::cmd::each(&args.services, out, remove).await

@@ -130,8 +130,9 @@ pub(super) async fn holder(name: &str, client: &Client) -> Result<NodeId, Client
 pub(super) async fn find(name: &str, client: &Client) -> anyhow::Result<VolumeId> {
     let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
     let found = volumes.iter().find(|it| it.volume.name() == name).map(|it| it.volume.id);
-    let names = volumes.iter().map(|it| it.volume.name());
-    let found = found.ok_or_else(|| ClientError::not_found("volume", name, names));
+    // Most callers replace data, so the error suggests no other volume.
+    let missing = || ClientError::NotFound { kind: "volume", name: name.to_owned(), similar: None };
+    let found = found.ok_or_else(missing);
     found.context("look among the volumes that services mount or have mounted")
 }
 
