@@ -88,6 +88,11 @@ impl Core {
         }
     }
 
+    /// The same error, with host names in place of the ids of nodes.
+    pub(crate) fn with_hostnames(&self, status: &Status) -> Status {
+        crate::errors::with_hostnames(status, &self.raft.snapshot())
+    }
+
     /// Whether this manager may serve nodes: a leader with a quorum was confirmed within the
     /// election timeout.
     pub(crate) fn is_fit(&self) -> bool {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use swarm_proto::RefusalCode;
 use swarm_raft::{MembershipError, ProposeError, ReadError, StopReason};
-use swarm_types::Refusal;
+use swarm_state::Snapshot;
+use swarm_types::{Node, Refusal};
 use tonic::{Code, Status};
 
 /// Trailer with the time after which the caller should try again, in milliseconds.
@@ -12,6 +13,19 @@ pub(crate) const RETRY_AFTER: &str = "retry-after-ms";
 
 /// A fraction of the time until another manager leads. Callers try a few times.
 const ELECTION: Duration = Duration::from_millis(600);
+
+/// Managers that send no message for this long may be lost, and not only slow.
+const LOST_AFTER: Duration = Duration::from_secs(30);
+
+/// Replaces the ids of nodes in a message by their host names. Raft knows only ids.
+pub(crate) fn with_hostnames(status: &Status, snapshot: &Snapshot) -> Status {
+    let nodes = || snapshot.nodes().map(AsRef::as_ref);
+    let named = nodes().filter(|node: &&Node| status.message().contains(node.id.as_str()));
+    let text = named.fold(status.message().to_owned(), |text, node| {
+        text.replace(node.id.as_str(), &node.reference(nodes()))
+    });
+    Status::with_metadata(status.code(), text, status.metadata().clone())
+}
 
 pub(crate) fn refused(refusal: &Refusal) -> Status {
     let code = match refusal {
@@ -60,9 +74,17 @@ pub(crate) fn not_read(error: &ReadError) -> Status {
         ReadError::Election | ReadError::Late { .. } | ReadError::NotLeader { .. } => {
             later(Status::unavailable(format!("{error}; try again")), ELECTION)
         }
-        ReadError::NoQuorum { .. } => Status::unavailable(format!(
-            "{error}; try again; `swarm info` tells which managers answer; when a majority is lost \
-             permanently, run `swarm init --force-new-cluster` on the one with the newest data"
+        ReadError::NoQuorum { silence, .. } if *silence < LOST_AFTER => {
+            Status::unavailable(format!(
+                "{error}; they may be overloaded or restarting: try again; `swarm info` tells which \
+             managers answer"
+            ))
+        }
+        ReadError::NoQuorum { silence, .. } => Status::unavailable(format!(
+            "{error} for {} s; start their daemons; `swarm info` tells which managers answer; when \
+             a majority is lost permanently, run `swarm init --force-new-cluster` on the one with \
+             the newest data",
+            silence.as_secs()
         )),
         ReadError::Stopped(StopReason::ShutDown) => Status::unavailable(
             "this node is changing its role, or stops: use another manager, or try again",
@@ -144,14 +166,16 @@ mod tests {
     }
 
     #[test]
-    fn advice_without_quorum_suits_every_command() {
-        let status = not_read(&ReadError::NoQuorum { reachable: Vec::new() });
+    fn last_resort_is_advised_only_after_a_long_silence() {
+        for (seconds, is_advised) in [(2, false), (29, false), (30, true)] {
+            let (reachable, missing, silence) = (vec![], vec![], Duration::from_secs(seconds));
 
-        assert_eq!(status.code(), Code::Unavailable);
-        for advised in ["`swarm info`", "`swarm init --force-new-cluster`"] {
-            assert!(status.message().contains(advised), "{status}");
+            let status = not_read(&ReadError::NoQuorum { reachable, missing, silence });
+
+            assert_eq!(status.code(), Code::Unavailable);
+            assert!(status.message().contains("`swarm info`"), "{status}");
+            assert_eq!(status.message().contains("--force-new-cluster"), is_advised, "{status}");
         }
-        assert!(!status.message().contains("--stale"), "{status}");
     }
 
     #[test]

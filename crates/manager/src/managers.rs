@@ -46,7 +46,11 @@ impl Managers {
         request: v1::AdmitRequest,
     ) -> Result<v1::AdmitResponse, Status> {
         let deadline = Instant::now() + ADMIT_DEADLINE;
-        self.core.raft.read(deadline).await.map_err(|error| errors::not_read(&error))?;
+        self.core
+            .raft
+            .read(deadline)
+            .await
+            .map_err(|error| self.core.with_hostnames(&errors::not_read(&error)))?;
         self.core.require_fit()?;
         // Use a newer snapshot than the one that was read. Right after `--force-new-cluster`, the
         // older one still lists the lost nodes as managers.
@@ -62,7 +66,7 @@ impl Managers {
         self.check_epoch(request.epoch)?;
         let member = Member { node, addr };
         let added = self.core.raft.add(request.member, member, deadline).await;
-        added.map_err(|error| errors::not_changed(&error))?;
+        added.map_err(|error| self.core.with_hostnames(&errors::not_changed(&error)))?;
         Ok(v1::AdmitResponse { vouchers: self.vouchers(peer_certificate.fingerprint) })
     }
 

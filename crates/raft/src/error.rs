@@ -209,10 +209,14 @@ pub enum ReadError {
     #[error("an election is under way: the managers answer, and none of them leads yet")]
     Election,
     /// Too few members answered.
-    #[error("no quorum: only {} answered", list(reachable))]
+    #[error("no quorum: no answer from the managers on {}", list(missing))]
     NoQuorum {
         /// The members that answered, and this one.
         reachable: Vec<NodeId>,
+        /// The members that did not answer.
+        missing: Vec<NodeId>,
+        /// Time since the last message from any missing member, or since the start of this member.
+        silence: Duration,
     },
     /// There was no answer by the deadline.
     #[error("no quorum answered within {} ms", waited.as_millis())]

@@ -197,7 +197,7 @@ impl Raft {
     }
 
     /// Time without a leader after which the managers elect another: the cluster's setting, or
-    /// longer if this host needs it.
+    /// longer if this host needs it, or after needless elections.
     #[must_use]
     pub fn election_timeout(&self) -> Duration {
         self.0.lease.timeout()

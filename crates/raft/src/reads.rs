@@ -263,6 +263,7 @@ impl Raft {
     /// Grants the leader that sent an append its lease.
     pub(crate) fn note_leader(&self, received_at: Instant, lease: Duration, has_quorum: bool) {
         self.0.granted_lease.grant(received_at, lease);
+        self.0.lease.inherit(lease);
         if has_quorum {
             self.0.leader_contact.note();
         }
@@ -284,7 +285,13 @@ async fn why_no_leader(raft: &openraft::Raft<Types>, peers: &Peers) -> ReadError
     if configs.iter().all(|voters| voters.iter().filter(answers).count() > voters.len() / 2) {
         return ReadError::Election;
     }
-    ReadError::NoQuorum { reachable: answering.iter().map(|(_, node)| *node).collect() }
+    let members = metrics.membership_config.membership().nodes();
+    let missing: Vec<_> = members.filter(|(id, _)| !answers(id)).collect();
+    ReadError::NoQuorum {
+        reachable: answering.iter().map(|(_, node)| *node).collect(),
+        missing: missing.iter().map(|(_, member)| member.node).collect(),
+        silence: missing.iter().map(|(id, _)| peers.silence(**id)).min().unwrap_or_default(),
+    }
 }
 
 async fn answering(raft: &openraft::Raft<Types>, peers: &Peers) -> Vec<(MemberId, NodeId)> {

@@ -115,7 +115,7 @@ impl Control {
         changes: Vec<Change>,
     ) -> Result<(), Status> {
         let done = self.propose(request, expect, changes).await?;
-        done.map_err(|error| errors::not_proposed(&error))
+        done.map_err(|error| self.core.with_hostnames(&errors::not_proposed(&error)))
     }
 
     /// Proposes a group of changes. Waits if the managers are electing a leader.
@@ -140,7 +140,7 @@ impl Control {
             // A read waits for a leader, and its error distinguishes an election from a lost
             // quorum.
             let read = self.core.raft.read(deadline).await;
-            read.map_err(|error| errors::not_read(&error))?;
+            read.map_err(|error| self.core.with_hostnames(&errors::not_read(&error)))?;
             tokio::time::sleep(PAUSE).await;
         }
     }

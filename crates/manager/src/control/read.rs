@@ -37,7 +37,7 @@ impl Control {
         let snapshot = raft
             .read(Instant::now() + READ_DEADLINE)
             .await
-            .map_err(|error| errors::not_read(&error))?;
+            .map_err(|error| self.core.with_hostnames(&errors::not_read(&error)))?;
         Ok(View { snapshot, age_ms: None })
     }
 }

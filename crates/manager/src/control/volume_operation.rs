@@ -103,7 +103,7 @@ impl Control {
                 Err(ProposeError::Refused(Refusal::Stale { .. })) => {
                     request = IdSource::system().draw();
                 }
-                Err(error) => return Err(errors::not_proposed(&error)),
+                Err(error) => return Err(self.core.with_hostnames(&errors::not_proposed(&error))),
             }
         }
         Err(Status::aborted("the volume keeps changing: try again"))

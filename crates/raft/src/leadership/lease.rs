@@ -3,10 +3,13 @@
 //! Every append carries the lease of its leader. Followers vote for no other member within it, so
 //! managers with different timeouts are as safe as managers with the same one.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
+use super::backoff::{Backoff, Tenure};
 use crate::state_machine::publisher::Publisher;
 
 /// The default, and the minimum: time without a leader after which managers elect another.
@@ -28,26 +31,55 @@ pub(crate) fn election_delay(timeout: Duration) -> (Duration, Duration) {
 }
 
 /// The lease of this member as the leader: from the cluster's setting, or longer if this host needs
-/// it.
+/// it, or after needless elections.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
     own: Duration,
     publisher: Arc<Publisher>,
     released: Arc<AtomicBool>,
+    backoff: Arc<Mutex<Backoff>>,
 }
 
 impl Lease {
     pub(crate) fn new(own: Duration, publisher: Arc<Publisher>) -> Self {
-        Self { own, publisher, released: Arc::default() }
+        Self { own, publisher, released: Arc::default(), backoff: Arc::default() }
     }
 
     pub(crate) fn get(&self) -> Duration {
         if self.released.load(Ordering::Relaxed) {
             return self.own;
         }
+        self.configured().max(self.backoff().lease(Instant::now()))
+    }
+
+    /// The lease without backoff.
+    fn configured(&self) -> Duration {
         let snapshot = self.publisher.snapshot();
         let setting = snapshot.cluster().map(|cluster| cluster.spec.raft.election_timeout);
         self.own.max(lease(setting.unwrap_or_default()))
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the other members started an election while this member was a running leader.
+    pub(crate) fn deposed(&self, tenure: Tenure) {
+        let used = self.get();
+        let grows = self.backoff().deposed(tenure, used, Instant::now());
+        if grows {
+            tracing::warn!(
+                election_timeout_ms = self.timeout().as_millis(),
+                "election timeout raised: this manager lost its leadership while it was running; \
+                 look for an overloaded CPU, disk or network"
+            );
+        }
+    }
+
+    /// Takes over the lease in an append of the leader.
+    pub(crate) fn inherit(&self, lease: Duration) {
+        let longer = (lease > self.configured()).then_some(lease);
+        self.backoff().inherit(longer, Instant::now());
     }
 
     /// The lease during a transfer of the leadership.
@@ -60,7 +92,7 @@ impl Lease {
         self.get() * 5 / 3
     }
 
-    /// Ignores the cluster's setting, so that a transfer of the leadership does not wait for a long
+    /// Ignores setting and backoff, so that a transfer of the leadership does not wait for a long
     /// lease. Returns whether the lease became shorter, which the followers must know.
     pub(crate) fn release(&self) -> bool {
         let longer = self.get() > self.own;
@@ -68,7 +100,7 @@ impl Lease {
         longer
     }
 
-    /// Uses the cluster's setting again.
+    /// Uses setting and backoff again.
     pub(crate) fn restore(&self) {
         self.released.store(false, Ordering::Relaxed);
     }

@@ -7,6 +7,7 @@
 //! A leader that can send but not receive would block elections. So while a leader has no quorum,
 //! it pauses its heartbeats most of the time.
 
+mod backoff;
 pub(crate) mod granted_lease;
 pub(crate) mod lease;
 mod state;
@@ -18,6 +19,7 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::backoff::Tenure;
 use self::lease::Lease;
 pub use self::state::Leadership;
 pub(crate) use self::transfer::leave_full_disk;
@@ -82,7 +84,7 @@ impl HeartbeatMode {
 impl LeadershipWatcher {
     /// Runs until raft ends or the owner drops it.
     pub(crate) async fn run(mut self) {
-        let (mut confirmed, mut quorum_lost) = (None, None);
+        let (mut confirmed, mut quorum_lost, mut tenure) = (None, None, None);
         let (mut metrics, mut seen) = (self.metrics.borrow_and_update().clone(), Instant::now());
         self.publish_members(&metrics);
         loop {
@@ -99,6 +101,10 @@ impl LeadershipWatcher {
             let transfer = *self.transfer.borrow_and_update();
             let lease = self.lease.get();
             let (found, expires) = assess(&metrics, seen, lease, self.incarnation);
+            tenure = match transfer {
+                TransferState::None => self.track(tenure, found, metrics.current_term),
+                TransferState::Draining | TransferState::Waiting => None,
+            };
             let (mode, mode_ends) = match found {
                 Leadership::NoQuorum => {
                     // A member that takes a snapshot acknowledges no heartbeat, but still follows
@@ -143,6 +149,18 @@ impl LeadershipWatcher {
             }
         }
         self.publish(Leadership::NoQuorum);
+    }
+
+    /// Returns the tenure of this member in `term`. Reports a tenure that has ended to the lease.
+    fn track(&self, before: Option<Tenure>, found: Leadership, term: u64) -> Option<Tenure> {
+        if let Some(ended) = before.filter(|it| it.term != term) {
+            self.lease.deposed(ended);
+        }
+        let (tenure, now) = (before.filter(|it| it.term == term), Instant::now());
+        if !found.is_leader() {
+            return tenure;
+        }
+        Some(Tenure { term, elected_at: tenure.map_or(now, |it| it.elected_at), confirmed_at: now })
     }
 
     /// Whether a quorum follows this leader, including members that take a snapshot. An answer to a

@@ -67,7 +67,7 @@ impl From<ReadError> for MembershipError {
         match error {
             ReadError::NotLeader { leader } => Self::NotLeader { leader },
             ReadError::Election => Self::NotLeader { leader: None },
-            ReadError::NoQuorum { reachable } => Self::Quorum { reachable, needed: 0 },
+            ReadError::NoQuorum { reachable, .. } => Self::Quorum { reachable, needed: 0 },
             ReadError::Late { waited } => Self::Unknown { waited },
             ReadError::Busy { retry_after } => Self::Busy { retry_after },
             ReadError::Stopped(reason) => Self::Stopped(reason),

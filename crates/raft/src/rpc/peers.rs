@@ -35,13 +35,27 @@ pub(crate) struct Peers {
     answered: Answered,
     /// Answers to this member as the leader.
     acked: Answered,
+    /// Requests and answers. Unlike the other two maps, this one forgets no member.
+    contacts: Answered,
+    started_at: Instant,
     moved: Moved,
 }
 
 impl Peers {
     pub(crate) fn new(transport: Arc<dyn Transport>, me: MemberId, epoch: u64) -> Self {
         let (answered, acked, moved) = <(Answered, Answered, _)>::default();
-        Self { transport, me, epoch, answered, acked, moved }
+        let (contacts, started_at) = (Answered::default(), Instant::now());
+        Self { transport, me, epoch, answered, acked, contacts, started_at, moved }
+    }
+
+    /// Notes a message from a member.
+    pub(crate) fn note_contact(&self, from: MemberId) {
+        locked(&self.contacts).insert(from, Instant::now());
+    }
+
+    /// Time since the last message from a member, or since the start of this member.
+    pub(crate) fn silence(&self, of: MemberId) -> Duration {
+        locked(&self.contacts).get(&of).unwrap_or(&self.started_at).elapsed()
     }
 
     /// Calls a member at its present address until the membership lists another one. Returns
@@ -155,6 +169,7 @@ impl Peers {
         let unknown = || RpcError::NoReply("its answer is of an unknown kind".into());
         let response = message.response.ok_or_else(unknown)?;
         locked(&self.answered).insert(to, Instant::now());
+        self.note_contact(to);
         if matches!(response, Response::Append(_) | Response::Installed(_)) {
             locked(&self.acked).insert(to, Instant::now());
         }

@@ -69,6 +69,7 @@ impl RaftService {
         message: RaftRequest,
     ) -> Result<RaftResponse, Status> {
         self.check_receiver(message.epoch, message.to)?;
+        self.raft.peers().note_contact(message.from);
         let response = match required(message.request, "request").map_err(malformed)? {
             Request::AppendEntries(append) => {
                 self.append(append.try_into().map_err(malformed)?).await?

@@ -135,7 +135,7 @@ async fn a_partitioned_leader_is_replaced_and_returns() {
         read = cluster.raft(old).read(soon()) => read,
         () = five_seconds() => panic!("no answer: without a quorum it comes in 3 s"),
     };
-    let Err(ReadError::NoQuorum { reachable }) = read else { panic!("{read:?}") };
+    let Err(ReadError::NoQuorum { reachable, .. }) = read else { panic!("{read:?}") };
     assert_eq!(reachable, [node(old)]);
     assert!(get(&cluster.raft(old).stale().snapshot, "kept").is_none());
 
@@ -160,11 +160,12 @@ async fn without_a_quorum_nothing_is_acknowledged() {
         assert!(result.is_err(), "{number}: {result:?}");
     }
     let read = cluster.raft(3).read(soon()).await;
-    let Err(ReadError::NoQuorum { mut reachable }) = read else { panic!("{read:?}") };
+    let Err(ReadError::NoQuorum { mut reachable, missing, .. }) = read else { panic!("{read:?}") };
     reachable.sort_unstable();
     let mut pair = [node(3), node(4)];
     pair.sort_unstable();
     assert_eq!(reachable, pair);
+    assert!(missing.len() == 3 && (0..3).all(|it| missing.contains(&node(it))), "{missing:?}");
 
     cluster.net.heal();
     cluster.put(3, "again", b"").await;

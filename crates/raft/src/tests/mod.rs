@@ -1,6 +1,7 @@
 //! Tests of the whole store: against openraft's suite, damage, failing disks and kills.
 
 mod address;
+mod backoff;
 mod cluster;
 mod crash;
 pub(crate) mod damage;
