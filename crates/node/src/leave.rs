@@ -29,7 +29,7 @@ const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the other managers may still count this one when they look for a majority ({why}): run \
-     `swarm node demote {node}` and `swarm node rm {node}` on one of them as soon as a majority \
+     `swarm node demote {node} && swarm node rm --force {node}` on one of them as soon as a majority \
      answers, or `swarm init --force-new-cluster` on the one with the newest data when none will"
 )]
 pub(crate) struct StillCounted {

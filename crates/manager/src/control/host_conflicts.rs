@@ -110,12 +110,13 @@ fn used(node: &Node, pools: &[Ipv4Network]) -> HostSubnets {
 }
 
 /// Advice for the case that all matching nodes are down; empty otherwise.
-fn unless_gone(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> &'static str {
-    let mut nodes = snapshot.nodes().filter(|node| matches(node));
-    match nodes.all(|node| node.status.state == NodeState::Down) {
-        true => ". It is down: if it does not come back, remove it with `swarm node rm`",
-        false => "",
-    }
+fn unless_gone(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> String {
+    let nodes = || snapshot.nodes().filter(|node| matches(node));
+    let first = nodes().next().filter(|_| nodes().all(|node| node.status.state == NodeState::Down));
+    let remove = first.map(|node| super::node::removal_command(snapshot, node));
+    remove
+        .map(|it| format!(". It is down: if it does not come back, run `{it}`"))
+        .unwrap_or_default()
 }
 
 /// `node a`, or `node a and 4 more` if several nodes match; `None` if no node matches.

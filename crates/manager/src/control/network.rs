@@ -113,9 +113,8 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
         let kind = if task.service().is_none() { "container" } else { "task" };
         let remedy = match node.status.state {
             NodeState::Down => {
-                format!(
-                    ", which is down: if the node does not come back, run `swarm node rm {host}`"
-                )
+                let remove = super::node::removal_command(snapshot, node);
+                format!(", which is down: if the node does not come back, run `{remove}`")
             }
             _ if task.service().is_none() => ": remove the container first".to_owned(),
             _ => return None,
@@ -233,6 +232,7 @@ mod tests {
             refused.message().starts_with("network back is in use by task web.1."),
             "{refused}"
         );
-        assert!(refused.message().ends_with("run `swarm node rm w2`"), "{refused}");
+        let advice = "run `swarm node demote w2 && swarm node rm w2`";
+        assert!(refused.message().ends_with(advice), "{refused}");
     }
 }

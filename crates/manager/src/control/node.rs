@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use swarm_proto::{field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::validate::{Validated, validate};
 use swarm_types::{
@@ -98,7 +97,7 @@ impl Control {
                 Err(ProposeError::Refused(Refusal::Stale { object, .. }))
                     if object != seen.object => {}
                 done => {
-                    done.map_err(|error| errors::not_proposed(&error))?;
+                    done.map_err(|error| self.core.with_hostnames(&errors::not_proposed(&error)))?;
                     return self.updated(id, warnings);
                 }
             }
@@ -144,7 +143,7 @@ impl Control {
             let node = snapshot.node(&id).ok_or_else(|| not_found(id))?;
             // The other checks recommend --force, so the user must first learn of the volumes.
             warnings = volume::check_removal(&snapshot, node, force)?;
-            removable(node, force)?;
+            removable(&snapshot, node, force)?;
             if !force {
                 // The node may come back before the removal is applied.
                 let what = Expected::Version(node.meta.version);
@@ -164,7 +163,7 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         snapshot.node(&id).ok_or_else(|| not_found(id))?;
         let transferred = self.core.raft.transfer_leadership(id, Instant::now() + TRANSFER).await;
-        transferred.map_err(|error| errors::not_changed(&error))?;
+        transferred.map_err(|error| self.core.with_hostnames(&errors::not_changed(&error)))?;
         Ok(v1::TransferLeadershipResponse {})
     }
 
@@ -195,22 +194,28 @@ fn not_found(id: NodeId) -> Status {
 
 /// Checks whether a node can be removed, with errors for users. The state repeats some of these
 /// checks when it applies the change.
-fn removable(node: &Node, force: bool) -> Result<(), Status> {
-    let id = node.id;
-    if node.role == NodeRole::Manager || node.spec.role == NodeRole::Manager {
+fn removable(snapshot: &Snapshot, node: &Node, force: bool) -> Result<(), Status> {
+    let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
+    if node.is_manager() {
         return Err(Status::failed_precondition(format!(
-            "node {id} is a cluster manager and is a member of the raft cluster. It must be \
-             demoted to worker before removal"
+            "node {name} is a cluster manager and is a member of the raft cluster. It must be \
+             demoted to worker before removal: run `swarm node demote {name}`"
         )));
     }
     // If only the daemon has stopped, the node's containers may still run.
-    if !force && matches!(node.status.state, NodeState::Ready | NodeState::Disconnected) {
+    if !force && node.is_up() {
         return Err(Status::failed_precondition(format!(
-            "node {id} is not down and can't be removed: run `swarm leave` on it first, or remove \
+            "node {name} is not down and can't be removed: run `swarm leave` on it first, or remove \
              it with --force"
         )));
     }
     Ok(())
+}
+
+/// The command that removes a node whose host is lost.
+pub(super) fn removal_command(snapshot: &Snapshot, node: &Node) -> String {
+    let volumes = volume::on_node(snapshot, node.id).count();
+    node.removal_command(snapshot.nodes().map(AsRef::as_ref), volumes)
 }
 
 /// Until when the state remembers a removed node.
@@ -235,6 +240,7 @@ fn served(old: &NodeSpec, new: &Validated<NodeSpec>) -> Result<(), Status> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::object::node::NodeState;
     use swarm_types::spec::node::{Availability, Membership};
     use tonic::Code;
 

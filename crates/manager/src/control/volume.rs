@@ -249,7 +249,7 @@ fn consequences(snapshot: &Snapshot, volume: &Volume, changes: &[Change]) -> Vec
 }
 
 /// The `single` volumes whose data is on the node.
-fn on_node(snapshot: &Snapshot, node: NodeId) -> impl Iterator<Item = VolumeStatus> {
+pub(super) fn on_node(snapshot: &Snapshot, node: NodeId) -> impl Iterator<Item = VolumeStatus> {
     let has_data = |it: &VolumeStatus| it.volume.copy.has_data();
     volume_statuses(snapshot).into_iter().filter(move |it| it.node == Some(node) && has_data(it))
 }
@@ -271,9 +271,12 @@ pub(super) fn check_removal(
         return Ok(Vec::new());
     }
     if !force {
+        let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
+        // A move needs the node.
+        let first = if node.is_up() { "" } else { "start the node, and " };
         return Err(Status::failed_precondition(format!(
-            "node {host} has the only copy of these volumes: {names}; move them with `swarm node \
-             update --availability drain --move-volumes {host}`; --force removes the node and \
+            "node {host} has the only copy of these volumes: {names}; {first}move them with `swarm \
+             node update --availability drain --move-volumes {name}`; --force removes the node and \
              deletes no data, but the volumes are then lost to the cluster, and their tasks wait"
         )));
     }

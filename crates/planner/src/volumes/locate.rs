@@ -214,13 +214,14 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
     let unreported = view.nodes().map(Arc::as_ref).filter(|it| it.unreported_since > chosen_at);
     let unreported: Vec<&Node> = unreported.collect();
-    let Some(first) = unreported.first().map(|node| node.id) else { return Ok(()) };
+    let Some(first) = unreported.first() else { return Ok(()) };
+    // The node may have the only copy of this volume.
+    let remove = first.removal_command(view.nodes().map(Arc::as_ref), 1);
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster ({}): start these nodes, or remove them with `swarm node rm --force {}`, or {}",
+         cluster ({}): start these nodes, or remove them with `{remove}`, or {}",
         volume.name(),
         hostnames(unreported),
-        first,
         ways_out(view, volume, None)
     );
     Err(Fault { state: VolumeState::Conflict, message })

@@ -34,7 +34,7 @@ pub fn release_volume(
     if removal == Removal::Prune && view.nodes().any(|node| node.unreported_since != 0) {
         return Err(format!(
             "volume {name} may belong to a service that the restored cluster does not know: start \
-             its former nodes, or remove them with `swarm node rm`"
+             its former nodes, or remove them as `swarm doctor` advises"
         ));
     }
     let is_used = |volume: &&Arc<Volume>| {

@@ -161,7 +161,7 @@ fn next_steps(restored: &Founded, out: &mut Printer) -> anyhow::Result<()> {
             Command { role: NodeRole::Worker, token: &restored.worker }
         ))?;
         out.line(
-            "The former nodes are listed as down. Copy their labels, then run `swarm node rm`.",
+            "The former nodes are listed as down. Copy their labels, then remove them as `swarm doctor` advises.",
         )?;
     }
     Ok(())

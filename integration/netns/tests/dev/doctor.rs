@@ -56,6 +56,43 @@ fn each_fault_of_the_network_is_found_and_nothing_else() {
     finds(&cluster, &[]);
 }
 
+/// Waits until `swarm doctor` on the manager `at` advises the removal of `count` nodes and nothing
+/// else. Then runs each of these commands.
+fn follow_removal_advice(cluster: &Cluster, at: &str, count: usize) {
+    let commands = until("it advises removals only", || {
+        let found = cluster.swarm(at, &["doctor"]);
+        let quoted = found.stdout.split('`').skip(1).step_by(2);
+        let commands: Vec<String> =
+            quoted.filter(|it| it.contains("swarm node rm")).map(str::to_owned).collect();
+        let is_all = commands.len() == count && found.stdout.lines().count() == 2 * count;
+        if is_all { Ok(commands) } else { Err(found.to_string()) }
+    });
+    for command in commands.iter().flat_map(|line| line.split(" && ")) {
+        let _ = cluster.swarm(at, &command.split(' ').skip(1).collect::<Vec<_>>()).ok();
+    }
+    let found = cluster.swarm(at, &["doctor"]);
+    assert_eq!(found.ok(), "", "{found}");
+}
+
+#[test]
+fn advised_commands_remove_dead_nodes_and_the_former_nodes_of_a_restore() {
+    let cluster = Cluster::of(3, 1);
+    let _ = cluster.swarm("m1", &["update", "--dispatcher-heartbeat", "1s"]).ok();
+
+    let [key, file] = ["key", "backup"].map(|it| cluster.dir().join(it).display().to_string());
+    std::fs::write(&key, "a passphrase for the test").unwrap();
+    let _ = cluster.swarm("m1", &["backup", "--key-file", &key, &file]).ok();
+
+    let _ = cluster.dev(&["kill", "m3,w1"]).ok();
+    follow_removal_advice(&cluster, "m1", 2);
+
+    // The restored cluster has two nodes with the name m2.
+    let _ = cluster.swarm("m2", &["leave", "--force"]).ok();
+    let _ = cluster.dev(&["kill", "m1"]).ok();
+    let _ = cluster.swarm("m2", &["restore", "--key-file", &key, &file]).ok();
+    follow_removal_advice(&cluster, "m2", 4);
+}
+
 #[test]
 fn rebalance_explains_and_moves_tasks_to_returning_node() {
     let cluster = Cluster::up(1);

@@ -123,7 +123,7 @@ fn faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> 
     if !unreported.is_empty() {
         return vec![format!(
             "backups of the cluster are paused: nodes have not connected since the restore ({}); \
-             start them, or remove them with `swarm node rm --force NODE`",
+             start them, or remove them as `swarm doctor` advises",
             unreported.join(", ")
         )];
     }

@@ -1,6 +1,8 @@
 //! Turns the facts about a cluster into findings. Every check has its place here, and says which command
 //! mends the fault.
 
+mod lost;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use swarm_client::{ClusterVolume, Managers, NodeCheck, Standing, is_stale_copy};
 use swarm_types::Node;
 use swarm_types::object::node::NodeState;
 use swarm_types::text::{decimal_size, format_duration};
+
+use lost::{answer, leaderless};
 
 /// Largest difference between clocks without a finding, in milliseconds.
 const CLOCK_MS: u64 = 1000;
@@ -58,7 +62,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             let (nodes, fix) = (vec![node.name.clone()], fix.to_owned());
             found.push(Finding { is_fault, nodes, problem, fix });
         };
-        if let Some(check) = answer(node, &mut add) {
+        if let Some(check) = answer(node, facts, &mut add) {
             of_managers(node, &facts.managers, &mut add);
             of_node(node, check, clock, &mut add);
             silent_managers(check, facts, &mut add);
@@ -80,22 +84,6 @@ fn of_cluster_backup(facts: &Facts) -> impl Iterator<Item = Finding> {
         let (problem, fix) = fault.rsplit_once("; ").unwrap_or((fault, ""));
         let nodes = vec!["cluster".to_owned()];
         Finding { is_fault: true, nodes, problem: problem.to_owned(), fix: fix.to_owned() }
-    })
-}
-
-/// Returns a finding if the managers have no leader.
-fn leaderless(facts: &Facts) -> Option<Finding> {
-    let Managers { leader, addrs, .. } = &facts.managers;
-    let is_manager =
-        |it: &&NodeFacts| it.node.as_ref().is_some_and(|node| addrs.contains_key(&node.id));
-    let nodes = facts.nodes.iter().filter(is_manager).map(|it| it.name.clone()).collect();
-    (leader.is_none() && !addrs.is_empty()).then(|| Finding {
-        is_fault: true,
-        nodes,
-        problem: "no manager leads, so nothing can change: a majority of them does not answer".to_owned(),
-        fix: "start the daemons of the managers; if most are lost permanently, run `swarm init --force-new-cluster` \
-              on one that is left"
-            .to_owned(),
     })
 }
 
@@ -181,33 +169,6 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
 }
 
 type Add<'a> = &'a mut dyn FnMut(bool, String, &str);
-
-/// Returns the result of the node's own checks. Adds a fault instead if the node is down or does not
-/// answer.
-fn answer<'f>(facts: &'f NodeFacts, add: Add<'_>) -> Option<&'f NodeCheck> {
-    let down = facts.node.as_ref().filter(|node| node.status.state != NodeState::Ready);
-    let problem = match (down, &facts.check) {
-        (None, Ok(check)) => return Some(check),
-        (None, Err(why)) => {
-            let why = why.strip_prefix(&format!("node {}: ", facts.name)).unwrap_or(why);
-            format!("the node did not check itself: {why}")
-        }
-        (Some(node), _) if node.status.message.is_empty() => {
-            format!("the node is {}", node.status.state.as_str())
-        }
-        (Some(node), _) => {
-            format!("the node is {} ({})", node.status.state.as_str(), node.status.message)
-        }
-    };
-    // After a restore, two nodes can have the same name.
-    let id = facts.node.as_ref().map_or_else(|| facts.name.clone(), |node| node.id.to_string());
-    let fix = format!(
-        "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; if it is gone \
-         permanently: `swarm node rm {id}`"
-    );
-    add(true, problem, &fix);
-    None
-}
 
 /// Adds findings from the managers' view of a node.
 fn of_managers(facts: &NodeFacts, managers: &Managers, add: Add<'_>) {
@@ -299,9 +260,12 @@ fn between(facts: &Facts) -> Vec<Finding> {
     for from in &facts.nodes {
         let paths = from.check.iter().flat_map(|check| &check.found.paths);
         for path in paths.filter(|path| !path.takes_large) {
-            let to = facts.nodes.iter().find(|node| address(node).as_ref() == Some(&path.node));
-            // There is a finding about that node already.
-            if to.is_some_and(is_lost) {
+            // A host that has joined again shares its address with its former node.
+            let to = facts.nodes.iter().filter(|node| address(node).as_ref() == Some(&path.node));
+            let to = to.min_by_key(|node| is_lost(node));
+            // A lost node has a finding already. An address without a node is of a former node.
+            // Only a worker knows no other nodes.
+            if to.map_or(from.node.is_some(), is_lost) {
                 continue;
             }
             let to = to.map_or(&path.node, |node| &node.name);
@@ -311,6 +275,7 @@ fn between(facts: &Facts) -> Vec<Finding> {
         }
     }
     let mut found = Vec::new();
+    let is_on_worker = facts.nodes.iter().all(|it| it.node.is_none());
     for ((way, port), mut pairs) in broken {
         while let Some(node) = most_common(&pairs) {
             let (own, rest): (BTreeSet<_>, BTreeSet<_>) =
@@ -318,7 +283,13 @@ fn between(facts: &Facts) -> Vec<Finding> {
             pairs = rest;
             let others = own.into_iter().map(|(a, b)| if a == node { b } else { a });
             let others: Vec<String> = others.collect();
-            found.push(broken_way(way, port, node, &others.join(", ")));
+            let mut finding = broken_way(way, port, node, &others.join(", "));
+            if is_on_worker && way == Way::Closed {
+                let first =
+                    "run `swarm doctor` on a manager: the other node may be down. If it is up, ";
+                finding.fix.insert_str(0, first);
+            }
+            found.push(finding);
         }
     }
     found

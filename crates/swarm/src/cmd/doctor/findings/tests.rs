@@ -50,7 +50,7 @@ fn each_fault_has_one_finding_with_fix() {
             |it| it.nodes[1].node.as_mut().unwrap().status.state = NodeState::Down,
             "fault n2",
             "the node is down",
-            "swarm node rm",
+            "journalctl",
         ),
         (
             |it| {
@@ -111,7 +111,7 @@ fn each_fault_has_one_finding_with_fix() {
             },
             "fault n1",
             "no manager leads",
-            "swarm init --force-new-cluster",
+            "overloaded CPU",
         ),
         (
             // A node that does not answer gets one finding, and no second finding for its manager.
@@ -212,14 +212,74 @@ fn each_fault_has_one_finding_with_fix() {
     }
 }
 
-#[test]
-fn a_node_that_is_gone_is_removed_by_its_id() {
-    let mut facts = healthy();
-    let node = facts.nodes[1].node.as_mut().unwrap();
-    node.status.state = NodeState::Down;
-    let command = format!("`swarm node rm {}`", node.id);
+fn node(facts: &mut Facts, index: usize) -> &mut Node {
+    facts.nodes[index].node.as_mut().unwrap()
+}
 
-    assert!(findings(&facts)[0].fix.contains(&command));
+#[test]
+fn removal_advice_fits_the_lost_node() {
+    type Change = fn(&mut Facts);
+    let cases: [(Change, &str); 7] = [
+        (|_| {}, ": `swarm node rm n2`"),
+        (|it| node(it, 1).role = NodeRole::Manager, "`swarm node demote n2 && swarm node rm n2`"),
+        (|it| node(it, 1).status.state = NodeState::Disconnected, "`swarm node rm --force n2`"),
+        (|it| node(it, 2).description.hostname = "n2".to_owned(), "`swarm node rm ID`"),
+        (
+            |it| {
+                it.volumes = crate::view::volumes::tests::cluster().volumes;
+                it.volumes[0].node = Some(node(it, 1).id);
+            },
+            "volumes pg: `swarm node rm --force n2`",
+        ),
+        (|it| it.managers.leader = None, "on it"),
+        (|it| node(it, 1).status.state = NodeState::Ready, "on it"),
+    ];
+    for (change, end) in cases {
+        let mut facts = healthy();
+        facts.managers.leader = Some(node(&mut facts, 0).id);
+        facts.nodes[1].check = Err("no answer".into());
+        let lost = node(&mut facts, 1);
+        (lost.status.state, lost.spec.role) = (NodeState::Down, NodeRole::Worker);
+        let end = end.replace("ID", lost.id.as_str());
+        change(&mut facts);
+
+        let found = findings(&facts);
+
+        assert!(found[0].fix.ends_with(&end), "{end}: {found:?}");
+    }
+}
+
+#[test]
+fn last_resort_is_advised_only_if_most_managers_accept_no_connection() {
+    for (silent_count, is_advised) in [(0, false), (1, false), (2, true)] {
+        let mut facts = healthy();
+        for index in 0..3 {
+            let (id, addr) = (node(&mut facts, index).id, format!("192.0.2.{}:2377", index + 1));
+            if index >= 3 - silent_count {
+                check(&mut facts, 0).found.silent_managers.push(silent(&addr));
+            }
+            facts.managers.addrs.insert(id, addr);
+        }
+        (1..3).for_each(|index| facts.nodes[index].check = Err("no answer".into()));
+
+        let found = findings(&facts);
+
+        assert!(found[0].problem.starts_with("no manager leads"), "{found:?}");
+        assert_eq!(found[0].fix.contains("--force-new-cluster"), is_advised, "{found:?}");
+    }
+}
+
+#[test]
+fn a_path_to_a_former_node_is_no_finding() {
+    let mut facts = healthy();
+    check(&mut facts, 0).found.paths.push(path(9, false, false));
+
+    assert_eq!(findings(&facts), []);
+
+    // A worker cannot know whether that node exists.
+    facts.nodes.truncate(1);
+    facts.nodes[0].node = None;
+    assert!(findings(&facts)[0].fix.starts_with("run `swarm doctor` on a manager"));
 }
 
 #[test]
