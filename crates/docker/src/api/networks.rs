@@ -358,3 +358,23 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     }
     reply::json(&object!({ "NetworksDeleted": removed }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_network_wins_over_the_id_prefix_of_another() {
+        let networks = [("db1", "local"), ("db2", "other"), ("x", "db"), ("y", "local")]
+            .map(|(id, name)| object!({ "Id": id, "Name": name }));
+        for (wanted, expected) in [
+            ("db", Ok("x")),
+            ("local", Ok("db1")),
+            ("d", Err(StatusCode::BAD_REQUEST)),
+            ("z", Err(StatusCode::NOT_FOUND)),
+        ] {
+            let found = pick(&networks, wanted).map(|it| it["Id"].as_str().unwrap());
+            assert_eq!(found.map_err(|error| error.status), expected, "{wanted}");
+        }
+    }
+}

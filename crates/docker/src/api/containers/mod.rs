@@ -222,3 +222,23 @@ fn of_service(task: &Task) -> ApiError {
         task.name()
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::view::fixture;
+
+    #[test]
+    fn the_name_of_a_service_is_no_id_prefix_of_a_container() {
+        let task = fixture::task(TaskState::Running);
+        let start = task.id.to_hex()[..2].to_owned();
+        let mut all = [LocalTask { task, health: None, container: None }];
+        assert!(pick(&all, &start).is_ok());
+
+        Arc::make_mut(&mut all[0].task.template).service_annotations.name.clone_from(&start);
+
+        assert_eq!(pick(&all, &start).err().map(|it| it.status), Some(StatusCode::NOT_FOUND));
+    }
+}

@@ -175,3 +175,24 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     }
     reply::json(&object!({ "ImagesDeleted": removed, "SpaceReclaimed": freed }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_prefix_of_two_images_is_refused() {
+        let images = [("a:1", "ab1"), ("a:2", "ab1"), ("b:1", "ab2")].map(|(name, hex)| Image {
+            name: format!("docker.io/library/{name}"),
+            digest: format!("sha256:{hex}"),
+            size_bytes: 0,
+            created_at_ns: None,
+            repo_digests: Vec::new(),
+            labels: [].into(),
+            containers: 0,
+        });
+
+        assert_eq!(find(&images, "ab1"), Ok(&images[0]));
+        assert_eq!(find(&images, "ab").unwrap_err().status, StatusCode::BAD_REQUEST);
+    }
+}
