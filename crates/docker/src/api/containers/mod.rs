@@ -21,6 +21,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, Consistency, ContainerChange, Image, LocalTask, TaskFilter};
 use swarm_proto::v1::wait_request::Condition;
+use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::{Api, Shared};
@@ -75,13 +76,23 @@ async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError
     if let Some(local) = all.iter().find(|local| named(&local.task)) {
         return Ok(local.clone());
     }
-    let mut starts = all.iter().filter(|local| local.task.id.to_hex().starts_with(wanted));
-    match (starts.next(), starts.next()) {
-        (Some(local), None) if !wanted.is_empty() => Ok(local.clone()),
-        (Some(_), Some(_)) if !wanted.is_empty() => {
+    pick(&all, wanted).cloned()
+}
+
+/// Selects a container by id, name or unique start of an id. The name of a service is never taken
+/// for the start of an id: `docker exec db` must not reach the container `db12...`.
+fn pick<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, ApiError> {
+    let matches =
+        |it: &&LocalTask| Match::of(wanted, &it.task.id.to_hex(), it.task.name() == wanted);
+    let is_service = |it: &LocalTask| it.task.template.service_annotations.name == wanted;
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"));
+    match lookup::find(all, matches) {
+        Ok((_, Match::IdPrefix)) if all.iter().any(is_service) => Err(missing()),
+        Ok((found, _)) => Ok(found),
+        Err(Miss::Unknown) => Err(missing()),
+        Err(Miss::Ambiguous(_)) => {
             Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {wanted}")))
         }
-        _ => Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"))),
     }
 }
 
@@ -210,4 +221,24 @@ fn of_service(task: &Task) -> ApiError {
          service update, scale or rm",
         task.name()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::view::fixture;
+
+    #[test]
+    fn the_name_of_a_service_is_no_id_prefix_of_a_container() {
+        let task = fixture::task(TaskState::Running);
+        let start = task.id.to_hex()[..2].to_owned();
+        let mut all = [LocalTask { task, health: None, container: None }];
+        assert!(pick(&all, &start).is_ok());
+
+        Arc::make_mut(&mut all[0].task.template).service_annotations.name.clone_from(&start);
+
+        assert_eq!(pick(&all, &start).err().map(|it| it.status), Some(StatusCode::NOT_FOUND));
+    }
 }

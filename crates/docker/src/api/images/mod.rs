@@ -118,9 +118,17 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     };
     let digested = |image: &&Image| image.repo_digests.contains(&canonical);
     let found = images.iter().find(named).or_else(|| images.iter().find(digested));
-    found
-        .or_else(|| images.iter().find(begins))
-        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}")))
+    if let Some(found) = found {
+        return Ok(found);
+    }
+    // One image is listed once for each of its names.
+    let mut found = images.iter().filter(begins);
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"));
+    let first = found.next().ok_or_else(missing)?;
+    match found.all(|image| image.digest == first.digest) {
+        true => Ok(first),
+        false => Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {name}"))),
+    }
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
@@ -166,4 +174,25 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         }
     }
     reply::json(&object!({ "ImagesDeleted": removed, "SpaceReclaimed": freed }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_prefix_of_two_images_is_refused() {
+        let images = [("a:1", "ab1"), ("a:2", "ab1"), ("b:1", "ab2")].map(|(name, hex)| Image {
+            name: format!("docker.io/library/{name}"),
+            digest: format!("sha256:{hex}"),
+            size_bytes: 0,
+            created_at_ns: None,
+            repo_digests: Vec::new(),
+            labels: [].into(),
+            containers: 0,
+        });
+
+        assert_eq!(find(&images, "ab1"), Ok(&images[0]));
+        assert_eq!(find(&images, "ab").unwrap_err().status, StatusCode::BAD_REQUEST);
+    }
 }
