@@ -5,9 +5,10 @@ use swarm_manager::Audit;
 use swarm_net::NetError;
 use swarm_proto::v1;
 use swarm_proto::v1::attachments_server;
+use swarm_types::text::with_causes;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{LocalNode, with_causes};
+use crate::LocalNode;
 
 /// The containers that other programs attached on this node.
 #[derive(Debug)]

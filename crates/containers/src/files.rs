@@ -13,13 +13,14 @@ use swarm_proto::v1::write_files_request::{Header, Part as Sent};
 use swarm_proto::v1::{self, files_server};
 use swarm_runtime::{Change, Commit, Error, FileArchive, FileStat, Unpacking};
 use swarm_types::TaskId;
+use swarm_types::text::with_causes;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::tasks::permit;
-use crate::{LocalNode, nanos, with_causes};
+use crate::{LocalNode, nanos};
 
 /// How long the next piece of a tar may take to come.
 const PIECE_DEADLINE: Duration = Duration::from_secs(60);

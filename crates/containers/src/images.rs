@@ -12,14 +12,15 @@ use swarm_proto::v1::load_request::Part;
 use swarm_runtime::{
     Auth, Error, Image, Phase, Progress, Pushed, RegistryError, Removed, Runtime, Spare,
 };
+use swarm_types::text::with_causes;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::LocalNode;
 use crate::tasks::find_image;
-use crate::{LocalNode, with_causes};
 
 /// How long the next piece of an archive may take to come.
 const PIECE_DEADLINE: Duration = Duration::from_secs(60);

@@ -16,7 +16,6 @@ mod peers;
 mod tasks;
 mod volumes;
 
-use std::error::Error;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::Stream;
@@ -98,14 +97,4 @@ impl LocalNode {
 fn nanos(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-}
-
-/// The error and its causes in one line, because a caller gets only this text. A cause that the text
-/// before it ends with is left out.
-fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |text, cause| {
-        let cause = cause.to_string();
-        if text.ends_with(&cause) { text } else { format!("{text}: {cause}") }
-    })
 }

@@ -11,10 +11,11 @@ use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::object::volume::{ReportedVolume, SCOPE_LABEL, is_volume_option};
+use swarm_types::text::with_causes;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{LocalNode, nanos, with_causes};
+use crate::{LocalNode, nanos};
 
 /// How long a change of a volume waits until the managers know of it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

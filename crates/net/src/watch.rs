@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use swarm_types::text::with_causes;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -124,7 +125,7 @@ struct Broken(String);
 impl Broken {
     /// Returns true if something was logged.
     fn report(&mut self, repaired: Result<(), NetError>) -> bool {
-        let why = repaired.as_ref().map_or_else(with_causes, |()| String::new());
+        let why = repaired.as_ref().map_or_else(|error| with_causes(error), |()| String::new());
         if why == self.0 {
             return false;
         }
@@ -136,11 +137,6 @@ impl Broken {
         self.0 = why;
         true
     }
-}
-
-fn with_causes(error: &NetError) -> String {
-    let cause = std::error::Error::source(error).map(|cause| format!(": {cause}"));
-    format!("{error}{}", cause.unwrap_or_default())
 }
 
 /// Makes a socket usable with the calling runtime.

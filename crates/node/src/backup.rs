@@ -16,6 +16,7 @@ use swarm_proto::{DecodeError, v1};
 use swarm_state::{RestoreError, Snapshot, State};
 use swarm_types::object::service::JobStatus;
 use swarm_types::spec::node::Availability;
+use swarm_types::text::with_causes;
 use swarm_types::{Change, Cluster, Entry, Group, IdSource, LEVEL, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -25,7 +26,6 @@ use tonic::{Status, Streaming};
 use v1::restore_request::{Part, Settings};
 
 use crate::NodeError;
-use crate::error::with_causes;
 use crate::new_cluster::{Content, NewCluster, first_node};
 use crate::state::NodeState;
 use crate::view::View;

@@ -1,10 +1,10 @@
 //! Errors of a node, and their text. Each text says what to do.
 
-use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use swarm_raft::{OpenError, StopReason};
+use swarm_types::text::causes;
 use tonic::Status;
 
 /// Why a node does not start or cannot go on.
@@ -246,17 +246,8 @@ impl NodeError {
     }
 }
 
-/// The error and its causes in one line.
-pub(crate) fn with_causes(error: &dyn Error) -> String {
-    causes(error).fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
-}
-
 /// Why a call was refused, or did not come through.
 pub(crate) fn reason(status: &Status) -> String {
     // The innermost cause of an error on this side says more than that of the transport.
     causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
-}
-
-fn causes<'a>(error: &'a dyn Error) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(error.source(), |cause| (*cause).source())
 }

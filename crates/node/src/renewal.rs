@@ -18,13 +18,13 @@ use swarm_crypto::tls::{self, Credentials};
 use swarm_manager::Authority;
 use swarm_proto::v1;
 use swarm_proto::v1::ca_client::CaClient;
+use swarm_types::text::with_causes;
 use swarm_types::{IdSource, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use self::expired::renew_by;
 pub(crate) use self::root::{RootRotation, is_same_issuer};
-use crate::error::with_causes;
 
 /// Percent of its life after which a certificate is renewed: at least and at most.
 const SHARE: (u32, u32) = (50, 80);

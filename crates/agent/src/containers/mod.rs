@@ -34,6 +34,7 @@ use swarm_proto::{DecodeError, field};
 use swarm_runtime::{Runtime, Signal, UnknownSignal};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
+use swarm_types::text::causes;
 use swarm_types::{IdSource, TaskId, Timestamp, validate};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -177,11 +178,10 @@ impl ExecFailure {
     /// The error with its causes. For a port that is in use, it ends with Docker's words and what to do.
     fn in_full(&self) -> String {
         let text = self.0.in_full();
-        let mut causes = std::iter::successors(self.0.source(), |error| (*error).source());
         let is_port = |error: &(dyn Error + 'static)| {
             matches!(error.downcast_ref(), Some(NetError::PortTaken { .. }))
         };
-        match causes.any(is_port) {
+        match causes(&self.0).any(is_port) {
             true => format!("{text}: port is already allocated; publish another one"),
             false => text,
         }

@@ -17,6 +17,7 @@ use std::time::Duration;
 pub(crate) use config::grace;
 pub use files::host_servers;
 use swarm_types::spec::service::PortConfig;
+use swarm_types::text::with_causes;
 use swarm_types::{Task, TaskId, Timestamp};
 
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
@@ -181,7 +182,6 @@ impl ExecError {
 
     /// The error and its causes in one line, for the status of the task.
     pub(crate) fn in_full(&self) -> String {
-        let causes = std::iter::successors(Some(self as &dyn Error), |error| (*error).source());
-        causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        with_causes(self)
     }
 }

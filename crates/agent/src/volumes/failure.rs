@@ -1,7 +1,6 @@
 //! Why work on a volume has failed.
 
-use std::error::Error as _;
-
+use swarm_types::text::with_causes;
 use swarm_types::volume_policy::{BACKUP_PATH_LABEL, MAX_PAUSE_LABEL};
 
 use crate::executor::ExecError;
@@ -43,7 +42,6 @@ impl From<ExecError> for CopyFailure {
 
 impl From<swarm_runtime::Error> for CopyFailure {
     fn from(error: swarm_runtime::Error) -> Self {
-        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-        Self(causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+        Self(with_causes(&error))
     }
 }

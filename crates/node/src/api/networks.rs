@@ -6,10 +6,9 @@ use swarm_agent::LocalNetworkError;
 use swarm_net::{ClusterNetwork, NetError, dns};
 use swarm_types::spec::Driver;
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
+use swarm_types::text::with_causes;
 use swarm_types::{Meta, Network};
 use tonic::Status;
-
-use crate::error::with_causes;
 
 /// Reads them from the run directory; also while no manager answers.
 pub(crate) fn read(run_dir: &Path) -> Result<Vec<Network>, NetError> {

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use swarm_agent::AgentState;
 use swarm_crypto::{KeyFile, UnlockKey};
 use swarm_raft::{Raft, Watch, WatchError};
+use swarm_types::text::with_causes;
 use swarm_types::{Cluster, Node, ObjectId, Sensitive};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::own_key::{LOOK, LOOK_UNSETTLED, OwnKey};
-use crate::error::with_causes;
 use crate::role_change::node_of;
 
 /// How long a quorum may take to confirm the unlock key.

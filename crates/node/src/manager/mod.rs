@@ -18,12 +18,12 @@ use swarm_crypto::Sealer;
 use swarm_crypto::tls::Connection;
 use swarm_manager::{Authority, Manager, manager_channel};
 use swarm_raft::{Dial, OpenError, Raft};
+use swarm_types::text::with_causes;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::NodeError;
 use crate::daemon::Daemon;
-use crate::error::with_causes;
 use crate::identity::NodeIdentity;
 use crate::new_cluster::Content;
 use crate::node_config::{NodeConfig, Part};

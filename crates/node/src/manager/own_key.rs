@@ -12,11 +12,11 @@ use swarm_crypto::ca::{Fingerprint, NodeCertificate, NodeKey, SealedCertificates
 use swarm_crypto::tls::Credentials;
 use swarm_manager::Authority;
 use swarm_types::spec::node::NodeRole;
+use swarm_types::text::with_causes;
 use swarm_types::{Node, Timestamp};
 use tonic::Status;
 
 use crate::NodeError;
-use crate::error::with_causes;
 use crate::identity::NodeIdentity;
 use crate::renewal::{is_half_over, is_same_issuer};
 use crate::state_dir::StateDir;

@@ -7,10 +7,11 @@ use futures::stream::FuturesOrdered;
 use swarm_crypto::tls::{self, Credentials};
 use swarm_proto::v1;
 use swarm_proto::v1::ca_client::CaClient;
+use swarm_types::text::with_causes;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::daemon::Daemon;
-use crate::error::{reason, with_causes};
+use crate::error::reason;
 use crate::node_config::{NodeConfig, Part};
 use crate::state_dir::StateDir;
 use crate::{NodeError, advertise};

@@ -9,10 +9,11 @@ use swarm_crypto::tls::{self, Credentials};
 use swarm_proto::v1;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_types::Timestamp;
+use swarm_types::text::with_causes;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::error::{reason, with_causes};
+use crate::error::reason;
 use crate::renewal::{ANSWER, own, root, take};
 
 /// Gets a new certificate from one of these managers, saves it, and uses it.

@@ -8,10 +8,10 @@ use swarm_agent::AgentState;
 use swarm_crypto::ca::CertificateFiles;
 use swarm_crypto::tls::Credentials;
 use swarm_types::object::node::TlsInfo;
+use swarm_types::text::with_causes;
 use tokio::sync::watch;
 
 use super::own;
-use crate::error::with_causes;
 use crate::identity::NodeIdentity;
 
 /// Compares this node's root and issuer with the cluster's desired root, and reports them to the

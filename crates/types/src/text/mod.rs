@@ -4,12 +4,14 @@
 //! negative or does not fit; flags that allow `-1` look for it before they ask here.
 
 mod amount;
+mod causes;
 mod column;
 mod decimal;
 mod duration;
 pub mod grammar;
 
 pub use amount::{binary_size, decimal_size, parse_bytes, parse_cpus};
+pub use causes::{causes, with_causes};
 pub use column::{ellipsis, natural_cmp, short_id};
 pub use duration::{format_duration, human_duration, parse_duration};
 

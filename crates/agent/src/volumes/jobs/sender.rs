@@ -16,6 +16,7 @@ use swarm_proto::v1::transfer_response::{self, End};
 use swarm_proto::{field, v1};
 use swarm_transfer::{Baseline, Checkpoint, Destination, Error, Mirror, Pass, Writers};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
+use swarm_types::text::causes;
 use swarm_types::{CopyId, OperationId, VolumeId};
 use tokio::io::{AsyncWriteExt, DuplexStream, split};
 use tokio::sync::mpsc;
@@ -201,8 +202,7 @@ impl Link {
     }
 
     fn error(&self, status: &Status) -> Error {
-        let causes = std::iter::successors(std::error::Error::source(status), |it| it.source());
-        let (addr, cause) = (&self.addr, causes.last());
+        let (addr, cause) = (&self.addr, causes(status).last());
         if cause.is_some() || status.code() == Code::Unavailable {
             self.is_broken.store(true, Ordering::Relaxed);
         }
