@@ -1,0 +1,250 @@
+//! Creates, mounts and releases the volumes and bind sources of a [`Plan`].
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use containerd_client::types::Mount as RootFs;
+use futures::future::BoxFuture;
+
+use super::{Missing, Plan, Use, bad, own_prefix, own_volumes, target, unmounted};
+use crate::container::{ContainerConfig, RecordExtension, StoredVolume, control, list};
+use crate::volumes::fill::{self, Filling};
+use crate::volumes::{Held, NewVolume, options, store, subpath};
+use crate::{Error, Runtime};
+
+impl Runtime {
+    /// The paths at which a container would get anonymous volumes, because its image declares them.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImageMissing`], and [`Error::BadConfig`] for an invalid target of a mount.
+    pub fn image_volumes<'a>(
+        &'a self,
+        config: &'a ContainerConfig,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let targets = config.mounts.iter().map(target).collect::<Result<_, _>>()?;
+            Ok(unmounted(self.unpacked(&config.image).await?.config(), targets))
+        })
+    }
+
+    /// Creates everything that the plan contains. While the caller keeps the result, the volumes
+    /// are locked.
+    pub(in crate::container) async fn prepare_mounts(
+        &self,
+        id: &str,
+        plan: &Plan,
+        rootfs: &[RootFs],
+    ) -> Result<Option<Held>, Error> {
+        let binds: Vec<(PathBuf, Missing)> =
+            plan.binds.iter().map(|bind| (bind.path.clone(), bind.missing)).collect();
+        let volumes: Vec<NewVolume> = plan.volumes.iter().map(|it| it.volume.clone()).collect();
+        let filled = |it: &Use| {
+            let (volume, target) = (it.volume.name.clone(), it.filled_from.clone()?);
+            Some(Filling { volume, target })
+        };
+        let fillings: Vec<Filling> = plan.volumes.iter().filter_map(filled).collect();
+        if !binds.is_empty() {
+            let forbidden = plan.forbidden.clone();
+            let work = move |_: &Path| {
+                binds.iter().try_for_each(|(path, it)| {
+                    source(path, *it)?;
+                    control::refuse(path, &path.display().to_string(), &forbidden)
+                })
+            };
+            self.on_disk("look for what is bound", work).await?;
+        }
+        if volumes.is_empty() {
+            return Ok(None);
+        }
+        let held = self.hold_volumes(turns(id, &plan.stored_volumes())).await?;
+        let (rootfs, reserve) = (rootfs.to_vec(), self.options.disk_reserve);
+        let (forbidden, access) = (plan.forbidden.clone(), plan.access);
+        let work = move |dir: &Path| {
+            for volume in &volumes {
+                access.check(&store::create(dir, volume)?).map_err(bad)?;
+                mount(dir, &volume.name)?;
+                let label = format!("volume {}", volume.name);
+                control::refuse(&store::data(dir, &volume.name), &label, &forbidden)?;
+            }
+            fill::fill(dir, reserve, &rootfs, &fillings).map_err(Error::io("fill a volume"))
+        };
+        self.change(&held, "prepare volumes", work).await?;
+        Ok(Some(held))
+    }
+
+    /// Has everything mounted that a container's volumes need while it starts.
+    pub(in crate::container) async fn mount_subpaths(
+        &self,
+        id: &str,
+        extension: &RecordExtension,
+    ) -> Result<(), Error> {
+        if extension.volumes.is_empty() {
+            return Ok(());
+        }
+        let held = self.hold_volumes(turns(id, &extension.volumes)).await?;
+        let (id, volumes) = (id.to_owned(), extension.volumes.clone());
+        let work = move |dir: &Path| {
+            for (index, volume) in volumes.iter().enumerate() {
+                mount(dir, &volume.name)?;
+                if volume.subpath.is_empty() {
+                    continue;
+                }
+                let place = subpath::place(dir, &id, index);
+                let data = store::data(dir, &volume.name);
+                subpath::show(&data, &volume.subpath, &place).map_err(|why| Error::BadVolume {
+                    name: volume.name.clone(),
+                    why: format!("its subpath {:?}: {why}", volume.subpath),
+                })?;
+            }
+            Ok(())
+        };
+        self.change(&held, "mount volumes", work).await
+    }
+
+    /// Takes away what only a start needs.
+    pub(in crate::container) async fn unmount_subpaths(
+        &self,
+        id: &str,
+        extension: &RecordExtension,
+    ) -> Result<(), Error> {
+        if extension.volumes.iter().all(|volume| volume.subpath.is_empty()) {
+            return Ok(());
+        }
+        let held = self.hold_volumes(turns(id, &[])).await?;
+        let id = id.to_owned();
+        let work = move |dir: &Path| {
+            subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))
+        };
+        self.change(&held, "unmount volumes", work).await
+    }
+
+    /// Removes a container's anonymous volumes, and unmounts volumes that no other container uses.
+    /// Without a record (`extension` is `None`), the container may have used any volume.
+    pub(in crate::container) async fn release_volumes(
+        &self,
+        id: &str,
+        extension: Option<&RecordExtension>,
+    ) -> Result<(), Error> {
+        if extension.is_some_and(|extension| extension.volumes.is_empty()) {
+            return Ok(());
+        }
+        let used = extension.map(|extension| extension.volumes.as_slice()).unwrap_or_default();
+        let held = self.hold_volumes(turns(id, used)).await?;
+        let mut idle = Vec::new();
+        // Finding the other users of a volume is slow, so only mounted volumes are checked.
+        let mounted = self.volumes().await?.into_iter().filter(|it| !it.options.is_empty());
+        for name in mounted.map(|it| it.name) {
+            let is_held = used.iter().any(|used| used.name == name);
+            // If the volume is locked, its holder either releases it or creates a container that
+            // will.
+            let turn = if extension.is_none() { self.volumes.try_lock(&name) } else { None };
+            if !is_held && turn.is_none() {
+                continue;
+            }
+            if self.users(&name).await?.iter().all(|user| user == id) {
+                idle.push((name, turn));
+            }
+        }
+        let (id, prefix) = (id.to_owned(), own_prefix(id));
+        let work = move |dir: &Path| {
+            subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))?;
+            for (name, _turn) in &idle {
+                let data = store::data(dir, name);
+                options::unmount(&data).map_err(Error::io("unmount a volume"))?;
+            }
+            let own = own_volumes(dir, &prefix)?;
+            let mut unwanted = own.iter().filter(|name| !dir.join(name).join(store::LEFT).exists());
+            unwanted.try_for_each(|name| store::remove(dir, name))
+        };
+        self.change(&held, "release volumes", work).await
+    }
+
+    /// Sets whether a container's own volumes stay when it is removed.
+    ///
+    /// # Errors
+    ///
+    /// The disk's.
+    pub fn keep_volumes<'a>(&'a self, id: &'a str, keep: bool) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let prefix = own_prefix(id);
+            let work = move |dir: &Path| {
+                for name in own_volumes(dir, &prefix)? {
+                    let mark = dir.join(name).join(store::LEFT);
+                    if keep {
+                        fs::write(mark, "").map_err(Error::io("keep a volume"))?;
+                    } else if mark.exists() {
+                        fs::remove_file(mark).map_err(Error::io("give up a volume"))?;
+                    }
+                }
+                Ok(())
+            };
+            self.on_disk("keep volumes", work).await
+        })
+    }
+
+    /// The containers that use a volume.
+    pub(crate) async fn users(&self, volume: &str) -> Result<Vec<String>, Error> {
+        Ok(self.volume_users().await?.remove(volume).unwrap_or_default())
+    }
+
+    /// Ids of the containers, running or not, that have each volume, by the volume's name. A
+    /// volume that none has is left out.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] and the like.
+    pub fn volume_users(&self) -> BoxFuture<'_, Result<HashMap<String, Vec<String>>, Error>> {
+        Box::pin(async move {
+            let mut users = HashMap::<String, Vec<String>>::new();
+            for record in self.container_records().await? {
+                let volumes =
+                    list::extension(&record).volumes.into_iter().map(|volume| volume.name);
+                for volume in volumes.collect::<HashSet<_>>() {
+                    users.entry(volume).or_default().push(record.id.clone());
+                }
+            }
+            Ok(users)
+        })
+    }
+}
+
+/// Names to lock for a container: its volumes, and the container itself, since preparation goes on
+/// after its caller is gone.
+fn turns(id: &str, volumes: &[StoredVolume]) -> BTreeSet<String> {
+    // No volume has such a name.
+    let own = format!("/{id}");
+    volumes.iter().map(|volume| volume.name.clone()).chain([own]).collect()
+}
+
+fn source(path: &Path, missing: Missing) -> Result<(), Error> {
+    match missing {
+        Missing::Made => std::fs::create_dir_all(path)
+            .or_else(|why| if path.exists() { Ok(()) } else { Err(why) })
+            .map_err(|why| bad(format!("make {}: {why}", path.display()))),
+        Missing::Refused if !path.exists() => {
+            Err(bad(format!("bind source path does not exist: {}", path.display())))
+        }
+        Missing::Refused => Ok(()),
+    }
+}
+
+/// Mounts the file system that the volume's options name, if they do.
+fn mount(dir: &Path, name: &str) -> Result<(), Error> {
+    let volume = store::read(dir, name)?;
+    let volume = volume.ok_or_else(|| Error::VolumeMissing { name: name.into() })?;
+    let bad = |why: String| Error::BadVolume { name: name.into(), why };
+    match options::mount_spec(&volume.options).map_err(bad)? {
+        None => Ok(()),
+        Some(mount_spec) => {
+            let mounted = options::mount(&mount_spec, &volume.mountpoint);
+            mounted.map_err(|why| bad(format!("mount its device: {why}")))?;
+            // Waits here if the server of a network file system does not answer. Otherwise runc
+            // would wait, and the container would occupy one of the few places for starts. The
+            // result does not matter.
+            let _ = fs::metadata(&volume.mountpoint);
+            Ok(())
+        }
+    }
+}

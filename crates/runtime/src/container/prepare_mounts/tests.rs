@@ -1,0 +1,149 @@
+use super::*;
+
+fn volume(name: &str, target: &str, subpath: &str) -> Mount {
+    Mount::Volume {
+        name: name.into(),
+        target: target.into(),
+        read_only: false,
+        no_copy: false,
+        subpath: subpath.into(),
+        driver: String::new(),
+        labels: Default::default(),
+        options: Default::default(),
+    }
+}
+
+fn planned(mounts: Vec<Mount>, declared: &[&str]) -> Result<Plan, Error> {
+    let config = ContainerConfig { id: "c1".into(), mounts, ..ContainerConfig::default() };
+    planned_as(&config, declared)
+}
+
+fn planned_as(config: &ContainerConfig, declared: &[&str]) -> Result<Plan, Error> {
+    let volumes = declared.iter().map(|path| (*path).to_owned()).collect();
+    let image = ImageConfig { volumes, ..ImageConfig::default() };
+    let options = Options {
+        volume_dir: "/v".into(),
+        bind_aliases: [("/var/run/docker.sock".into(), "/run/own.sock".into())].into(),
+        read_only_aliases: [("/var/run/docker.sock".into(), "/run/read.sock".into())].into(),
+        control_sockets: vec!["/run/own.sock".into()],
+        ..Options::default()
+    };
+    plan(config, &image, &options)
+}
+
+fn bind(source: &str) -> Mount {
+    Mount::Bind {
+        source: source.into(),
+        target: "/a".into(),
+        read_only: false,
+        options: Default::default(),
+    }
+}
+
+#[test]
+fn volumes_come_from_their_places() {
+    let plan = planned(vec![volume("data", "/a", ""), volume("data", "/b", "x/y")], &[]).unwrap();
+
+    let sources: Vec<&Source> = plan.mounts.iter().map(|mount| &mount.source).collect();
+    assert_eq!(sources[0], &Source::Volume("/v/data/_data".into()));
+    assert_eq!(sources[1], &Source::Volume("/v/.subpaths/c1/1".into()));
+    assert_eq!(plan.volumes[0].filled_from.as_deref(), Some("/a"));
+    assert_eq!(plan.volumes[1].filled_from, None);
+    assert_eq!(plan.stored_volumes().len(), 2);
+}
+
+#[test]
+fn an_image_s_volumes_are_the_container_s_own_unless_something_is_mounted_there() {
+    let first = planned(vec![volume("data", "/a/", "")], &["/a", "/b", "c", "/"]).unwrap();
+    let again = planned(vec![], &["/b"]).unwrap();
+
+    assert_eq!(first.volumes.len(), 2);
+    assert_eq!(first.volumes[1].volume, again.volumes[0].volume);
+    let name = &again.volumes[0].volume.name;
+    assert!(name.len() == 64 && name.starts_with(&own_prefix("c1")));
+    assert!(again.volumes[0].volume.labels.contains_key(ANONYMOUS_LABEL));
+}
+
+#[test]
+fn places_and_parts_stay_where_they_belong() {
+    assert_eq!(clean("/a/./b/../c//"), Some("/a/c".into()));
+    assert_eq!(clean("/../../x"), Some("/x".into()));
+    for none in ["", "/", "a", "/..", "/a/.."] {
+        assert_eq!(clean(none), None, "{none}");
+    }
+    assert!(planned(vec![volume("data", "/a", "../x")], &[]).is_err());
+    assert!(planned(vec![volume("data", "/a", ""), volume("other", "/a/", "")], &[]).is_err());
+    assert!(planned(vec![bind("relative")], &[]).is_err());
+}
+
+#[test]
+fn containers_without_power_over_the_host_mount_only_some_volumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let made = |name: &str, labelled: bool, options: &[(&str, &str)]| {
+        let word = |word: &str| word.to_owned();
+        let labels = labelled.then(|| (word(CONTAINERS_LABEL), word(CONTAINED)));
+        let options = options.iter().map(|(key, value)| (word(key), word(value)));
+        let (name, labels) = (word(name), labels.into_iter().collect());
+        let wanted = NewVolume { name, labels, options: options.collect(), ..NewVolume::default() };
+        store::create(dir.path(), &wanted).unwrap()
+    };
+    let options = [("type", "none"), ("o", "bind"), ("device", "/etc")];
+
+    for (volume, all, without_options, of_contained) in [
+        (made("own", true, &[]), true, true, true),
+        (made("other", false, &[]), true, true, false),
+        (made("etc", true, &options), true, false, false),
+    ] {
+        for (access, is_allowed) in [
+            (VolumeAccess::All, all),
+            (VolumeAccess::WithoutOptions, without_options),
+            (VolumeAccess::OfContained, of_contained),
+        ] {
+            assert_eq!(access.check(&volume).is_ok(), is_allowed, "{access:?} {volume:?}");
+        }
+    }
+}
+
+#[test]
+fn alias_replaces_bind_source() {
+    for (source, expected) in [
+        ("/var/run/docker.sock", "/run/own.sock"),
+        ("/var/run/docker.sock/x", "/var/run/docker.sock/x"),
+    ] {
+        let plan = planned(vec![bind(source)], &[]).unwrap();
+
+        assert_eq!(plan.binds[0].path, Path::new(expected));
+        assert!(matches!(&plan.mounts[0].source, Source::Bind(it, _) if it == Path::new(expected)));
+    }
+}
+
+#[test]
+fn a_container_without_power_over_the_host_gets_no_socket_of_a_docker_engine() {
+    let planned = |source: &str| {
+        let config = ContainerConfig {
+            mounts: vec![bind(source)],
+            volume_access: VolumeAccess::OfContained,
+            ..ContainerConfig::default()
+        };
+        planned_as(&config, &[])
+    };
+
+    assert!(planned("/var/run/docker.sock").is_ok(), "this node serves it");
+    assert!(planned("/run/docker.sock").is_err());
+}
+
+#[test]
+fn a_container_that_may_only_read_the_api_gets_the_socket_for_that() {
+    let config = ContainerConfig {
+        id: "c1".into(),
+        mounts: vec![bind("/var/run/docker.sock")],
+        read_only_api: true,
+        ..ContainerConfig::default()
+    };
+
+    let plan = planned_as(&config, &[]).unwrap();
+
+    assert_eq!(plan.binds[0].path, Path::new("/run/read.sock"));
+    assert_eq!(plan.forbidden, [Path::new("/run/own.sock")]);
+    assert!(planned(config.mounts, &[]).unwrap().forbidden.is_empty());
+}
