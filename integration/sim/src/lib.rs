@@ -281,6 +281,10 @@ impl Sim {
                 self.cluster.pass(Duration::from_secs(self.dice.roll(100_000)));
             }
             15..=18 => _ = self.run_agents(),
+            23 => {
+                let global = view.services().find(|it| it.spec.mode == ServiceMode::Global);
+                global.into_iter().for_each(|service| self.mistype(service));
+            }
             21 if self.churn => self.replace(node),
             22 if self.churn => {
                 let relabel = self.cluster.relabel(node).unwrap();
@@ -288,6 +292,20 @@ impl Sim {
             }
             _ => {}
         }
+    }
+
+    /// A user gives a service a constraint that no node satisfies, and removes it some rounds later.
+    fn mistype(&mut self, service: &swarm_types::Service) {
+        let mut spec = service.spec.clone();
+        spec.task.placement.constraints.push("node.labels.typo==1".to_owned());
+        self.change(Change::UpdateService(service.id, Box::new(spec)));
+        // A fault in these rounds could make the user's next change depend on the typo.
+        let faults = std::mem::take(&mut self.faults);
+        for _ in 0..3 {
+            self.round();
+        }
+        self.faults = faults;
+        self.change(Change::UpdateService(service.id, Box::new(service.spec.clone())));
     }
 
     /// A node is removed, and another one joins.

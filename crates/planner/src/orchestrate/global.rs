@@ -1,7 +1,8 @@
 //! Global services: one task on every suitable node that is up and active.
 //!
 //! A node keeps its task if it is paused or down, or if its daemon was stopped. It gets no new task
-//! during that time, and no other node can run the task instead.
+//! during that time, and no other node can run the task instead. A node also keeps its task if an update
+//! leaves no node at all, see [`no_node`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::slot::{Slot, nodes};
-use super::{Served, Slots, remove, serve, stop};
+use super::{Served, Slots, no_node, remove, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::filter;
 
@@ -58,10 +59,17 @@ pub(super) fn service(
         |standing: Eligibility| by_standing.remove(&(standing as u8)).unwrap_or_default();
 
     let now = builder.now;
-    let (stay, fill): (Vec<_>, Vec<_>) =
+    let (mut stay, fill): (Vec<_>, Vec<_>) =
         take(Eligibility::Serves).into_iter().partition(|slot| slot.is_held(now));
-    let [paused, unfit, out] =
+    let [paused, mut unfit, out] =
         [Eligibility::Paused, Eligibility::Unfit, Eligibility::Out].map(&mut take);
+    let is_displaced =
+        |slot: &Slot<'_>| slot.wanted().any(|task| no_node::is_displaced(view, desired, task));
+    if desired.is_paused() {
+        stay.extend(unfit.extract_if(.., |slot| is_displaced(slot)));
+    } else if unfit.iter().any(is_displaced) && !no_node::has_node(view, desired) {
+        return no_node::fail(builder, desired);
+    }
     let slots = Slots { stay: &stay, fill: &fill, apart: &paused, exchange: true };
     if serve(builder, desired, slots) == Served::Advanced {
         return;

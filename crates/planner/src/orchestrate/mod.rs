@@ -10,6 +10,7 @@ mod desired;
 mod global;
 mod jobs;
 mod new_task;
+mod no_node;
 mod occupants;
 mod progress;
 mod reconcile_slot;
@@ -68,6 +69,7 @@ pub(crate) fn service(
             let numbers = (max_concurrent, service.completions());
             jobs::replicated(builder, &desired, numbers, tasks);
         }
+        ServiceMode::GlobalJob if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::GlobalJob => jobs::global(builder, &desired, only, tasks),
     }
 }

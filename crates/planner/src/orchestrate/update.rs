@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
-use swarm_types::{Change, ObjectId, Reason, TaskId, Timestamp};
+use swarm_types::{Change, ObjectId, Reason, TaskId, TaskState, Timestamp};
 
 use super::dependencies;
 use super::desired::DesiredService;
+use super::no_node::unmet_constraints;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, is_busy, progress};
 use super::reconcile_slot::Turn;
@@ -71,12 +72,11 @@ impl Rollout {
         let dirty = self.slots.iter().any(|slot| slot.dirty);
         match desired.state() {
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
-                let message = message(builder, desired);
-                dirty && set(builder, desired, UpdateState::Updating, message)
+                dirty && begin(builder, desired)
             }
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => {
                 if let Some(task) = self.failed() {
-                    return fail(builder, desired, &self.config, task);
+                    return fail(builder, desired, &reason_of(builder, task));
                 }
                 match dirty {
                     true => explain(builder, desired),
@@ -194,14 +194,14 @@ impl Rollout {
     }
 }
 
-/// Pauses the update or starts a rollback, because too many tasks have failed.
-fn fail(
-    builder: &mut PlanBuilder<'_>,
-    desired: &DesiredService<'_>,
-    config: &UpdateConfig,
-    task: TaskId,
-) -> bool {
-    let why = reason_of(builder, task);
+/// Starts an update.
+pub(super) fn begin(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
+    let message = message(builder, desired);
+    set(builder, desired, UpdateState::Updating, message)
+}
+
+/// Pauses the update or starts a rollback. `why` ends the message.
+pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, why: &str) -> bool {
     // There is no rollback of a rollback.
     if desired.rolls_back() {
         return set(
@@ -216,7 +216,7 @@ fn fail(
     let back = desired.service.previous.as_ref();
     let possible =
         back.is_some_and(|previous| builder.view.can_take(desired.service.id, &previous.spec));
-    if config.failure_action == FailureAction::Pause || !possible {
+    if desired.config().failure_action != FailureAction::Rollback || !possible {
         return set(builder, desired, UpdateState::Paused, format!("update paused {why}"));
     }
     let status = UpdateStatus {
@@ -233,9 +233,13 @@ fn fail(
 /// Why an update stops at a task, in Docker's words, with the error of the task.
 fn reason_of(builder: &PlanBuilder<'_>, task: TaskId) -> String {
     let why = format!("due to failure or early termination of task {task}");
-    match builder.view.task(&task).map(|task| task.status.err.as_str()) {
-        None | Some("") => why,
-        Some(error) => format!("{why}: {error}"),
+    let Some(task) = builder.view.task(&task).filter(|it| !it.status.err.is_empty()) else {
+        return why;
+    };
+    let is_unplaced = task.status.state < TaskState::Assigned;
+    match is_unplaced.then(|| unmet_constraints(builder.view, task.spec())).flatten() {
+        Some(unmet) => format!("{why}: {}; {unmet}", task.status.err),
+        None => format!("{why}: {}", task.status.err),
     }
 }
 

@@ -11,6 +11,7 @@ mod global;
 mod jobs;
 mod laws;
 mod networks;
+mod no_node;
 mod nodes;
 mod preferences;
 mod reap;

@@ -1,0 +1,115 @@
+//! Updates that leave no node for a service, as after a typo in a constraint.
+//!
+//! A replicated service finds that out when its first new task gets no node. A global service creates no
+//! such task, so the planner checks its nodes here. The update fails, and the old tasks stay.
+
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Node, Reason, Task};
+
+use super::desired::DesiredService;
+use super::global::{Eligibility, standing};
+use super::{stop, update};
+use crate::plan_builder::PlanBuilder;
+use crate::schedule::constraint::{self, Constraints};
+use crate::schedule::filter;
+
+/// True if the task suits its node, and only an update of its service has excluded that node. A user who
+/// changes the node afterwards wants the task to leave.
+pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: &Task) -> bool {
+    let service = desired.service;
+    let node = task.node.filter(|_| task.spec_version() != service.meta.spec_version);
+    let Some(node) = node.and_then(|node| view.node(&node)) else { return false };
+    let is_by_update = service.is_updating()
+        || service.is_paused()
+        || node.meta.spec_version < service.meta.spec_version;
+    is_by_update && standing(desired, Some(node)) == Eligibility::Unfit && suits(task.spec(), node)
+}
+
+fn suits(spec: &TaskSpec, node: &Node) -> bool {
+    constraint::met(&spec.placement.constraints, node)
+        && filter::platform(&spec.placement.platforms, &node.description.platform)
+        && filter::forbidden(spec, node).is_none()
+}
+
+/// True if a node runs a task of the global service with its present spec, or can start one.
+pub(super) fn has_node(view: &Snapshot, desired: &DesiredService<'_>) -> bool {
+    view.nodes().any(|node| match standing(desired, Some(node)) {
+        Eligibility::Serves => true,
+        Eligibility::Paused if node.status.state != NodeState::Down => {
+            view.tasks_of_service_on_node(&desired.service.id, &node.id).any(|task| task.wanted())
+        }
+        _ => false,
+    })
+}
+
+/// Fails the update of a global service without a node. An update that has not begun begins first.
+pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) {
+    if !desired.service.is_updating() {
+        update::begin(builder, desired);
+        return;
+    }
+    let spec = &desired.service.spec.task;
+    let why =
+        unmet_constraints(builder.view, spec).unwrap_or_else(|| other_cause(builder.view, spec));
+    update::fail(builder, desired, &format!("because {why}"));
+}
+
+/// Fails the update of a global job without a node, and resumes the job when it has one. Returns true if
+/// the job must not be planned now: that would stop the tasks of its earlier run.
+pub(super) fn holds_job(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    tasks: &[Arc<Task>],
+) -> bool {
+    let (view, is_paused) = (builder.view, desired.is_paused());
+    if !is_paused && !tasks.iter().any(|task| is_displaced(view, desired, task)) {
+        return false;
+    }
+    match (has_node(view, desired), is_paused) {
+        (true, false) => return false,
+        (true, true) => _ = update::begin(builder, desired),
+        (false, false) => fail(builder, desired),
+        (false, true) => {
+            for task in tasks.iter().filter(|task| task.wanted() && task.may_run()) {
+                let node = task.node.and_then(|node| view.node(&node));
+                if let Some(node) = node.filter(|node| node.gives_up_tasks()) {
+                    stop(builder, task, Reason::NodeInvalid, vec![builder.unchanged(node.id)]);
+                }
+            }
+        }
+    }
+    true
+}
+
+/// Names the constraints that exclude all nodes; `None` if a node satisfies them.
+pub(super) fn unmet_constraints(view: &Snapshot, spec: &TaskSpec) -> Option<String> {
+    let is_met = |texts: &[String]| {
+        let constraints = Constraints::read(texts);
+        view.nodes().any(|node| constraints.met_by(node))
+    };
+    let all = &spec.placement.constraints;
+    match all.iter().find(|text| !is_met(std::slice::from_ref(text))) {
+        Some(text) => Some(format!("no node satisfies the constraint {text}")),
+        None if is_met(all) => None,
+        None => Some(format!("no node satisfies all constraints: {}", all.join(", "))),
+    }
+}
+
+/// Why the nodes that satisfy the constraints cannot run the spec.
+fn other_cause(view: &Snapshot, spec: &TaskSpec) -> String {
+    let constraints = &spec.placement.constraints;
+    let nodes = || view.nodes().filter(|node| constraint::met(constraints, node));
+    let which = match constraints.is_empty() {
+        true => "no node".to_owned(),
+        false => format!("no node with {}", constraints.join(", ")),
+    };
+    match nodes().find_map(|node| filter::forbidden(spec, node)) {
+        _ if nodes().any(|node| suits(spec, node)) => format!("{which} is ready and active"),
+        Some(setting) => format!("{which} allows {setting}: see `swarm node update --allow`"),
+        None => format!("{which} has a platform of the image"),
+    }
+}
