@@ -23,6 +23,7 @@ pub(crate) fn check(cluster: &Cluster) {
         // A task of a node that is down is kept when no other node takes it.
         let stays =
             task.node.is_none() || feasibility::may_stay(&view, task) || is_away(&view, task);
+        let stays = stays || feasibility::outlasts_replacements(&view, task);
         assert!(!task.wanted() || stays, "{task:?} is wanted in vain");
         assert!(task.wanted() || has_ended(&view, task), "{task:?} lingers");
     }

@@ -62,6 +62,18 @@ fn mounts(spec: &TaskSpec) -> BTreeSet<&str> {
     spec.container().into_iter().flat_map(|it| &it.mounts).map(|it| it.source.as_str()).collect()
 }
 
+/// Whether a task may stay on its node only because its replacement has failed, and no attempt is left.
+pub(crate) fn outlasts_replacements(view: &Snapshot, task: &Task) -> bool {
+    let slot = task
+        .service()
+        .into_iter()
+        .flat_map(|it| view.tasks_in_slot(&it, task.slot).collect::<Vec<_>>());
+    let has_failed = slot.last().is_some_and(|newest| newest.ended_by_itself());
+    task.status.state == TaskState::Running
+        && task.spec().restart != Default::default()
+        && has_failed
+}
+
 fn suits(node: &Node, task: &Task) -> bool {
     task.spec().placement.constraints.iter().all(|it| meets(node, it))
 }

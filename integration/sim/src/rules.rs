@@ -117,7 +117,7 @@ impl Rules {
     }
 
     /// A task that serves leaves only when another one of its place has an address, an image and a
-    /// container, or when its node must not keep it.
+    /// container, or when its node must not keep it. That also holds for global services.
     fn leaves(&mut self, step: &Step<'_>, old: &Task) {
         let Some(service) = old.service() else { return };
         let serves = old.status.state == TaskState::Running && !is_away(step.before, old);
@@ -140,8 +140,15 @@ impl Rules {
                     exchanged.insert(new.id, updates);
                 }
             }
-            // It was waited for in vain.
-            found => assert!(!stays, "{old:?} leaves before {found:?} can serve"),
+            // A task of a global service has no replacement on another node. Another task does not wait
+            // for a replacement without a node, nor if its restart policy allows none.
+            found => {
+                assert!(!stays, "{old:?} leaves before {found:?} can serve");
+                let is_placed = found.is_some_and(|new| new.status.state >= TaskState::Assigned);
+                let follows_failure = found.is_some_and(|new| step.before.task(&new.id).is_none());
+                let is_early = !old.template.global && (is_placed || follows_failure);
+                assert!(!is_early, "{old:?} is drained before {found:?} is ready");
+            }
         }
     }
 

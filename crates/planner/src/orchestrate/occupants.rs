@@ -81,9 +81,19 @@ impl Outgoing<'_> {
         self.task.status.state == TaskState::Running && self.tenure != Tenure::Away
     }
 
-    /// True if the task must stop soon, even without a replacement.
+    /// True if the task must stop soon, even if no other node has room for a replacement.
     pub(super) const fn has_to_leave(&self) -> bool {
         matches!(self.tenure, Tenure::Leaves(_))
+    }
+
+    /// True if the task must leave, but serves on while its replacements fail on their nodes, as without
+    /// their image. A host that shuts down cannot wait, nor can a node that forbids a setting of the task.
+    pub(super) fn outlasts_failures(&self, builder: &PlanBuilder<'_>) -> bool {
+        let node = self.task.node.and_then(|node| builder.view.node(&node));
+        let can_wait = node.is_some_and(|node| {
+            !node.status.host_stops && filter::forbidden(self.task.spec(), node).is_none()
+        });
+        self.has_to_leave() && self.serves() && can_wait
     }
 
     /// If the node is the reason, expects that the node has not changed.

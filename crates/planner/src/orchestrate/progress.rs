@@ -174,6 +174,10 @@ fn may_try_again(
         builder.wake(desired.service.id, at);
         return false;
     }
+    if old.outlasts_failures(builder) {
+        // Without an attempt left, a turn would stop the old task.
+        return restart::allowed(old.task, &slot.tasks, builder.now, true);
+    }
     old.has_to_leave() || restart::allowed(last, &slot.tasks, builder.now, false)
 }
 

@@ -129,7 +129,8 @@ fn take_over(
                 return stop(builder, new, Reason::Superseded, Vec::new());
             }
             let good_at = succession::good_at(new, monitor);
-            let given_up = succession::departure(new, now).filter(|_| old.has_to_leave());
+            let waits = progress > New::Unplaced && old.outlasts_failures(builder);
+            let given_up = succession::departure(new, now).filter(|_| old.has_to_leave() && !waits);
             if given_up.is_some_and(|at| at <= now) {
                 return leave(builder, new, old);
             }
@@ -193,10 +194,10 @@ fn exchange(
         object: ObjectId::Task(old.task.id),
         what: Expected::Version(old.task.meta.version),
     };
-    // An outgoing task waits for one successor. If that one has failed, it stops without waiting
-    // for the next.
+    // An outgoing task that cannot wait stops after its first successor has failed.
     let newest = slot.newest().filter(|task| task.id != old.task.id);
-    let in_vain = old.has_to_leave() && newest.is_some_and(Task::ended_by_itself);
+    let is_urgent = old.has_to_leave() && !old.outlasts_failures(builder);
+    let in_vain = is_urgent && newest.is_some_and(Task::ended_by_itself);
     let (beside, unchanged, changes) = match old.is_idle() || in_vain {
         true => (None, idle, vec![end(old.task, reason)]),
         false => (Some(old.task), decided_task(old.task), Vec::new()),

@@ -4,6 +4,7 @@
 
 mod dependencies;
 mod disconnect;
+mod drain;
 mod evict;
 mod explain;
 mod failure;

@@ -7,10 +7,10 @@ use swarm_client::{Client, TaskFilter, reasons};
 use swarm_types::{Task, Timestamp};
 
 use crate::output::Printer;
-use crate::view::ReadArgs;
 use crate::view::filter::FilterArgs;
 use crate::view::task_filter::TaskFilters;
 use crate::view::task_table::{self, Width};
+use crate::view::{ReadArgs, drain};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Ps {
@@ -79,6 +79,7 @@ pub(crate) async fn show(
     let nodes = client.nodes(consistency).await?.value;
     // Collected before filtering, because a filter may drop the failed task that has the reason.
     let mut reasons = reasons(&tasks);
+    reasons.extend(drain::blocked(&tasks, &nodes));
     for task in &mut tasks {
         task.status.err = reasons.remove(&task.id).unwrap_or_default();
     }

@@ -1,6 +1,7 @@
 //! How objects are shown as text and as JSON.
 
 pub(crate) mod differences;
+pub(crate) mod drain;
 pub(crate) mod filter;
 #[cfg(test)]
 pub(crate) mod fixture;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
 use swarm_types::{Node, NodeId, Task, Timestamp};
 
-use super::{ago, capitalized, familiar, ports};
+use super::{ago, capitalized, drain, familiar, ports};
 use crate::output::{List, ListKind, Row};
 
 /// Maximum width of the error column.
@@ -122,9 +122,10 @@ fn format_error(text: &str, width: Width) -> String {
     format!("\"{line}\"")
 }
 
-/// An error about a volume keeps its cause, which ends at the first colon.
+/// An error about a volume or a drain keeps its cause, which ends at the first colon.
 fn error_width(error: &str) -> usize {
-    let cause = error.find(": ").filter(|_| error.starts_with("volume "));
+    let keeps_cause = error.starts_with("volume ") || error.starts_with(drain::WAITS);
+    let cause = error.find(": ").filter(|_| keeps_cause);
     cause.map_or(ERROR_WIDTH, |length| (length + 1).clamp(ERROR_WIDTH, VOLUME_ERROR_WIDTH))
 }
 

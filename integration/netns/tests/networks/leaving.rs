@@ -72,7 +72,7 @@ fn updates_a_drained_node_and_a_lost_leader_fail_no_request() {
         let update = ["service", "update", "--update-order", order, "--env-add", &label, "web"];
         persist(&cluster, "m1", &update);
         load.during("with a drained node");
-        persist(&cluster, "m1", &["node", "update", "--availability", "drain", "m3"]);
+        persist(&cluster, "m1", &["node", "update", "-d", "--availability", "drain", "m3"]);
         persist(&cluster, "m1", &["service", "update", "--force", "web"]);
         persist(&cluster, "m1", &["node", "update", "--availability", "active", "m3"]);
         load.during("while the tasks' port changes");

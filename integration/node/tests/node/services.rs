@@ -206,7 +206,10 @@ fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
     node.serve("agent", &["--mode", "global"], &POLITE);
     let (web, agent) = (node.running("web", 2), node.running("agent", 1));
     let availability = |word: &str| {
-        assert_eq!(node.swarm(&["node", "update", "--availability", word, "self"]).ok(), "self");
+        assert_eq!(
+            node.swarm(&["node", "update", "-d", "--availability", word, "self"]).ok(),
+            "self"
+        );
     };
 
     availability("pause");

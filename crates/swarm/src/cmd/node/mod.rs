@@ -1,5 +1,6 @@
 //! `swarm node`: nodes of the cluster.
 
+mod drain;
 mod inspect;
 mod lead;
 mod ls;

@@ -1,14 +1,15 @@
 //! `swarm node update [--availability ...] [--role ...] [--label-add K=V] [--label-rm K]
-//! [--allow SETTING,...] [--move-volumes] NODE`
+//! [--allow SETTING,...] [--move-volumes] [--detach] NODE`
 //!
-//! Prints the node as it was typed.
+//! Prints the node as it was typed. After a drain, waits until its tasks have ended unless `--detach` is
+//! given.
 
 use std::collections::BTreeSet;
 
 use swarm_client::{Client, Consistency};
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 
-use super::move_volumes;
+use super::{drain, move_volumes};
 use crate::cmd::edits;
 use crate::flags::grammar;
 use crate::output::Printer;
@@ -21,6 +22,9 @@ pub(crate) struct Update {
     /// Move the node's volumes and their services to other nodes before the drain
     #[arg(long)]
     move_volumes: bool,
+    /// Return at once instead of waiting until a drained node runs no task
+    #[arg(long, short)]
+    detach: bool,
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE", value_parser = grammar::role)]
     role: Option<NodeRole>,
@@ -47,7 +51,12 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     }
     let warnings = edits::node(&args.node, client, |spec| edited(&args, spec)).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
-    Ok(out.line(&args.node)?)
+    out.line(&args.node)?;
+    if args.availability == Some(Availability::Drain) && !args.detach {
+        let node = client.node(&args.node, Consistency::Linearizable).await?.value;
+        drain::wait(node.id, client, out).await?;
+    }
+    Ok(())
 }
 
 fn edited(args: &Update, spec: &NodeSpec) -> anyhow::Result<NodeSpec> {

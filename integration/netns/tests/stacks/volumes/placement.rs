@@ -45,7 +45,7 @@ fn every_replacement_finds_the_data_and_waits_for_the_old_writer() {
     let row = listed.rows().into_iter().find(|row| row.contains("pg")).unwrap();
     assert!(["single", home, "db"].iter().all(|word| row.contains(word)), "{listed}");
 
-    let drained = rig.swarm(&format!("node update --availability drain {home}"));
+    let drained = rig.swarm(&format!("node update -d --availability drain {home}"));
     assert!(drained.stderr.contains("the tasks of db stop"), "{drained}");
     let reason = format!("volume pg is on {home}, which is drained");
     for line in ["service ps db", "explain db.1", "doctor"] {

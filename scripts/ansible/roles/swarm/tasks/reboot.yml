@@ -18,8 +18,8 @@
 
 - name: Drain the node
   ansible.builtin.command: >-
-    swarm node update --availability drain --label-add availability-before-reboot={{ swarm_availability.stdout }}
-    {{ swarm_node.NodeID }}
+    swarm node update --detach --availability drain
+    --label-add availability-before-reboot={{ swarm_availability.stdout }} {{ swarm_node.NodeID }}
   delegate_to: "{{ swarm_asked }}"
 
 - name: Reboot the drained node
