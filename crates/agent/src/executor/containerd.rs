@@ -8,18 +8,16 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
-use swarm_runtime::{
-    Auth, ContainerConfig, Error, ExecConfig, Network, ProbeEnd, RegistryError, Runtime,
-};
+use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Sensitive, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
-use tracing::info;
 
 use super::config::{self, NetworkMode};
 use super::files;
+use super::image::{fetch_image, refresh_image};
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
@@ -29,13 +27,6 @@ use crate::network::{Connected, Networks};
 use crate::payloads::Payloads;
 use crate::task::health::{Check, Probed, TIMED_OUT};
 use crate::volumes::NodeVolumes;
-
-/// Advice for a service without credentials.
-const LOGIN: &str = "if it is private, run `swarm login`, then deploy with \
-                     `--with-registry-auth`";
-/// Advice for a service whose credentials the registry rejects.
-const NEW_LOGIN: &str = "the login of the service has expired or has no access: run `swarm login`, then \
-                         deploy with `--with-registry-auth`";
 
 /// Runs tasks on containerd.
 pub(crate) struct Containerd {
@@ -54,23 +45,6 @@ pub(crate) struct Containerd {
     pub(crate) files: PathBuf,
     /// The secrets and configs of this node's tasks.
     pub(crate) payloads: Payloads,
-}
-
-/// Pulls an image unless the node has it. `login` has the form of `X-Registry-Auth`.
-pub(crate) async fn fetch_image(
-    runtime: &Runtime,
-    image: &str,
-    login: &Sensitive,
-) -> Result<(), ExecError> {
-    let found = runtime.image(image).await;
-    if found.map_err(|error| read("look for the image of", error))?.is_some() {
-        return Ok(());
-    }
-    let auth = Auth::from_header(login.expose());
-    let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
-    info!(image, "pulls");
-    let pulled = runtime.pull(image, &auth, |_| {}).await;
-    pulled.map(drop).map_err(|error| unpulled(image, !login.expose().is_empty(), error))
 }
 
 impl Containerd {
@@ -146,6 +120,7 @@ impl Containerd {
         let mut config = config::container(task, &self.node)?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
+        refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
         self.fetch(spec).await?;
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
@@ -350,21 +325,6 @@ fn exit(exit: swarm_runtime::Exit, out_of_memory: bool) -> Exit {
     let since = exit.at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let at = i64::try_from(since.as_nanos()).ok().filter(|nanos| *nanos > 0).map(Timestamp);
     Exit { code: i32::try_from(exit.code).unwrap_or(i32::MAX), at, out_of_memory }
-}
-
-/// An error from a pull, which was already retried. As in Docker, the task is rejected, and the
-/// managers may place its successor on a node that reaches the registry. Only if containerd did not
-/// answer is the pull tried again here.
-fn unpulled(image: &str, has_login: bool, error: Error) -> ExecError {
-    match error {
-        Error::Unavailable { .. } | Error::TimedOut { .. } => ExecError::Away(Box::new(error)),
-        Error::Registry(denied @ RegistryError::Denied { .. }) => ExecError::NoLogin {
-            image: image.to_owned(),
-            why: denied.to_string(),
-            remedy: if has_login { NEW_LOGIN } else { LOGIN },
-        },
-        error => ExecError::NoImage { image: image.to_owned(), source: Box::new(error) },
-    }
 }
 
 pub(crate) fn read(verb: &'static str, error: Error) -> ExecError {

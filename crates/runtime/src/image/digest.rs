@@ -13,6 +13,8 @@ use crate::{Auth, Error, RegistryError, Runtime, reference, registry};
 
 /// Limit for all requests to a registry and its mirrors together.
 const DEADLINE: Duration = Duration::from_secs(3);
+/// The same for a node that checks its image before a task starts.
+const CHECK: Duration = Duration::from_secs(5);
 /// Limit for all requests of a login.
 const LOGIN: Duration = Duration::from_secs(10);
 
@@ -50,10 +52,7 @@ impl Runtime {
             // Only a host that an image can name: the name is part of a path.
             let image = reference::parse(&format!("{registry}/login"))?;
             let asked = registry::login(image.domain(), auth, self.options.registries());
-            let late = |_| RegistryError::Unreachable {
-                host: registry.to_owned(),
-                why: format!("no answer within {} s", LOGIN.as_secs()),
-            };
+            let late = |_| no_answer(registry, LOGIN);
             Ok(tokio::time::timeout(LOGIN, asked).await.map_err(late)??)
         })
     }
@@ -71,6 +70,32 @@ impl Runtime {
             let record = self.record(reference::full_name(reference)?).await?;
             let origin = record.map(|mut record| record.labels.remove(DIGEST));
             Ok(origin.map(|digest| digest.map_or(Origin::Archive, Origin::Registry)))
+        })
+    }
+
+    /// Whether the registry has another build under the tag than this node has pulled. Asks once, for
+    /// at most 5 s. Returns false without asking for a reference with a digest, and for an image that
+    /// was loaded, built or tagged here.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::resolve`].
+    pub fn is_superseded<'a>(
+        &'a self,
+        reference: &'a str,
+        auth: &'a Auth,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let image = reference::parse(reference)?;
+            if image.digest().is_some() {
+                return Ok(false);
+            }
+            let Some(Origin::Registry(pulled)) = self.image_origin(reference).await? else {
+                return Ok(false);
+            };
+            let remote = Remote::open(&image, auth, self.options.registries())?;
+            let found = tokio::time::timeout(CHECK, pull::current(&remote, &image)).await;
+            Ok(found.map_err(|_| no_answer(image.domain(), CHECK))??.digest != pulled)
         })
     }
 
@@ -97,10 +122,7 @@ impl Runtime {
             };
             let remote = Remote::open(&image, auth, self.options.registries())?;
             let deadline = Instant::now() + DEADLINE;
-            let late = |_| RegistryError::Unreachable {
-                host: image.domain().to_owned(),
-                why: format!("no answer within {} s", DEADLINE.as_secs()),
-            };
+            let late = |_| no_answer(image.domain(), DEADLINE);
             let found = timeout_at(deadline, pull::current(&remote, &image)).await.map_err(late)?;
             let found = match (found, pulled) {
                 (Err(RegistryError::NotFound { .. }), Some(digest)) => {
@@ -115,4 +137,9 @@ impl Runtime {
             Ok(Some(Resolved { digest, platforms }))
         })
     }
+}
+
+fn no_answer(host: &str, limit: Duration) -> RegistryError {
+    let why = format!("no answer within {} s", limit.as_secs());
+    RegistryError::Unreachable { host: host.to_owned(), why }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_runtime::{Options, Spare, Status};
+use swarm_runtime::{Options, RegistryError, Spare, Status};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{TaskState, TaskStatus};
 use tempfile::TempDir;
@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::assignment::{AppliedIndex, Assignment};
+use crate::executor::image::unpulled;
 use crate::reporter::Reporter;
 use crate::store::Store;
 use crate::task::samples::{observed, task, wanted};
@@ -265,4 +266,34 @@ async fn an_image_that_goes_after_it_was_found_is_fetched_again() {
     executor.create(spec, &config).await.unwrap();
 
     assert!(world.status(&task).await.is_some());
+}
+
+#[tokio::test]
+async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
+    let world = World::new().await;
+    let dir = world.dir.path().join("registry");
+    std::fs::create_dir(&dir).unwrap();
+    let registry = Registry::start(&dir, &Front::default());
+    let (host, executor) = (registry.host(), world.executor());
+    let push = |name: &str, build: u8| {
+        let config = Config { env: vec![format!("BUILD={build}")], ..Config::default() };
+        busybox("web:1", &config, Layers::Gzip).push(&host, name, "1").unwrap();
+    };
+    let build_of = async |slot, name: &str| {
+        let image = format!("{host}/{name}:1");
+        executor.prepare(&of_image(slot, &image, "exit 0")).await.unwrap();
+        let env = world.runtime.image(&image).await.unwrap().unwrap().config.env;
+        env.iter().find_map(|it| it.strip_prefix("BUILD=")?.parse::<u8>().ok())
+    };
+    let archive = busybox_archive(Format::Oci, Layers::Plain);
+    world.runtime.load(archive.as_slice(), Some(&format!("{host}/loaded:1"))).await.unwrap();
+    push("loaded", 1);
+    push("web", 1);
+    assert_eq!(build_of(1, "web").await, Some(1));
+
+    push("web", 2);
+    assert_eq!(build_of(2, "web").await, Some(2));
+    assert_eq!(build_of(3, "loaded").await, None);
+    drop(registry);
+    assert_eq!(build_of(4, "web").await, Some(2));
 }

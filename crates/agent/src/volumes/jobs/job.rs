@@ -22,7 +22,7 @@ use tracing::{debug, info, warn};
 
 use super::{backup, restore, sender};
 use crate::backoff::Backoff;
-use crate::executor::containerd::fetch_image;
+use crate::executor::image::fetch_image;
 use crate::session::SessionStreams;
 use crate::volumes::{CopyFailure, NodeVolumes, answer};
 

@@ -42,6 +42,23 @@ impl Resolve {
         Ok(failed.into_iter().chain(unpinned).collect())
     }
 
+    /// For a forced update of a service without a digest: a warning if the registry does not answer. Each
+    /// node then keeps the build that it has.
+    pub(super) async fn check_tag(
+        self,
+        spec: &mut ServiceSpec,
+        client: &Client,
+    ) -> anyhow::Result<Option<String>> {
+        let image = container(spec)?.image.clone();
+        if self.no_resolve_image || image.contains('@') {
+            return Ok(None);
+        }
+        let (auth, _) = self.own_login(spec).await?;
+        Ok(client.resolve_image(&image, &auth).await.err().map(|error| {
+            format!("cannot look up image {image}: {error}; new tasks may run the build that their node has")
+        }))
+    }
+
     /// Returns the credentials for asking the registry. Without `--with-registry-auth` the change
     /// works without them, so a failing credential helper only causes a warning.
     async fn own_login(

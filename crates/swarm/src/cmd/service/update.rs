@@ -86,6 +86,8 @@ pub(crate) async fn run(
         // Without --image the service keeps its digest, so a forced update runs the same image.
         if is_new_image {
             warnings.extend(resolve.pin(&mut spec, client).await?);
+        } else if is_forced {
+            warnings.extend(resolve.check_tag(&mut spec, client).await?);
         }
         Ok(spec)
     };

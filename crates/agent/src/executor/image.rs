@@ -1,0 +1,65 @@
+//! Gets the image of a task.
+
+use swarm_runtime::{Auth, Error, RegistryError, Runtime};
+use swarm_types::Sensitive;
+use swarm_types::text::with_causes;
+use tracing::{info, warn};
+
+use super::containerd::read;
+use super::{ExecError, config};
+
+/// Advice for a service without credentials.
+const LOGIN: &str = "if it is private, run `swarm login`, then deploy with \
+                     `--with-registry-auth`";
+/// Advice for a service whose credentials the registry rejects.
+const NEW_LOGIN: &str = "the login of the service has expired or has no access: run `swarm login`, then \
+                         deploy with `--with-registry-auth`";
+
+/// Pulls an image unless the node has it. `login` has the form of `X-Registry-Auth`.
+pub(crate) async fn fetch_image(
+    runtime: &Runtime,
+    image: &str,
+    login: &Sensitive,
+) -> Result<(), ExecError> {
+    let found = runtime.image(image).await;
+    if found.map_err(|error| read("look for the image of", error))?.is_some() {
+        return Ok(());
+    }
+    let auth = Auth::from_header(login.expose());
+    let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
+    info!(image, "pulls");
+    let pulled = runtime.pull(image, &auth, |_| {}).await;
+    pulled.map(drop).map_err(|error| unpulled(image, !login.expose().is_empty(), error))
+}
+
+/// Pulls the image again if its tag has another build in the registry. If that fails, the task uses the
+/// image of this node, so that an outage of the registry stops no restart.
+pub(super) async fn refresh_image(runtime: &Runtime, image: &str, login: &Sensitive) {
+    let refreshed = async {
+        let auth = Auth::from_header(login.expose())?;
+        if runtime.is_superseded(image, &auth).await? {
+            info!(image, "pulls another build");
+            runtime.pull(image, &auth, |_| {}).await?;
+        }
+        Ok::<(), Error>(())
+    };
+    if let Err(error) = refreshed.await {
+        let error = with_causes(&error);
+        warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
+    }
+}
+
+/// An error from a pull, which was already retried. As in Docker, the task is rejected, and the
+/// managers may place its successor on a node that reaches the registry. Only if containerd did not
+/// answer is the pull tried again here.
+pub(super) fn unpulled(image: &str, has_login: bool, error: Error) -> ExecError {
+    match error {
+        Error::Unavailable { .. } | Error::TimedOut { .. } => ExecError::Away(Box::new(error)),
+        Error::Registry(denied @ RegistryError::Denied { .. }) => ExecError::NoLogin {
+            image: image.to_owned(),
+            why: denied.to_string(),
+            remedy: if has_login { NEW_LOGIN } else { LOGIN },
+        },
+        error => ExecError::NoImage { image: image.to_owned(), source: Box::new(error) },
+    }
+}
