@@ -16,7 +16,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{Platform, TaskRuntime};
 use tonic::{Code, Status};
 
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Consistency};
 
 /// The node waits at most 3 s for a registry.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(10);
@@ -92,7 +92,8 @@ impl Client {
     /// change.
     ///
     /// Returns a warning if the digest is unknown. The service can be created without it; each node
-    /// then pulls the tag.
+    /// then pulls the tag. Also returns a warning if the registry needs `auth`, and the nodes get no
+    /// login. So `spec` must already have the login that the nodes are to get.
     ///
     /// # Errors
     ///
@@ -121,7 +122,11 @@ impl Client {
                 Ok(Some(resolved)) => {
                     let platforms = schedulable(resolved.platforms);
                     set(spec, pinned(&image, &resolved.digest), platforms);
-                    Ok(None)
+                    let is_missing = self.lacks_login(spec, &image, auth).await?;
+                    Ok(is_missing.then(|| format!(
+                        "image {image} needs a login, and the nodes get none: run the command again \
+                         with --with-registry-auth"
+                    )))
                 }
                 Ok(None) => Ok(Some(format!(
                     "image {image} was loaded from a file: load it on every node that runs it, and \
@@ -131,6 +136,35 @@ impl Client {
                 Err(error) => Err(error),
             }
         })
+    }
+
+    /// True if the registry has shown the image only because of `auth`, and the nodes get no login.
+    async fn lacks_login(
+        &self,
+        spec: &ServiceSpec,
+        image: &ImageRef,
+        auth: &Sensitive,
+    ) -> Result<bool, ClientError> {
+        let is_sent =
+            spec.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty());
+        if is_sent || auth.expose().is_empty() {
+            return Ok(false);
+        }
+        let anonymous = self.resolve_image(&image.to_string(), &Sensitive::default()).await;
+        // Some registries hide a private repository.
+        let is_private = matches!(&anonymous, Err(ClientError::Refused(status))
+            if matches!(status.code(), Code::PermissionDenied | Code::NotFound));
+        if !is_private {
+            return Ok(false);
+        }
+        // The managers keep the login of a service while its image stays in that registry.
+        let rows = self.services(Consistency::Linearizable).await?.value;
+        Ok(!rows.iter().any(|row| {
+            let stored = &row.service.spec;
+            row.has_registry_auth
+                && stored.annotations.name == spec.annotations.name
+                && named(stored).is_some_and(|it| it.domain() == image.domain())
+        }))
     }
 }
 

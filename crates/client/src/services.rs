@@ -1,5 +1,6 @@
 //! Services, tasks and nodes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -22,6 +23,10 @@ pub struct ServiceRow {
     pub running: u64,
     /// Desired number of tasks; for a job, of completions.
     pub desired: u64,
+    /// Number of running tasks that have an earlier spec, by their image.
+    pub outdated: BTreeMap<String, u64>,
+    /// Whether the nodes get a login for the registry of its image.
+    pub has_registry_auth: bool,
     /// Whether every READY node has applied the addresses and ports of its tasks.
     pub networks_applied: bool,
     /// `None` if the service is not a job.
@@ -252,6 +257,8 @@ impl Client {
             service,
             running: listed.running,
             desired: listed.desired,
+            outdated: listed.outdated,
+            has_registry_auth: listed.has_registry_auth,
             networks_applied: listed.networks_applied,
             job: listed.job.map(|it| JobProgress { running: it.running, completed: it.completed }),
         })

@@ -311,13 +311,13 @@ impl Client {
             let image = spec.annotations.labels.get(IMAGE_LABEL);
             let login = image.and_then(|image| how.logins.get(image)).cloned().unwrap_or_default();
             let stored = present.get(name(&spec)).map(|service| &service.spec);
-            let warning = self.pin_image(&mut spec, stored, how.resolve, &login).await;
-            let warning = warning.map_err(StackError::at("look up the digests of images"))?;
             if let TaskRuntime::Container(container) = &mut spec.task.runtime
                 && how.with_registry_auth
             {
-                container.pull.registry_auth = login;
+                container.pull.registry_auth = login.clone();
             }
+            let warning = self.pin_image(&mut spec, stored, how.resolve, &login).await;
+            let warning = warning.map_err(StackError::at("look up the digests of images"))?;
             Ok((spec, warning))
         };
         stream::iter(specs.into_iter().map(pin)).buffered(LOOKUPS).try_collect().await

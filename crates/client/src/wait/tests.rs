@@ -57,6 +57,8 @@ fn observation(service: &Service, tasks: Vec<Task>) -> Observation {
         service: service.clone(),
         running: 0,
         desired: replicas,
+        outdated: Default::default(),
+        has_registry_auth: false,
         networks_applied: true,
         job: None,
     };

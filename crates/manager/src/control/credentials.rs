@@ -29,6 +29,11 @@ pub(super) fn without_of(mut task: v1::Task) -> v1::Task {
     task
 }
 
+/// True if the spec has credentials.
+pub(super) fn are_stored(spec: &ServiceSpec) -> bool {
+    spec.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty())
+}
+
 /// Adds the stored credentials to an update without credentials. Credentials are never reused for
 /// an image from another registry.
 pub(super) fn carry_over(stored: &ServiceSpec, mut update: ServiceSpec) -> ServiceSpec {

@@ -195,6 +195,8 @@ impl Control {
             service: Some(credentials::without(service.into())),
             running,
             desired,
+            outdated: task_counts::outdated(snapshot, service),
+            has_registry_auth: credentials::are_stored(&service.spec),
             networks_applied: newest.is_none_or(|it| it <= self.core.networks_everywhere()),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);

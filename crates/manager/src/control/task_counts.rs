@@ -1,6 +1,6 @@
 //! Counts the tasks of a service, for lists and metrics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
@@ -42,6 +42,17 @@ impl TaskCounts {
             },
         }
     }
+}
+
+/// Number of running tasks that have an earlier spec, by their image.
+pub(super) fn outdated(snapshot: &Snapshot, service: &Service) -> BTreeMap<String, u64> {
+    let running = wanted(snapshot, service).filter(|it| it.status.state == TaskState::Running);
+    let mut counts = BTreeMap::new();
+    for task in running.filter(|task| !task.is_up_to_date(service)) {
+        let image = task.spec().container().map(|it| it.image.clone());
+        *counts.entry(image.unwrap_or_default()).or_default() += 1;
+    }
+    counts
 }
 
 /// Tasks that should run, of the present run of a job.

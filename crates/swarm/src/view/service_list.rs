@@ -1,5 +1,7 @@
 //! The table that `swarm service ls` prints.
 
+use std::collections::BTreeMap;
+
 use swarm_client::ServiceRow;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::text::{natural_cmp, short_id};
@@ -46,6 +48,29 @@ fn row(row: &ServiceRow) -> Row {
         ("Image", familiar(image)),
         ("Ports", ports::of_service(&row.service.endpoint.ports)),
     ])
+    .in_tables("Image", with_outdated(image, row))
+}
+
+/// The image of the spec, and what the tasks run that an update has not replaced.
+fn with_outdated(image: &str, row: &ServiceRow) -> String {
+    let name = familiar(image);
+    let mut counts = BTreeMap::<String, u64>::new();
+    for (other, count) in &row.outdated {
+        let version = match familiar(other) {
+            _ if other == image => "an earlier spec".to_owned(),
+            other if other == name => "an earlier build".to_owned(),
+            other => other,
+        };
+        *counts.entry(version).or_default() += count;
+    }
+    let phrase = |(version, count): (String, u64)| match count {
+        1 => format!("1 task runs {version}"),
+        _ => format!("{count} tasks run {version}"),
+    };
+    match Vec::from_iter(counts.into_iter().map(phrase)).join(", ") {
+        phrases if phrases.is_empty() => name,
+        phrases => format!("{name} ({phrases})"),
+    }
 }
 
 fn name(row: &ServiceRow) -> &str {
@@ -68,10 +93,45 @@ fn replicas(row: &ServiceRow) -> String {
 #[cfg(test)]
 mod tests {
     use swarm_client::JobProgress;
+    use swarm_types::Service;
 
     use super::*;
     use crate::output::tests::render_list;
     use crate::view::fixture;
+
+    fn row(service: Service, running: u64, job: Option<JobProgress>) -> ServiceRow {
+        let (outdated, has_registry_auth, networks_applied) = Default::default();
+        ServiceRow {
+            service,
+            running,
+            desired: 3,
+            outdated,
+            has_registry_auth,
+            networks_applied,
+            job,
+        }
+    }
+
+    #[test]
+    fn table_says_what_outdated_tasks_run() {
+        let (same, build) = ("docker.io/library/web:1", "web:1@sha256:0");
+        for (outdated, expected) in [
+            (vec![], "web:1"),
+            (vec![("web:0@sha256:0", 2), ("web:0", 1)], "web:1 (3 tasks run web:0)"),
+            (vec![(build, 1)], "web:1 (1 task runs an earlier build)"),
+            (
+                vec![(same, 2), ("web:0", 1)],
+                "web:1 (2 tasks run an earlier spec, 1 task runs web:0)",
+            ),
+        ] {
+            let outdated = outdated.into_iter().map(|(image, n)| (image.to_owned(), n)).collect();
+            let web = row(fixture::service("web", 1), 3, None);
+            let list = list(vec![ServiceRow { outdated, ..web }]);
+
+            assert_eq!(render_list(&list, "table {{.Image}}"), format!("IMAGE\n{expected}\n"));
+            assert_eq!(render_list(&list, "{{.Image}}"), "web:1\n");
+        }
+    }
 
     #[test]
     fn services_look_as_dockers_do() {
@@ -80,10 +140,6 @@ mod tests {
         let api = fixture::service("web-2", 2);
         let mut job = fixture::service("job", 3);
         job.spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 3 };
-        let row = |service, running, job| {
-            let networks_applied = true;
-            ServiceRow { service, running, desired: 3, networks_applied, job }
-        };
         let runs = JobProgress { running: 2, completed: 1 };
         let list = list(vec![row(web, 2, None), row(api, 3, None), row(job, 3, Some(runs))]);
 

@@ -28,7 +28,16 @@ fn service(name: &str, desired: u64, running: u64) -> ServiceRow {
         update_status: None,
         job: None,
     };
-    ServiceRow { service, running, desired, networks_applied: true, job: None }
+    let (outdated, has_registry_auth) = Default::default();
+    ServiceRow {
+        service,
+        running,
+        desired,
+        outdated,
+        has_registry_auth,
+        networks_applied: true,
+        job: None,
+    }
 }
 
 fn task(of: &ServiceRow, slot: u64, node: Option<&Node>, state: TaskState) -> Task {

@@ -101,3 +101,38 @@ fn an_image_from_an_archive_runs_without_a_registry() {
     let image = inspect(&node, "{{.Spec.TaskTemplate.ContainerSpec.Image}}");
     assert_eq!(image, "busybox:test");
 }
+
+#[test]
+fn command_that_needed_a_login_warns_unless_the_nodes_have_one() {
+    let node = Node::founded();
+    let dir = node.dir().join("registry");
+    std::fs::create_dir(&dir).unwrap();
+    let login = Front { login: Some(("ann".into(), "pw".into())), ..Front::default() };
+    let [open, strict] =
+        [Front::default(), login].map(|front| node.netns().run(|| Registry::start(&dir, &front)));
+    let _ = push(&node, &open, "1");
+    let auths = [&open, &strict].map(|it| format!(r#""{}":{{"auth":"YW5uOnB3"}}"#, it.host()));
+    std::fs::create_dir(node.dir().join("docker")).unwrap();
+    let config = format!(r#"{{"auths":{{{}}}}}"#, auths.join(","));
+    std::fs::write(node.dir().join("docker/config.json"), config).unwrap();
+    let [public, private] = [&open, &strict].map(|it| format!("{}/app:1", it.host()));
+    let file = node.dir().join("stack.yml");
+    let service = format!("{{image: '{private}', deploy: {{replicas: 0}}}}");
+    std::fs::write(&file, format!("services: {{app: {service}}}")).unwrap();
+    let file = file.display();
+
+    for (line, warnings) in [
+        (format!("service create -d --replicas 0 --name app {private}"), 1),
+        (format!("service update -d --image {public} app"), 0),
+        (format!("service update -d --image {private} app"), 1),
+        (format!("service update -d --with-registry-auth --image {private} app"), 0),
+        (format!("service update -d --image {private} app"), 0),
+        (format!("stack deploy --detach -c {file} one"), 1),
+        (format!("stack deploy --detach --with-registry-auth -c {file} two"), 0),
+    ] {
+        let ran = node.swarm(&Vec::from_iter(line.split(' ')));
+
+        let found = ran.stderr.matches("run the command again with --with-registry-auth").count();
+        assert_eq!((ran.code, found), (Some(0), warnings), "{line}: {ran}");
+    }
+}
