@@ -39,7 +39,7 @@ pub use round::{plan, round};
 pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
 pub use volumes::{
     JobReport, NO_REPOSITORY, OperationRequest, Removal, VolumeDecision, VolumeReview, VolumeState,
-    VolumeStatus, adopted_copies, cancel_operation, image_volumes, missing_repository,
-    moved_copies, release_volume, report_job, review_volumes, scope_change, start_operation,
-    update_labels, volume_jobs, volume_statuses,
+    VolumeStatus, adopted_copies, cancel_operation, check_orphaned_writer, image_volumes,
+    missing_repository, moved_copies, release_volume, report_job, review_volumes, scope_change,
+    start_operation, update_labels, volume_jobs, volume_statuses,
 };

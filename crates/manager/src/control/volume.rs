@@ -1,7 +1,10 @@
 //! Volumes: list, change the scope, adopt, reset, remove. Also what the removal or the drain of a
 //! node means for its volumes.
 
-use swarm_planner::{VolumeState, VolumeStatus, missing_repository, scope_change, volume_statuses};
+use swarm_planner::{
+    VolumeState, VolumeStatus, check_orphaned_writer, missing_repository, scope_change,
+    volume_statuses,
+};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{VolumeScope, is_volume_option};
@@ -69,7 +72,8 @@ impl Control {
             check_adoption(snapshot, volume, holder, name)?;
             // Tasks that already run on the adopted copy need not stop.
             let stays = |task: &Task| task.node == Some(node) && name == volume.name();
-            let mut changes = stop_writers(snapshot, volume, adoption.force, stays)?;
+            let mut changes =
+                stop_writers(snapshot, volume, adoption.force, self.core.raft.now(), stays)?;
             changes.push(Change::AdoptVolume { volume: id, node, name: name.to_owned() });
             Ok(changes)
         })
@@ -83,7 +87,8 @@ impl Control {
         force: bool,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         self.change_volume(request, id, |snapshot, volume| {
-            let mut changes = stop_writers(snapshot, volume, force, |_| false)?;
+            let mut changes =
+                stop_writers(snapshot, volume, force, self.core.raft.now(), |_| false)?;
             changes.push(Change::ResetVolume(id));
             Ok(changes)
         })
@@ -188,11 +193,12 @@ fn check_adoption(
 }
 
 /// Orders to stop for the tasks on the volume, except those that `stay`. Without `force`, there must
-/// be no such task.
+/// be no such task, also no orphaned one.
 fn stop_writers(
     snapshot: &Snapshot,
     volume: &Volume,
     force: bool,
+    now: Timestamp,
     stays: impl Fn(&Task) -> bool,
 ) -> Result<Vec<Change>, String> {
     let name = volume.name();
@@ -201,6 +207,9 @@ fn stop_writers(
             "volume {name} has a copy on each node: run `swarm volume update --scope single {name}` \
              first"
         ));
+    }
+    if !force {
+        check_orphaned_writer(snapshot, volume, now)?;
     }
     let mut changes = Vec::new();
     for task in snapshot.tasks_mounting(name).filter(|task| !stays(task)) {

@@ -18,9 +18,11 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
     let with_repositories = |job: VolumeJob| {
         let volumes = job.volumes.iter().filter(|volume| uses_restic(volume));
         let repositories = volumes.map(|volume| volume_repository(snapshot, volume.name()));
-        // Without them the node fails the job. The control API keeps the secret valid.
-        let repositories = repositories.collect::<Result<_, _>>().unwrap_or_default();
-        v1::VolumeJob::from(&VolumeJob { repositories, ..job })
+        v1::VolumeJob::from(&match repositories.collect() {
+            Ok(repositories) => VolumeJob { repositories, ..job },
+            // The node fails the job with this reason.
+            Err(repository_error) => VolumeJob { repository_error, ..job },
+        })
     };
     v1::VolumeJobs {
         jobs: volume_jobs(snapshot, node).into_iter().map(with_repositories).collect(),

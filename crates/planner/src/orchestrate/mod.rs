@@ -30,7 +30,7 @@ pub use desired::replaced_tasks;
 pub(crate) use dependencies::{UnmetDependency, unmet as unmet_dependency};
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
-pub(crate) use restart_delay::fenced_at;
+pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};
 pub(crate) use scale_up::{Filled, ScaleUpCursor, resume};
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ const MIN_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// Additional time after `stop_after_disconnect`. A follower may still answer a heartbeat shortly
 /// after the leader has declared the node down.
-const FENCE_MARGIN: Duration = Duration::from_secs(3);
+pub(crate) const FENCE_MARGIN: Duration = Duration::from_secs(3);
 
 /// Largest expected difference between the clocks of two managers.
 pub(super) const SKEW: Duration = Duration::from_secs(60);

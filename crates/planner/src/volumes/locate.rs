@@ -217,7 +217,7 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let Some(first) = unreported.first().map(|node| node.id) else { return Ok(()) };
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster ({}): start these nodes, or remove them with `swarm node rm --force {}`, or {}",
+         cluster or --force-new-cluster ({}): start these nodes, or remove them with `swarm node rm --force {}`, or {}",
         volume.name(),
         hostnames(unreported),
         first,

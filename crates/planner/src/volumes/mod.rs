@@ -21,7 +21,7 @@ pub use labels::{missing_repository, update_labels};
 pub use locate::{VolumeState, VolumeStatus, volume_statuses};
 pub use operations::{
     JobReport, NO_REPOSITORY, OperationRequest, VolumeDecision, adopted_copies, cancel_operation,
-    moved_copies, report_job, start_operation, volume_jobs,
+    check_orphaned_writer, moved_copies, report_job, start_operation, volume_jobs,
 };
 pub use placement::image_volumes;
 pub use release::{Removal, release_volume};

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, GROUP_LABEL, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
@@ -177,10 +178,19 @@ fn pinned(
 
 /// The message for two volumes that one group needs.
 pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) -> String {
+    // A move needs both nodes.
+    let absent = [second, first].into_iter().find(|(_, it)| it.status.state != NodeState::Ready);
     let [(first, at), (second, other)] = [first, second].map(|(name, node)| (name, hostname(node)));
+    let remedy = match absent {
+        None => format!("run `swarm volume move {second} {at}`"),
+        Some((name, node)) => format!(
+            "{} does not answer; start it again, or see `swarm volume inspect {name}` for other copies",
+            hostname(node)
+        ),
+    };
     format!(
         "volume {first} is on {at} and volume {second} is on {other}, but one node must have both: \
-         run `swarm volume move {second} {at}`"
+         {remedy}"
     )
 }
 

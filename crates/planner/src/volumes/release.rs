@@ -33,7 +33,7 @@ pub fn release_volume(
     let name = &copy.name;
     if removal == Removal::Prune && view.nodes().any(|node| node.unreported_since != 0) {
         return Err(format!(
-            "volume {name} may belong to a service that the restored cluster does not know: start \
+            "volume {name} may belong to a service that the recovered cluster does not know: start \
              its former nodes, or remove them with `swarm node rm`"
         ));
     }

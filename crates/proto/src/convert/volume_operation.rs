@@ -2,8 +2,8 @@
 
 use swarm_types::object::volume_operation::{
     BackupRecord, BackupRepository, ImagePull, MovedCopy, Operation, OperationKind,
-    OperationOutcome, OperationPhase, OperationProgress, PhaseResult, StandbyCopy, VolumeActivity,
-    VolumeJob,
+    OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter, PhaseResult, StandbyCopy,
+    VolumeActivity, VolumeJob,
 };
 
 use crate::codec::{mirror, words};
@@ -19,7 +19,9 @@ mirror!(VolumeActivity {
     last_backup: maybe,
     standby: maybe,
     moved_from: list,
+    orphaned_writer: maybe,
 });
+mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: maybe_time });
 mirror!(Operation {
     id: id,
     kind: word,
@@ -48,6 +50,7 @@ mirror!(VolumeJob {
     is_receiver: same,
     images: list,
     repositories: list,
+    repository_error: same,
 });
 mirror!(ImagePull { image: same, registry_auth: need });
 mirror!(BackupRepository { address: same, env_file: need });

@@ -34,6 +34,9 @@ impl Txn {
         }
         let removed_nodes = old.removed_nodes.clone();
         let cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
+        if new.epoch > old.epoch {
+            self.await_volume_reports()?;
+        }
         self.update(cluster, Writer::Planner)
     }
 }

@@ -104,6 +104,7 @@ impl Txn {
     fn orphan_tasks(&mut self, node: NodeId) -> Result<(), Refusal> {
         for mut task in self.tasks_on(node) {
             if !task.status.state.is_terminal() {
+                self.record_orphaned_writer(&task)?;
                 task.status.state = TaskState::Orphaned;
                 task.status.message = "the node was removed".to_owned();
                 (task.status.at, task.status.applied_at) = (self.at, self.at);

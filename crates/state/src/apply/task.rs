@@ -113,7 +113,9 @@ impl Txn {
             TaskState::Shutdown => {
                 return invalid(format!("task {id} is {found}: only its node can end it"));
             }
-            TaskState::Orphaned if self.node_is_gone(&task) => {}
+            TaskState::Orphaned if self.node_is_gone(&task) => {
+                self.record_orphaned_writer(&task)?
+            }
             TaskState::Orphaned => return invalid(format!("the node of task {id} is not down")),
             _ => return invalid(format!("a manager cannot end a task as {state}")),
         }

@@ -85,6 +85,7 @@ impl Txn {
             let node = Node { volumes: volumes.to_vec(), unreported_since: 0, ..(**node).clone() };
             self.update(node, Writer::Report)?;
         }
+        self.forget_orphaned_writers(id)?;
         for mark in volumes.iter().filter_map(|it| it.mark) {
             if self.tables.volumes.get(&mark.volume).is_some_and(|it| it.node == Some(id)) {
                 self.record_copy(mark.volume)?;
@@ -180,8 +181,9 @@ impl Txn {
         let highest = marks.map(|mark| mark.generation).fold(old.generation, u64::max);
         let generation = highest.saturating_add(1);
         // These copies have the data of the old generation, which may now be their only trace.
+        let (standby, moved_from, orphaned_writer) = Default::default();
         let activity =
-            VolumeActivity { standby: None, moved_from: Vec::new(), ..old.activity.clone() };
+            VolumeActivity { standby, moved_from, orphaned_writer, ..old.activity.clone() };
         let removed_hostname = String::new();
         Ok(Volume { node, copy, generation, removed_hostname, activity, ..old.clone() })
     }

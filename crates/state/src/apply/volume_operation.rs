@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::object::volume_operation::{OperationPhase, OperationProgress, VolumeActivity};
-use swarm_types::{OperationId, Refusal, Volume, VolumeId};
+use swarm_types::object::volume_operation::{
+    OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
+};
+use swarm_types::{Node, NodeId, OperationId, Refusal, Task, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
 
@@ -50,6 +52,57 @@ impl Txn {
         let Some(running) = running else { return Ok(()) };
         running.progress = progress;
         self.update(volume, Writer::Report)
+    }
+
+    /// Records in the volumes of a task that it is orphaned, and so may still write to their current copies.
+    pub(super) fn record_orphaned_writer(&mut self, task: &Task) -> Result<(), Refusal> {
+        let status = task.node.and_then(|node| self.tables.nodes.get(&node)).map(|it| &it.status);
+        // A daemon that was stopped cannot stop its containers.
+        let is_enforced = status.is_none_or(|it| it.stopped_at.is_none() || it.host_stops);
+        let lease = task.spec().container().map(|it| it.stop_after_disconnect);
+        let lease_ends_at =
+            lease.filter(|it| is_enforced && !it.is_zero()).map(|it| self.at.after(it));
+        let writer = OrphanedWriter {
+            service: task.template.service_annotations.name.clone(),
+            lease_ends_at,
+        };
+        let writes_longer = |other: &OrphanedWriter| {
+            other.lease_ends_at.is_some_and(|other| lease_ends_at.is_none_or(|own| own > other))
+        };
+        for copy in task.volumes.iter().filter_map(|it| it.copy.as_ref()) {
+            let volume = self.tables.volumes.get(&copy.volume).filter(|volume| {
+                let is_current = volume.generation == copy.generation && volume.node == task.node;
+                is_current
+                    && volume.copy.has_data()
+                    && volume.activity.orphaned_writer.as_ref().is_none_or(writes_longer)
+            });
+            let Some(mut volume) = volume.map(|it| Volume::clone(it)) else { continue };
+            volume.activity.orphaned_writer = Some(writer.clone());
+            self.update(volume, Writer::Planner)?;
+        }
+        Ok(())
+    }
+
+    /// A node that is connected again stops the tasks that the managers no longer assign to it.
+    pub(super) fn forget_orphaned_writers(&mut self, node: NodeId) -> Result<(), Refusal> {
+        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let affected =
+            volumes.filter(|it| it.node == Some(node) && it.activity.orphaned_writer.is_some());
+        for mut volume in affected.map(|it| Volume::clone(it)).collect::<Vec<_>>() {
+            volume.activity.orphaned_writer = None;
+            self.update(volume, Writer::Planner)?;
+        }
+        Ok(())
+    }
+
+    /// After `--force-new-cluster` the state may be older than the copies, as after a restore. So
+    /// volumes wait until each node has reported or is removed.
+    pub(super) fn await_volume_reports(&mut self) -> Result<(), Refusal> {
+        let nodes = self.tables.nodes.into_iter().map(|(_, node)| Node::clone(node));
+        for node in nodes.collect::<Vec<_>>() {
+            self.update(Node { unreported_since: self.index, ..node }, Writer::Report)?;
+        }
+        self.forget_volume_operations()
     }
 
     /// A restored state may be older than the copies, so it must neither continue an operation nor

@@ -22,6 +22,17 @@ pub struct VolumeActivity {
     pub standby: Option<StandbyCopy>,
     /// Sources of completed moves that still exist, oldest first.
     pub moved_from: Vec<MovedCopy>,
+    /// A task on the current copy that the managers have given up. Its node has not confirmed its end.
+    pub orphaned_writer: Option<OrphanedWriter>,
+}
+
+/// An orphaned task that may still write to a volume. The record outlives the task and its service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OrphanedWriter {
+    /// Name of its service.
+    pub service: String,
+    /// When its `stop_after_disconnect` has run out at the latest; `None` if nothing stops the task.
+    pub lease_ends_at: Option<Timestamp>,
 }
 
 impl VolumeActivity {
@@ -209,6 +220,8 @@ pub struct VolumeJob {
     pub images: Vec<ImagePull>,
     /// For operations with restic: the repository of each volume.
     pub repositories: Vec<BackupRepository>,
+    /// Why the managers cannot name these repositories; empty if they can.
+    pub repository_error: String,
 }
 
 /// An image and the login for its registry.

@@ -133,8 +133,8 @@ pub(super) async fn check(job: &Job) -> Result<PhaseResult, CopyFailure> {
 /// The repository of each volume.
 pub(super) fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
     if job.spec.repositories.len() != job.spec.volumes.len() {
-        let why = "the cluster has no valid backup repository: `swarm doctor` says why";
-        return Err(CopyFailure(why.to_owned()));
+        let why = &job.spec.repository_error;
+        return Err(CopyFailure(format!("cannot use the backup repository: {why}")));
     }
     let repositories = job.spec.repositories.iter();
     repositories.map(|it| Ok(Repository::new(it.address.clone(), it.env_file.expose())?)).collect()

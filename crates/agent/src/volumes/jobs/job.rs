@@ -1,10 +1,12 @@
 //! One job: runs it, and reports its progress and its end.
 
 use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
@@ -58,10 +60,13 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
         false => None,
     };
     debug!(%id, kind, volumes, "a volume job starts");
-    let ended = tokio::select! {
-        ended = job.work() => ended,
-        never = job.report_progress() => match never {},
+    let work = async {
+        tokio::select! {
+            ended = job.work() => ended,
+            never = job.report_progress() => match never {},
+        }
     };
+    let ended = fail_on_panic(work).await;
     drop(permit);
     match ended {
         Ok(result) => {
@@ -75,6 +80,19 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     }
 }
 
+/// The managers wait for the end of a job without a limit, so a panic must be reported too.
+async fn fail_on_panic<T>(
+    work: impl Future<Output = Result<T, CopyFailure>>,
+) -> Result<T, CopyFailure> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+        Err(CopyFailure(format!(
+            "the job panicked: {text}; report this bug with the log of the node"
+        )))
+    })
+}
+
 impl Job {
     fn work(&self) -> BoxFuture<'_, Result<PhaseResult, CopyFailure>> {
         match self.operation.kind {
@@ -84,10 +102,18 @@ impl Job {
             OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
             OperationKind::Check => Box::pin(backup::check(self)),
             OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
-            kind @ (OperationKind::Import | OperationKind::Failover) => Box::pin(ready(Err(
-                CopyFailure(format!("a node has no job in a {}", kind.as_str())),
-            ))),
+            OperationKind::Failover => Box::pin(self.prepare_failover()),
+            OperationKind::Import => {
+                Box::pin(ready(Err(CopyFailure("a node has no job in an import".to_owned()))))
+            }
         }
+    }
+
+    /// A standby copy cannot take the name of an old copy that a plain container mounts.
+    async fn prepare_failover(&self) -> Result<PhaseResult, CopyFailure> {
+        pull_images(self.runtime(), &self.spec.images).await?;
+        self.node.task_mounters(self.names()).await?;
+        Ok(done(OperationPhase::Copying))
     }
 
     /// Deletes the source of a move.
@@ -234,4 +260,21 @@ pub(super) async fn pull_images(
         fetch_image(runtime, image, registry_auth).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_of_a_job_is_a_failure_with_its_message() {
+        type Work = fn(u8) -> Result<(), CopyFailure>;
+        let cases: [(Work, &str); 2] =
+            [(|_| panic!("fixed"), "fixed"), (|number| panic!("number {number}"), "number 1")];
+        for (work, message) in cases {
+            let failure = fail_on_panic(async { work(1) }).await.unwrap_err().0;
+
+            assert!(failure.starts_with(&format!("the job panicked: {message};")), "{failure}");
+        }
+    }
 }

@@ -158,6 +158,7 @@ impl NodeVolumes {
                     (tasks.spawn(job::run(self.clone(), job)), needs_session)
                 });
             }
+            // `job::run` reports its own end, also after a panic of the work.
             while tasks.try_join_next().is_some() {}
             // `self` has the sender, so this returns only after a change.
             let _ = list.changed().await;

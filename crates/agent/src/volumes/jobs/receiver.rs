@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::{Status, Streaming};
+use tracing::warn;
 
 use super::JobList;
 use super::job::{new_mark, pull_images};
@@ -130,7 +131,9 @@ impl NodeVolumes {
         if end.is_complete || publishes {
             // The managers switch only to a copy that they know. Without them, the grant ends this wait.
             let mut backoff = Backoff::default();
-            while self.report().await.is_err() {
+            while let Err(status) = self.report().await {
+                let error = status.message();
+                warn!(id = %job.id, error, "cannot report a received copy to the managers; retrying");
                 sleep(backoff.next()).await;
             }
         }
@@ -229,7 +232,7 @@ mod tests {
     fn transfer_is_granted_only_to_the_listed_node_key_operation_and_direction() {
         let (id, peer) = (OperationId::MIN, Peer { node: NodeId::MIN, key: [1; 32] });
         let list = |is_receiver| {
-            let (volumes, peer_addr, images, repositories) = Default::default();
+            let (volumes, peer_addr, images, repositories, repository_error) = Default::default();
             let (peer, peer_keys) = (Some(peer.node), vec![peer.key.into()]);
             let job = VolumeJob {
                 id,
@@ -240,6 +243,7 @@ mod tests {
                 is_receiver,
                 images,
                 repositories,
+                repository_error,
             };
             Some(JobList { jobs: vec![job], ..JobList::default() })
         };

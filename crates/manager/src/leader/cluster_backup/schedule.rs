@@ -98,7 +98,7 @@ fn status(cluster: &Cluster) -> Option<ClusterBackupStatus> {
     cluster.spec.backup.as_ref().map(|_| cluster.backup_status.clone().unwrap_or_default())
 }
 
-/// Host names of the nodes that have not connected since a restore.
+/// Host names of the nodes that have not connected since a restore or `--force-new-cluster`.
 ///
 /// Until an admin removes them, this cluster may be a test or a mistake, and the original may still
 /// run. Its backups must not become the newest ones, nor expire those of the original.
@@ -122,7 +122,8 @@ pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackup
 fn faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
     if !unreported.is_empty() {
         return vec![format!(
-            "backups of the cluster are paused: nodes have not connected since the restore ({}); \
+            "backups of the cluster are paused: nodes have not connected since the restore or \
+             --force-new-cluster ({}); \
              start them, or remove them with `swarm node rm --force NODE`",
             unreported.join(", ")
         )];
@@ -200,7 +201,7 @@ mod tests {
         assert!(faults(&saved(), &[], START.after(DAY)).is_empty());
         assert_eq!(faults(&failed, &[], START), ["damaged"]);
         assert!(faults(&saved(), &[], START.after(2 * DAY))[0].contains("overdue"));
-        assert!(faults(&saved(), &["w1"], START)[0].contains("since the restore (w1)"));
+        assert!(faults(&saved(), &["w1"], START)[0].contains("--force-new-cluster (w1)"));
     }
 
     #[tokio::test]

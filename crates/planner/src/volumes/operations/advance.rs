@@ -8,6 +8,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, Reason, Task, TaskState, Volume};
 
+use super::orphan::orphan_fenced_at;
 use super::{Running, Step, VolumeDecision};
 use crate::orchestrate::fenced_at;
 use crate::plan_builder::{PlanBuilder, decided_task};
@@ -58,6 +59,12 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
             None => return Step::Decide(running.fail(&needs_force(view, task), now)),
         }
     }
+    for (volume, _) in running.volumes.iter().filter(|_| !operation.force) {
+        match orphan_fenced_at(view, volume) {
+            Ok(at) => safe_at = safe_at.max(at),
+            Err(error) => return Step::Decide(running.fail(&error, now)),
+        }
+    }
     // Wait for running jobs first: a migration must not be interrupted, and needs its database.
     let job = reachable.iter().find(|task| task.job_iteration.is_some());
     let awaited = job.or(reachable.first()).or(unreachable.first().filter(|_| safe_at > now));
@@ -71,6 +78,7 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     match awaited {
         Some(_) if safe_at > now => Step::Wait(Some(safe_at.min(deadline))),
         Some(_) => Step::Wait(Some(deadline)),
+        None if safe_at > now => Step::Wait(Some(safe_at)),
         None if is_move => Step::Decide(running.enter(OperationPhase::Finishing, now)),
         None => Step::Decide(running.switch(view, now)),
     }
@@ -120,10 +128,13 @@ pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
 }
 
 pub(super) fn needs_force(view: &Snapshot, task: &Task) -> String {
+    let host = task.node.map(|node| node_name(view, node)).unwrap_or_default();
+    may_still_write(&task.template.service_annotations.name, &host)
+}
+
+pub(super) fn may_still_write(service: &str, host: &str) -> String {
     format!(
-        "service {} may still write to the old copy on {}, which does not answer: make sure that the \
-         host is off, then add --force",
-        task.template.service_annotations.name,
-        task.node.map(|node| node_name(view, node)).unwrap_or_default()
+        "service {service} may still write to the old copy on {host}, which does not answer: make sure \
+         that the host is off, then add --force"
     )
 }

@@ -48,6 +48,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
         is_receiver,
         images: if needs_images { images(view, running.first) } else { Vec::new() },
         repositories: Vec::new(),
+        repository_error: String::new(),
     })
 }
 

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! move               Copying -> Stopping -> Finishing -> switch
-//! restore            Copying -> Stopping -> switch
-//! import, failover              Stopping -> switch
+//! restore, failover  Copying -> Stopping -> switch
+//! import                        Stopping -> switch
 //! all others         Copying -> end
 //! ```
+//!
+//! A failover copies nothing in its first phase: the standby node checks that it can run the services.
 //!
 //! [`start`] checks a request, and [`timer`] finds the operations that are due. [`jobs`] tells each node
 //! its part, and [`report`] handles its answer. [`advance`] stops tasks, and ends an operation that has
@@ -14,6 +16,7 @@
 
 mod advance;
 mod jobs;
+mod orphan;
 mod report;
 mod start;
 mod timer;
@@ -22,6 +25,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
@@ -31,6 +35,7 @@ use swarm_types::{
 };
 
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
+pub use orphan::check_orphaned_writer;
 pub use report::{JobReport, report_job};
 pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
 
@@ -125,7 +130,12 @@ impl<'v> Running<'v> {
         if let Some(error) = self.missing_copy(view) {
             return self.fail(&error, now);
         }
-        let (mut decision, outcome) = (VolumeDecision::default(), self.success(now));
+        let (mut decision, mut outcome) = (VolumeDecision::default(), self.success(now));
+        // The outage of the services began with the loss of that node, not with this operation.
+        let old_node = self.first.node.and_then(|node| view.node(&node));
+        if old_node.is_none_or(|node| node.status.state != NodeState::Ready) {
+            outcome.pause = Duration::ZERO;
+        }
         for &(volume, operation) in &self.volumes {
             let (node, name) = (operation.node, operation.copy.clone());
             let mut activity = ended(volume, &outcome);

@@ -67,7 +67,10 @@ fn done(
     let kind = running.operation.kind;
     match kind {
         OperationKind::Move => check_move(view, running)?,
-        OperationKind::Restore | OperationKind::RestoreAs | OperationKind::Standby => {
+        OperationKind::Restore
+        | OperationKind::RestoreAs
+        | OperationKind::Standby
+        | OperationKind::Failover => {
             running.missing_copy(view).map_or(Ok(()), Err)?;
         }
         OperationKind::Backup if result.snapshots.len() != running.volumes.len() => {

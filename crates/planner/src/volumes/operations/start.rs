@@ -12,6 +12,7 @@ use swarm_types::volume_policy::BACKUP_PATH_LABEL;
 use swarm_types::{Change, IdSource, Meta, Node, NodeId, OperationId, Timestamp, Volume};
 
 use super::advance::{is_unreachable, needs_force, tasks_of};
+use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
@@ -61,7 +62,7 @@ impl OperationRequest {
 
     pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: Timestamp) -> Operation {
         use OperationKind::{Backup, Check, Cleanup, Failover, Import};
-        let is_copied = matches!(self.kind, Import | Failover);
+        let is_copied = self.kind == Import;
         let copy = match self.kind {
             Backup | Check | Cleanup | Import => self.copy.clone(),
             Failover => volume.activity.standby.iter().map(|it| it.name.as_str()).collect(),
@@ -366,6 +367,18 @@ fn check_old_writers(
     volumes: &[&Volume],
     request: &OperationRequest,
 ) -> Result<Option<String>, String> {
+    for volume in volumes {
+        match orphaned_writer(view, volume) {
+            Some(writer) if request.force => {
+                let service = &writer.service;
+                return Ok(Some(format!("service {service} may still write to the old copy")));
+            }
+            Some(writer) if writer.lease_ends_at.is_none() => {
+                return Err(orphan_needs_force(view, volume, writer));
+            }
+            _ => {}
+        }
+    }
     let mut tasks = tasks_of(view, volumes.iter().copied()).into_iter();
     let has_lease = |it: &swarm_types::Task| {
         it.spec().container().is_some_and(|it| !it.stop_after_disconnect.is_zero())

@@ -1,11 +1,11 @@
 //! The leader starts backups, checks and standby copies when they are due.
 
-use swarm_planner::{JobReport, NO_REPOSITORY, Scope};
+use swarm_planner::{JobReport, NO_REPOSITORY, Removal, Scope, release_volume};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
 use swarm_types::object::volume_operation::OperationPhase::Copying;
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
-use swarm_types::{Change, ServiceId};
+use swarm_types::{Change, Cluster, ServiceId};
 
 use super::Rig;
 use super::agents::done;
@@ -269,4 +269,27 @@ fn restored_cluster_starts_no_backup_until_its_old_nodes_are_accounted_for() {
     rig.run();
 
     assert_eq!(rig.kind("pg"), Some(Backup));
+}
+
+#[test]
+fn forced_cluster_neither_backs_up_nor_prunes_until_its_lost_nodes_are_removed() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.label("pg", "swarm.backup.schedule", "@hourly").expect("it is valid");
+    rig.begin(Backup, "pg", None);
+    let prune = |rig: &Rig| {
+        let view = rig.world.view();
+        let node = view.node(&rig.nodes[0]).expect("it is there");
+        release_volume(&view, node, &super::plain("unused"), Removal::Prune)
+    };
+    assert_eq!(prune(&rig), Ok(None));
+
+    let cluster = Cluster::clone(rig.world.view().cluster().expect("it is founded"));
+    rig.world.change(Change::SetCluster(Box::new(Cluster { epoch: 2, ..cluster })));
+    (0..2).for_each(|node| rig.up(node));
+    rig.wait(2 * HOUR);
+    assert!(rig.kind("pg").is_none() && prune(&rig).is_err());
+    rig.world.change(Change::RemoveNode { node: rig.nodes[2], refuse_until: rig.world.now });
+    rig.run();
+
+    assert_eq!((rig.kind("pg"), prune(&rig)), (Some(Backup), Ok(None)));
 }

@@ -1,6 +1,6 @@
 //! Restores, imports and failovers replace the current copy, and keep the old one.
 
-use swarm_planner::VolumeState;
+use swarm_planner::{JobReport, VolumeState, check_orphaned_writer, volume_jobs};
 use swarm_types::object::volume_operation::OperationKind::{
     self, Backup, Failover, Import, Move, Restore, RestoreAs, Standby,
 };
@@ -133,7 +133,7 @@ fn missing_new_copy_stops_no_task() {
         replace(&mut rig, kind, false).expect("it is accepted");
 
         rig.edit_disk(1, |disk| disk.clear());
-        rig.run();
+        rig.finish();
 
         assert_has(&rig.error("pg", kind), "node n1 does not have the copy");
         assert_eq!(rig.world.wanted_in(db, 1).id, task, "{kind:?}");
@@ -253,4 +253,126 @@ fn forced_restore_completes_in_the_round_that_orphans_the_old_task() {
     rig.finish();
 
     assert_eq!(rig.nodes_of(db), [1]);
+}
+
+type Loss = fn(&mut Rig, ServiceId);
+
+/// The ways in which the task on n0 is orphaned. The last one also deletes it.
+const LOSSES: [Loss; 3] = [
+    |rig, _| rig.wait(25 * HOUR),
+    |rig, _| remove_first_node(rig),
+    |rig, db| {
+        rig.world.scale(db, 0);
+        remove_first_node(rig);
+    },
+];
+
+fn remove_first_node(rig: &mut Rig) {
+    rig.world.change(Change::RemoveNode { node: rig.nodes[0], refuse_until: rig.world.now });
+    rig.run();
+}
+
+fn check_adoption(rig: &Rig) -> Result<(), String> {
+    check_orphaned_writer(&rig.world.view(), &rig.status("pg").volume, rig.world.now)
+}
+
+#[test]
+fn replacement_of_the_copy_of_an_orphaned_task_needs_force() {
+    for kind in KINDS {
+        for lose in LOSSES {
+            let (mut rig, db, _) = saved(0);
+            rig.world.down(rig.nodes[0]);
+            lose(&mut rig, db);
+
+            let refusal = replace(&mut rig, kind, false).expect_err("it may write");
+            assert_has(&refusal, "service db may still write to the old copy on n0");
+            assert_eq!(check_adoption(&rig), Err(refusal));
+            let warnings = replace(&mut rig, kind, true).expect("it is forced");
+            rig.finish();
+
+            assert_has(&warnings.concat(), "may still write to the old copy");
+            assert_eq!(rig.status("pg").node, Some(rig.nodes[1]), "{kind:?}");
+            assert_eq!(check_adoption(&rig), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn replacement_of_the_copy_of_an_orphaned_task_waits_for_the_lease() {
+    for kind in KINDS {
+        let (mut rig, _, _) = saved(20);
+        remove_first_node(&mut rig);
+
+        replace(&mut rig, kind, false).expect("the task has a lease");
+        rig.finish();
+        rig.wait(20 * SECOND);
+        assert!(rig.kind("pg") == Some(kind) && check_adoption(&rig).is_err());
+        rig.wait(3 * SECOND);
+
+        assert_eq!(rig.status("pg").node, Some(rig.nodes[1]), "{kind:?}");
+    }
+}
+
+#[test]
+fn node_that_returns_confirms_the_end_of_its_orphaned_task() {
+    let (mut rig, db, _) = saved(0);
+    rig.world.down(rig.nodes[0]);
+    rig.world.scale(db, 0);
+    rig.wait(25 * HOUR);
+    assert!(check_adoption(&rig).is_err());
+
+    rig.up(0);
+    rig.world.down(rig.nodes[0]);
+
+    assert_eq!(check_adoption(&rig), Ok(()));
+}
+
+#[test]
+fn failover_stops_no_task_if_the_standby_node_refuses() {
+    let (mut rig, db, _) = saved(0);
+    let (task, node) = (rig.world.wanted_in(db, 1).id, rig.nodes[1]);
+    replace(&mut rig, Failover, false).expect("it is accepted");
+    rig.run();
+
+    let job = volume_jobs(&rig.world.view(), node).remove(0);
+    rig.send(node, job.id, &JobReport::Failed("a container mounts it".to_owned()));
+    rig.finish();
+
+    assert_eq!(rig.error("pg", Failover), "a container mounts it");
+    assert_eq!(rig.world.wanted_in(db, 1).id, task);
+}
+
+#[test]
+fn switch_away_from_a_lost_node_reports_no_pause() {
+    for kind in KINDS {
+        for is_lost in [false, true] {
+            let (mut rig, _, _) = saved(0);
+            if is_lost {
+                rig.world.down(rig.nodes[0]);
+            }
+            replace(&mut rig, kind, true).expect("it is forced");
+            rig.work();
+
+            rig.wait(SECOND);
+
+            let pause = rig.activity("pg").outcome(kind).expect("it has ended").pause;
+            assert_eq!(pause.is_zero(), is_lost, "{kind:?}");
+        }
+    }
+}
+
+#[test]
+fn split_group_is_advised_no_move_from_a_lost_node() {
+    let (mut rig, db) = Rig::with_database(&["pg", "wal"]);
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+    rig.world.down(rig.nodes[0]);
+
+    replace(&mut rig, Restore, true).expect("it is forced");
+    rig.finish();
+
+    assert_has(
+        &rig.reason(db),
+        "n0 does not answer; start it again, or see `swarm volume inspect wal`",
+    );
 }

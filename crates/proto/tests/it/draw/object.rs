@@ -64,7 +64,8 @@ fields! {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
         generation, copy, activity
     }
-    VolumeActivity { operation, outcomes, last_backup, standby, moved_from }
+    VolumeActivity { operation, outcomes, last_backup, standby, moved_from, orphaned_writer }
+    OrphanedWriter { service, lease_ends_at }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
         stopping_since, progress

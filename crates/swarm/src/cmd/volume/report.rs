@@ -47,6 +47,9 @@ pub(super) const fn phase(phase: OperationPhase) -> &'static str {
 
 pub(super) fn progress(operation: &Operation) -> String {
     match operation.phase {
+        OperationPhase::Copying if operation.kind == OperationKind::Failover => {
+            "preparing the standby node".to_owned()
+        }
         OperationPhase::Copying => copied(operation.progress),
         OperationPhase::Stopping => "stopping the tasks".to_owned(),
         OperationPhase::Finishing => "copying the last changes".to_owned(),

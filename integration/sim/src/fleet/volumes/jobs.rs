@@ -85,7 +85,7 @@ impl Fleet {
         job: &VolumeJob,
         stage: Stage,
     ) -> Result<Stage, &'static str> {
-        use OperationKind::{Backup, Move, Restore, Standby};
+        use OperationKind::{Backup, Failover, Move, Restore, Standby};
         use OperationPhase::{Copying, Finishing};
         let operation = job.volumes[0].operation().unwrap();
         Ok(match (stage, operation.kind, operation.phase) {
@@ -112,6 +112,7 @@ impl Fleet {
                 self.publish(agent, &job.volumes[0], self.ledger.snapshot(&operation.snapshot));
                 done(Copying, Vec::new())
             }
+            (Stage::Starting, Failover, _) => done(Copying, Vec::new()),
             // Checks of repositories and cleanups are due only after a week.
             (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
             (Stage::Sent(phase), ..) => match self.receiver(agent, job) {

@@ -1,0 +1,65 @@
+//! Orphaned tasks that may still write. The managers orphan a task when its node is removed, or has been
+//! down for a day. Neither stops its container.
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume_operation::OrphanedWriter;
+use swarm_types::{Node, Timestamp, Volume};
+
+use super::advance::may_still_write;
+use crate::orchestrate::FENCE_MARGIN;
+use crate::volumes::locate::{holders, hostname};
+
+/// The orphaned task on the current copy. `None` if the host of that copy has joined again, because its
+/// agent stops the task.
+pub(super) fn orphaned_writer<'v>(
+    view: &Snapshot,
+    volume: &'v Volume,
+) -> Option<&'v OrphanedWriter> {
+    let has_joined = |node: &Node| {
+        let mark = node.volume(volume.name()).and_then(|it| it.mark);
+        let is_current =
+            mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
+        is_current && node.status.state == NodeState::Ready
+    };
+    let writer = volume.activity.orphaned_writer.as_ref()?;
+    (!holders(view, volume.name()).any(has_joined)).then_some(writer)
+}
+
+/// When no orphaned task writes to the volume any more.
+///
+/// # Errors
+///
+/// A message for the user if nothing stops such a task.
+pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<Timestamp, String> {
+    let Some(writer) = orphaned_writer(view, volume) else { return Ok(Timestamp::default()) };
+    let at = writer.lease_ends_at.ok_or_else(|| orphan_needs_force(view, volume, writer))?;
+    Ok(at.after(FENCE_MARGIN))
+}
+
+/// Checks that no orphaned task writes to the current copy at `now`.
+///
+/// # Errors
+///
+/// A message for the user that asks for `--force`.
+pub fn check_orphaned_writer(
+    view: &Snapshot,
+    volume: &Volume,
+    now: Timestamp,
+) -> Result<(), String> {
+    match orphaned_writer(view, volume) {
+        Some(writer) if orphan_fenced_at(view, volume)? > now => {
+            Err(orphan_needs_force(view, volume, writer))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn orphan_needs_force(
+    view: &Snapshot,
+    volume: &Volume,
+    writer: &OrphanedWriter,
+) -> String {
+    let node = volume.node.and_then(|node| view.node(&node));
+    may_still_write(&writer.service, node.map_or(&volume.removed_hostname, |node| hostname(node)))
+}
