@@ -244,7 +244,7 @@ async fn start_seaweedfs(folder: PathBuf) -> (tokio::process::Child, u16) {
 }
 
 #[tokio::test]
-#[ignore = "needs `weed` of seaweedfs on PATH"]
+#[ignore = "needs `weed` of SeaweedFS on PATH: scripts/test s3"]
 async fn s3_server_round_trip_succeeds_and_wrong_key_fails() {
     let mut fixture = Fixture::new();
     let (mut server, port) = start_seaweedfs(new_folder(fixture.folders.root.path(), "s3")).await;
