@@ -163,6 +163,8 @@ impl Control {
             service: Some(credentials::without(service.into())),
             running,
             desired,
+            outdated: task_counts::outdated(snapshot, service),
+            has_registry_auth: credentials::are_stored(&service.spec),
             networks_applied: self.networks_applied(snapshot, service),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);

@@ -11,6 +11,7 @@ mod global;
 mod job_status;
 mod jobs;
 mod new_task;
+mod no_node;
 mod occupants;
 mod progress;
 mod reconcile_slot;
@@ -31,7 +32,7 @@ pub(crate) use dependencies::{UnmetDependency, is_meant_to_end, unmet as unmet_d
 pub(crate) use global::slots as global_slots;
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
-pub(crate) use restart_delay::fenced_at;
+pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};
 pub(crate) use scale_up::{Filled, ScaleUpCursor, resume};
 pub(crate) use succession::is_over;
 
@@ -71,6 +72,7 @@ pub(crate) fn service(
             let numbers = (max_concurrent, service.completions());
             jobs::replicated(builder, &desired, numbers, tasks);
         }
+        ServiceMode::GlobalJob if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::GlobalJob => jobs::global(builder, &desired, only, tasks),
     }
 }

@@ -219,7 +219,7 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let remove = first.removal_command(view.nodes().map(Arc::as_ref), 1);
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster ({}): start these nodes, or remove them with `{remove}`, or {}",
+         cluster or --force-new-cluster ({}): start these nodes, or remove them with `{remove}`, or {}",
         volume.name(),
         hostnames(unreported),
         ways_out(view, volume, None)

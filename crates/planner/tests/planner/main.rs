@@ -5,6 +5,7 @@
 mod dependencies;
 mod deployments;
 mod disconnect;
+mod drain;
 mod evict;
 mod explain;
 mod failure;
@@ -13,6 +14,7 @@ mod job_runs;
 mod jobs;
 mod laws;
 mod networks;
+mod no_node;
 mod nodes;
 mod preferences;
 mod reap;

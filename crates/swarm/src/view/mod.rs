@@ -2,6 +2,7 @@
 
 pub(crate) mod deployment;
 pub(crate) mod differences;
+pub(crate) mod drain;
 pub(crate) mod filter;
 #[cfg(test)]
 pub(crate) mod fixture;

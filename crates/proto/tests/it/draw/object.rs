@@ -78,7 +78,8 @@ fields! {
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
     DeploymentFailure { reason, service, message, task }
-    VolumeActivity { operation, outcomes, last_backup, standby, moved_from }
+    VolumeActivity { operation, outcomes, last_backup, standby, moved_from, orphaned_writer }
+    OrphanedWriter { service, lease_ends_at }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
         stopping_since, progress
