@@ -141,7 +141,7 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, now: Timestamp) -> v1::List
         status.volume.name(),
         &status.volume.annotations.labels,
     ));
-    let VolumeStatus { volume, state, node, problem, services, copies } = status;
+    let VolumeStatus { volume, state, node, problem, services, copies, .. } = status;
     let state = match state {
         VolumeState::New => State::New,
         VolumeState::Ready => State::Ready,

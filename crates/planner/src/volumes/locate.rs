@@ -11,6 +11,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::{Node, NodeId, Service, Volume};
 
 use super::mounts::services_by_volume;
+use super::standby::standby_problem;
 use crate::schedule::constraint;
 
 /// Maximum number of nodes that a message names.
@@ -50,6 +51,8 @@ pub struct VolumeStatus {
     pub services: Vec<String>,
     /// All nodes that report a volume of its name.
     pub copies: Vec<NodeId>,
+    /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
+    pub standby_problem: Option<String>,
 }
 
 /// Why no node can run the tasks of a volume.
@@ -92,7 +95,8 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
             (Ok(_), None) => (VolumeState::Ready, String::new()),
         };
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
-        VolumeStatus { volume: Arc::clone(volume), state, node, problem, services, copies }
+        let (standby_problem, volume) = (standby_problem(view, volume), Arc::clone(volume));
+        VolumeStatus { volume, state, node, problem, services, copies, standby_problem }
     };
     view.volumes_with_prefix("").map(status).collect()
 }
@@ -271,7 +275,7 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
         ([node], _) => {
             format!("use its copy on {0} with `swarm volume adopt {name} {0}`", hostname(node))
         }
-        _ if volume.activity.standby.is_some() => {
+        _ if volume.activity.standby.is_some() && standby_problem(view, volume).is_none() => {
             format!("use its standby copy with `swarm volume failover {name}`")
         }
         _ if volume.activity.last_backup.is_some() => {

@@ -3,7 +3,7 @@
 //! [`mounts`] names the volumes of a spec, and [`locate`] finds the node with a volume's data. The
 //! scheduler asks [`placement`] which nodes can run a task. The control API asks [`review`] about a
 //! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
-//! [`group`] of volumes, as their [`labels`] or a user ask.
+//! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] says whether a failover is possible.
 //!
 //! `swarm-state` binds a volume to the node of its first task, and refuses every assignment to
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
@@ -16,6 +16,7 @@ pub(crate) mod operations;
 pub(crate) mod placement;
 mod release;
 mod review;
+mod standby;
 
 pub use labels::{missing_repository, update_labels};
 pub use locate::{VolumeState, VolumeStatus, volume_statuses};

@@ -125,7 +125,8 @@ impl<'a> Rig<'a> {
 
     /// Runs an operation and checks everything. Without a cut, the operation must succeed.
     pub(crate) fn round(&mut self, operation: Operation, cut: Option<&Cut>) -> Ended {
-        if operation.is_failover() && self.status("pg")["Standby"].is_null() {
+        // A restore ends the standby copy of one volume, and the label is set only during a round.
+        if operation.is_failover() && !ENGINES.iter().all(|it| self.has_standby(it.volume)) {
             self.round(Operation::Standby, None);
         }
         self.restores += usize::from(operation == Operation::Restore);
@@ -297,10 +298,12 @@ impl<'a> Rig<'a> {
 
     /// Frees the disks. The old copy of a failover keeps its name and stays, so that a move meets it.
     fn remove_old_copies(&self) {
-        let has_standby = !self.status("pg")["Standby"].is_null();
+        let is_standby = |name: &str| {
+            name.split_once(".standby-").is_some_and(|(volume, _)| self.has_standby(volume))
+        };
         for (node, _) in WORKERS {
             let names = self.swarm(&format!("volume ls --quiet --node {node}"));
-            let is_old = |it: &&str| it.contains('.') && !(has_standby && it.contains(".standby-"));
+            let is_old = |it: &&str| it.contains('.') && !is_standby(it);
             for name in names.ok().lines().filter(is_old) {
                 // The container of an ended task may hold the copy for a moment.
                 until(&format!("{name} is removed"), || {
@@ -309,6 +312,10 @@ impl<'a> Rig<'a> {
                 });
             }
         }
+    }
+
+    fn has_standby(&self, volume: &str) -> bool {
+        !self.status(volume)["Standby"].is_null()
     }
 
     /// Index of the worker that has both volumes.

@@ -35,6 +35,7 @@ pub use report::{JobReport, report_job};
 pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
 
 use super::locate::node_name;
+use super::standby::affected_by;
 use crate::plan_builder::PlanBuilder;
 
 /// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
@@ -176,6 +177,8 @@ pub(crate) fn plan(
 ) -> Vec<(VolumeId, Timestamp)> {
     let (view, now) = (builder.view, builder.now);
     let (mut planned, mut wakes) = (BTreeSet::new(), Vec::new());
+    let mut ids = ids.clone();
+    ids.extend(affected_by(view, &ids));
     for volume in ids.iter().filter_map(|id| view.volume(id)) {
         if planned.contains(&ObjectId::Volume(volume.id)) {
             continue;

@@ -16,6 +16,7 @@ use super::{Running, VolumeDecision};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{holders, hostname, locate, node_name};
+use crate::volumes::standby::standby_problem;
 
 /// What a user asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -188,7 +189,7 @@ pub(super) fn check<'v>(
     let node = match kind {
         Move | Standby => target(view, volume, &group, request)?,
         Backup => source(view, &group)?.id,
-        Failover => standby_node(view, volume, &group, now, &mut warnings)?,
+        Failover => standby_node(view, volume, now, &mut warnings)?,
         Check | Cleanup | Restore | RestoreAs | Import => {
             let node = request.node.or_else(|| view.volume_node(volume));
             let node = node.ok_or_else(|| format!("volume {name} is on no node: add --node"))?;
@@ -327,7 +328,6 @@ pub(super) fn check_target(
 fn standby_node(
     view: &Snapshot,
     volume: &Volume,
-    group: &VolumeGroup<'_>,
     now: Timestamp,
     warnings: &mut Vec<String>,
 ) -> Result<NodeId, String> {
@@ -340,17 +340,12 @@ fn standby_node(
     })?;
     let node =
         ready(view, standby.node).map_err(|why| format!("{why}, which has the standby copy"))?;
-    for other in &group.volumes {
-        let copy = other.activity.standby.as_ref();
-        let copy = copy.filter(|it| (it.node, it.taken_at) == (node.id, standby.taken_at));
-        if copy.is_none_or(|it| node.volume(&it.name).is_none()) {
-            return Err(format!(
-                "node {0} lacks the standby copy of volume {1}: `swarm volume ls --node {0}` lists \
-                 its copies, and `swarm volume adopt --copy COPY {1} {0}` uses one",
-                hostname(node),
-                other.name()
-            ));
-        }
+    if let Some(problem) = standby_problem(view, volume) {
+        return Err(format!(
+            "{problem}: `swarm volume ls --node {0}` lists the copies there, and `swarm volume adopt \
+             --copy COPY VOLUME {0}` uses one",
+            hostname(node)
+        ));
     }
     warnings.push(format!(
         "the standby copy on {} was taken {} ago: later writes are only in the old copy",

@@ -20,6 +20,7 @@ use super::{Step, VolumeDecision, ended};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{VolumeStatus, locate};
+use crate::volumes::standby::needs_early_round;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -32,7 +33,7 @@ const BUSY_RETRY: Duration = Duration::from_secs(5);
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let (view, now) = (builder.view, builder.now);
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
-    let due = due_times(volume).into_iter().filter(|_| is_recorded);
+    let due = due_times(view, volume).into_iter().filter(|_| is_recorded);
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
     // A restored cluster may share the repositories with its original, until a user removes the old nodes.
@@ -85,7 +86,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 fn goes_first(view: &Snapshot, volume: &Volume, kind: OperationKind, now: Timestamp) -> bool {
     let is_due = |(other, at): &(OperationKind, Timestamp)| *other != kind && *at <= now;
     let is_adopted = matches!(volume.copy, CurrentCopy::Adopted(_));
-    let is_starved = kind == OperationKind::Standby && due_times(volume).iter().any(is_due);
+    let is_starved = kind == OperationKind::Standby && due_times(view, volume).iter().any(is_due);
     (is_adopted || is_starved) && is_readable(view, volume)
 }
 
@@ -100,7 +101,7 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
 }
 
 /// When each operation is due next. Frequent standby copies come last, so that they delay no other.
-fn due_times(volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
+fn due_times(view: &Snapshot, volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let (activity, policy) = (&volume.activity, policy(volume));
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
@@ -117,8 +118,10 @@ fn due_times(volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
     let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
         (Some(at), _) => at.after(interval.max(STANDBY_RETRY)),
-        (None, Some(standby)) => standby.taken_at.after(interval),
-        (None, None) => Timestamp::default(),
+        (None, Some(standby)) if !needs_early_round(view, volume) => {
+            standby.taken_at.after(interval)
+        }
+        (None, _) => Timestamp::default(),
     });
     let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
@@ -165,12 +168,13 @@ impl VolumeStatus {
     /// The failed and overdue backups and standby copies of a volume in use, for the user.
     #[must_use]
     pub fn faults(&self, now: Timestamp) -> Vec<String> {
-        if self.is_used() { volume_faults(&self.volume, now) } else { Vec::new() }
+        if self.is_used() { volume_faults(self, now) } else { Vec::new() }
     }
 }
 
-fn volume_faults(volume: &Volume, now: Timestamp) -> Vec<String> {
+fn volume_faults(status: &VolumeStatus, now: Timestamp) -> Vec<String> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
+    let volume = &status.volume;
     let (name, interval) = (volume.name(), policy(volume).standby);
     let ago = |at| human_duration(now.since(at)).to_lowercase();
     let kinds = [Backup, Check, Cleanup].into_iter().chain(interval.map(|_| Standby));
@@ -188,6 +192,11 @@ fn volume_faults(volume: &Volume, now: Timestamp) -> Vec<String> {
         faults.push(format!(
             "the backup of volume {name} is overdue: it was due {ago} ago; run `swarm volume backup \
              {name}`"
+        ));
+    }
+    if let Some((problem, _)) = status.standby_problem.as_ref().zip(interval) {
+        faults.push(format!(
+            "volume {name} cannot fail over until its next standby round: {problem}"
         ));
     }
     let max_age = interval.map(|it| it.saturating_mul(3).saturating_add(HOUR / 12));

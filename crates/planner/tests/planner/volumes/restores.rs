@@ -220,7 +220,7 @@ fn failover_refuses_standby_copies_of_different_moments() {
 
     let refusal = replace(&mut rig, Failover, false).expect_err("the moments differ");
 
-    assert_has(&refusal, "lacks the standby copy of volume wal");
+    assert_has(&refusal, "volume wal shares services with pg");
 }
 
 #[test]

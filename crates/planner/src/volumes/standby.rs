@@ -1,0 +1,57 @@
+//! Decides whether a failover can use the standby copies of a group.
+//!
+//! Each volume records its own copy, but a failover needs one moment of the whole group. That moment is
+//! incomplete after one volume is replaced, after a volume joins the group, or after a copy is deleted.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume_operation::StandbyCopy;
+use swarm_types::{Volume, VolumeId};
+
+use super::group::VolumeGroup;
+use super::locate::node_name;
+
+/// Why a failover cannot use the standby copy of a volume; `None` if it can, or if none is recorded.
+pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<String> {
+    let standby = volume.activity.standby.as_ref()?;
+    let (name, host) = (volume.name(), node_name(view, standby.node));
+    let is_same = |it: &&StandbyCopy| (it.node, it.taken_at) == (standby.node, standby.taken_at);
+    VolumeGroup::of(view, volume).volumes.iter().find_map(|member| {
+        let other = member.name();
+        match member.activity.standby.as_ref().filter(is_same) {
+            Some(copy) if is_reported(view, copy) => None,
+            Some(_) => Some(format!("node {host} lacks the standby copy of volume {other}")),
+            None => Some(format!(
+                "volume {other} shares services with {name}, but was replaced or added after the \
+                 standby copy of {name} on {host} was taken"
+            )),
+        }
+    })
+}
+
+/// True if the next round must not wait for the interval of the volume. The volume with the newest copy
+/// decides: groups can overlap by unused slots, and their rounds would otherwise trigger each other.
+pub(crate) fn needs_early_round(view: &Snapshot, volume: &Volume) -> bool {
+    let taken_at = |it: &Volume| it.activity.standby.as_ref().map(|standby| standby.taken_at);
+    standby_problem(view, volume).is_some()
+        && VolumeGroup::of(view, volume).volumes.iter().all(|it| taken_at(it) <= taken_at(volume))
+}
+
+/// The volumes whose standby copies may be incomplete after a change of these volumes. It compares
+/// nodes, because finding the groups would read all services for each volume.
+pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<VolumeId> {
+    let has_copy = |it: &Volume| it.activity.standby.iter().any(|copy| is_reported(view, copy));
+    let changed = changed.iter().filter_map(|id| view.volume(id)).filter(|it| !has_copy(it));
+    let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
+    if nodes.is_empty() {
+        return Vec::new();
+    }
+    let with_standby = view.volumes().filter(|it| it.activity.standby.is_some());
+    let nearby = with_standby.filter(|it| it.node.is_some_and(|node| nodes.contains(&node)));
+    nearby.map(|it| it.id).collect()
+}
+
+fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {
+    view.node(&copy.node).is_some_and(|node| node.volume(&copy.name).is_some())
+}

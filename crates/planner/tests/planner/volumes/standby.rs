@@ -1,0 +1,114 @@
+//! A failover needs one moment of the whole group on the standby node.
+
+use swarm_types::Change;
+use swarm_types::object::volume_operation::OperationKind::{
+    Backup, Failover, Import, Move, Restore, Standby,
+};
+use swarm_types::volume_policy::STANDBY_LABEL;
+
+use super::Rig;
+use super::operations::{SECOND, assert_has};
+
+type Event = fn(&mut Rig);
+
+/// Each event, and why a failover of `pg` is impossible after it.
+const EVENTS: [(&str, Event, &str); 5] = [
+    ("restore", |rig| rig.begin(Restore, "wal", None), "volume wal shares services with pg"),
+    (
+        "import",
+        |rig| {
+            rig.publish(rig.nodes[0], "archive", rig.id("wal"), Vec::new());
+            rig.start(Import, "wal", None, |it| it.copy = "archive".into()).expect("accepted");
+        },
+        "volume wal shares services with pg",
+    ),
+    (
+        "adopt",
+        |rig| {
+            let (volume, node) = (rig.id("wal"), rig.nodes[0]);
+            rig.world.change(Change::AdoptVolume { volume, node, name: "wal".to_owned() });
+        },
+        "volume wal shares services with pg",
+    ),
+    (
+        "a volume joins",
+        |rig| {
+            rig.create_on(0, "logs");
+            rig.service("shipper", 1, &["wal", "logs"], |_| {});
+        },
+        "volume logs shares services with pg",
+    ),
+    (
+        "a copy is deleted",
+        |rig| {
+            let copy = rig.activity("wal").standby.expect("it has one");
+            rig.edit_disk(rig.number(copy.node), |disk| _ = disk.remove(&copy.name));
+        },
+        "lacks the standby copy of volume wal",
+    ),
+];
+
+/// `pg` and `wal` on n0, with a backup and with standby copies. Only `pg` has the label.
+fn replicated() -> Rig {
+    let (mut rig, _) = Rig::with_database(&["pg", "wal"]);
+    rig.label("pg", STANDBY_LABEL, "24h").expect("it is valid");
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+    rig.wait(SECOND);
+    rig
+}
+
+fn fail_over(rig: &mut Rig) -> Result<Vec<String>, String> {
+    rig.world.down(rig.nodes[0]);
+    rig.run();
+    rig.start(Failover, "pg", None, |it| it.force = true)
+}
+
+#[test]
+fn incomplete_standby_copy_is_renewed_before_its_interval() {
+    for (name, event, _) in EVENTS {
+        let mut rig = replicated();
+
+        event(&mut rig);
+        rig.finish();
+        rig.wait(5 * SECOND);
+        rig.finish();
+
+        assert_eq!(rig.status("pg").faults(rig.world.now), [""; 0], "{name}");
+        assert_eq!(fail_over(&mut rig).err(), None, "{name}");
+    }
+}
+
+#[test]
+fn incomplete_standby_copy_is_reported_and_not_offered() {
+    for (name, event, problem) in EVENTS {
+        let mut rig = replicated();
+        // After a failed round, the next one waits for the interval.
+        rig.begin(Standby, "pg", None);
+        rig.cancel("pg").expect("it runs");
+
+        event(&mut rig);
+        rig.finish();
+
+        assert_has(&fail_over(&mut rig).expect_err(name), problem);
+        let status = rig.status("pg");
+        assert_has(&status.faults(rig.world.now).concat(), problem);
+        assert_has(&status.problem, "restore its backup");
+    }
+}
+
+#[test]
+fn cancelled_operation_on_the_standby_node_keeps_the_standby_copy() {
+    for kind in [Move, Restore, Standby] {
+        let mut rig = replicated();
+        let standby = rig.activity("pg").standby.expect("it has one");
+        rig.begin(kind, "pg", Some(rig.number(standby.node)));
+
+        rig.cancel("pg").expect("it runs");
+        rig.finish();
+
+        assert_eq!(rig.activity("pg").standby, Some(standby), "{kind:?}");
+        assert_eq!(fail_over(&mut rig).err(), None, "{kind:?}");
+        assert_has(&rig.status("wal").volume.busy_reason().unwrap_or_default(), "failover");
+    }
+}
