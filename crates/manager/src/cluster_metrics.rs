@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 use swarm_planner::{VolumeStatus, volume_statuses};
 use swarm_state::Snapshot;
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, Service, Timestamp};
@@ -67,6 +68,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(cluster_backup(&snapshot, core.raft.now()).into_iter().flatten());
         families.extend(nodes(&snapshot));
         families.extend(services(&snapshot));
+        families.push(deployments(&snapshot));
         let (now, ahead) = core.raft.now_and_ahead();
         families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.before(ahead)));
         families.push(gauge(
@@ -141,6 +143,16 @@ fn nodes(snapshot: &Snapshot) -> [MetricFamily; 2] {
         gauge("swarm_nodes", "Nodes of the cluster by state.", ["state"], by_state),
         gauge("swarm_node_up", "0 for a node that is down.", ["node", "node_id"], each),
     ]
+}
+
+fn deployments(snapshot: &Snapshot) -> MetricFamily {
+    let samples = snapshot.newest_deployments().flat_map(|it| {
+        DeploymentState::ALL.map(|state| {
+            ([it.stack(), state.as_str()].map(str::to_owned), flag(it.status.state == state))
+        })
+    });
+    let help = "1 for the state of the newest deployment of a stack.";
+    gauge("swarm_deployment_state", help, ["stack", "state"], samples)
 }
 
 fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {

@@ -28,6 +28,12 @@ groups:
           description: >
             `swarm service inspect --pretty {{ $labels.service }}` shows why. Update the service again, or
             return to its last version: `swarm service rollback {{ $labels.service }}`.
+      - alert: DeploymentFailed
+        expr: max by (stack) (swarm_deployment_state{state="failed"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A deployment of stack {{ $labels.stack }} has failed and was not rolled back
+          description: '`swarm stack status {{ $labels.stack }}` says why, and what to do.'
       - alert: TaskRestartsOften
         expr: sum by (stack, service, task) (increase(swarm_task_restarts_total[15m])) > 3
         labels: {severity: warning}

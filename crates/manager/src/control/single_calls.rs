@@ -81,3 +81,54 @@ fn is_release(before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) -> bool
     same.task.force_update = after.task.force_update;
     same != *after
 }
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::NAMESPACE_LABEL;
+    use swarm_types::spec::service::ServiceMode;
+    use swarm_types::{Change, Origin, Service};
+
+    use super::*;
+    use crate::testing::World;
+
+    /// Writes a service of the stack `shop`. With `is_swarm`, the call is part of a command of `swarm`.
+    async fn write(
+        world: &mut World,
+        is_swarm: bool,
+        (name, version, replicas): (&str, &str, u64),
+    ) {
+        let mut spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..Default::default() };
+        name.clone_into(&mut spec.annotations.name);
+        let labels = [(NAMESPACE_LABEL, "shop"), ("version", version)];
+        spec.annotations.labels = labels.map(|(key, it)| (key.to_owned(), it.to_owned())).into();
+        let change = match world.core.raft.snapshot().service_by_name(name) {
+            Some(present) => Change::UpdateService(present.id, Box::new(spec)),
+            None => Change::CreateService(Box::new(Service::new(world.ids.draw(), spec))),
+        };
+        let run = is_swarm.then(|| world.request());
+        let origin = Origin { caller: "ann".to_owned(), command: String::new(), run };
+        world.change_all(vec![Change::Origin(Box::new(origin)), change]).await;
+    }
+
+    #[tokio::test]
+    async fn calls_of_one_deploy_are_undone_together_and_later_scaling_stays() {
+        let mut world = World::new().await;
+        let target = |world: &World| rollback_target(&world.core.raft.snapshot(), "shop");
+        write(&mut world, true, ("app", "1", 1)).await;
+        assert!(target(&world).is_none());
+        for service in [("app", "2", 1), ("new", "2", 1), ("app", "2", 5)] {
+            write(&mut world, false, service).await;
+        }
+
+        let Some(RollbackTarget::Specs(specs, _)) = target(&world) else { panic!("no target") };
+
+        let earlier = specs.values().map(|it| {
+            (
+                it.spec.as_ref().map(|spec| spec.annotations.labels["version"].as_str()),
+                it.keeps_scale,
+            )
+        });
+        assert_eq!(earlier.collect::<Vec<_>>(), [(Some("1"), true), (None, false)]);
+    }
+}

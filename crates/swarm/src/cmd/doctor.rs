@@ -99,7 +99,8 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     let services = client.services(Stale).await?.value.into_iter().map(|row| row.service).collect();
     let schedules =
         schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
-    Ok(Facts { nodes, managers, cluster_backup: cluster.backup, volumes, schedules })
+    let deployments = client.deployments("", Stale).await?.value;
+    Ok(Facts { nodes, managers, cluster_backup: cluster.backup, volumes, schedules, deployments })
 }
 
 #[cfg(test)]

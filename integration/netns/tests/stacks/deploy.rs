@@ -236,6 +236,9 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let failed = folder.swarm(&["up", "-p", "s"]);
     assert!(failed.refusal().contains("service s_web: a task failed 10 times: "), "{failed}");
     assert!(failed.refusal().contains("non-zero exit (3)"), "{failed}");
+    let doctor = folder.swarm(&["doctor"]);
+    assert!(doctor.stdout.contains("`swarm stack status s` says why"), "{doctor}");
+    assert!(folder.swarm(&["stack", "status", "s"]).refusal().contains("stays in place"));
 
     folder.write("compose.yaml", &with("sleep 1000000"));
     let _ = folder.swarm(&["up", "-p", "s"]).ok();

@@ -63,6 +63,11 @@ fn manager_exports_prometheus_metrics() {
     // The metrics of backups need a volume and a repository.
     let folder = tempfile::tempdir().unwrap();
     let (repository, env_file) = (folder.path().to_str().unwrap(), folder.path().join("env"));
+    // The state of a deployment needs a stack.
+    let compose = folder.path().join("compose.yaml");
+    let text = "services: {idle: {image: 'busybox:test', deploy: {replicas: 0}}}";
+    std::fs::write(&compose, text).unwrap();
+    let _ = node.swarm(&["stack", "deploy", "-c", compose.to_str().unwrap(), "shop"]).ok();
     std::fs::write(&env_file, "RESTIC_PASSWORD=secret").unwrap();
     let _ = node.swarm(&["secret", "create", "env", env_file.to_str().unwrap()]).ok();
     let _ =
@@ -87,6 +92,7 @@ fn manager_exports_prometheus_metrics() {
             "swarm_dispatcher_assignments_total",
             "swarm_dispatcher_reports_total{outcome=\"committed\"}",
             "swarm_objects{kind=\"service\"}",
+            "swarm_deployment_state{stack=\"shop\",state=\"completed\"}",
             "swarm_job_last_success_timestamp_seconds{stack=\"\",service=\"job\"}",
             "swarm_tasks{state=\"running\"}",
         ])

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_client::{ClusterVolume, Managers, NodeCheck, Standing, is_stale_copy};
 use swarm_types::Node;
+use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::object::node::NodeState;
 use swarm_types::text::{decimal_size, format_duration};
 
@@ -29,6 +30,8 @@ pub(super) struct Facts {
     pub(super) managers: Managers,
     pub(super) volumes: Vec<ClusterVolume>,
     pub(super) schedules: super::schedules::Facts,
+    /// The newest deployment of each stack.
+    pub(super) deployments: Vec<DeploymentView>,
 }
 
 /// What is known about a node.
@@ -75,9 +78,21 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     found.extend(facts.volumes.iter().flat_map(volume_faults));
     found.extend(without_backup(&facts.volumes));
     found.extend(super::schedules::findings(&facts.schedules));
+    found.extend(facts.deployments.iter().filter_map(of_deployment));
     let mut found = merged(found);
     found.sort_by_key(|finding| !finding.is_fault);
     found
+}
+
+/// Returns a warning for a deployment that failed and stays in place.
+fn of_deployment(deployment: &DeploymentView) -> Option<Finding> {
+    let DeploymentView { stack, revision, state, .. } = deployment;
+    (*state == DeploymentState::Failed).then(|| Finding {
+        is_fault: false,
+        nodes: vec!["cluster".to_owned()],
+        problem: format!("revision {revision} of stack {stack} failed and was not rolled back"),
+        fix: format!("`swarm stack status {stack}` says why, and what to do"),
+    })
 }
 
 /// Returns a fault for each failed, overdue or paused backup of the cluster.
