@@ -257,8 +257,7 @@ impl Executor for Containerd {
         let output = String::from_utf8_lossy(&probe.output).into_owned();
         match probe.end {
             ProbeEnd::Exited(0) => Probed::Passed { output },
-            // Ignore a failure only after a long freeze, so that frequent copies cannot mask a hang.
-            _ if frozen >= start.elapsed() / 2 => {
+            ref end if is_due_to_freeze(end, frozen, start.elapsed()) => {
                 Probed::Unasked { why: "the container was frozen for a copy of its volumes".into() }
             }
             ProbeEnd::Exited(code) => {
@@ -338,6 +337,15 @@ pub(crate) fn read(verb: &'static str, error: Error) -> ExecError {
 /// The disk of the node may have room again later.
 pub(super) fn local(verb: &'static str) -> impl FnOnce(std::io::Error) -> ExecError {
     move |source| ExecError::Later { verb, source: Box::new(source) }
+}
+
+/// Whether a freeze explains the failure of a health check that took `elapsed`. runc starts no process in
+/// a frozen container, however short the freeze is. Other failures need a long freeze, so that frequent
+/// copies cannot mask a hang.
+fn is_due_to_freeze(end: &ProbeEnd, frozen: Duration, elapsed: Duration) -> bool {
+    /// Exit code of a check whose process did not start.
+    const NOT_STARTED: u32 = 126;
+    frozen >= elapsed / 2 || !frozen.is_zero() && matches!(end, ProbeEnd::Exited(NOT_STARTED))
 }
 
 #[cfg(test)]

@@ -297,3 +297,17 @@ async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
     drop(registry);
     assert_eq!(build_of(4, "web").await, Some(2));
 }
+
+#[test]
+fn short_freeze_excuses_only_a_check_that_could_not_start() {
+    for (end, frozen, expected) in [
+        (ProbeEnd::Exited(126), 1, true),
+        (ProbeEnd::Exited(126), 0, false),
+        (ProbeEnd::Exited(1), 1, false),
+        (ProbeEnd::TimedOut, 1, false),
+        (ProbeEnd::TimedOut, 600, true),
+    ] {
+        let [frozen, elapsed] = [frozen, 1000].map(Duration::from_millis);
+        assert_eq!(is_due_to_freeze(&end, frozen, elapsed), expected, "{end:?} {frozen:?}");
+    }
+}
