@@ -55,8 +55,6 @@ macro_rules! payload {
                     request_id: request_id(),
                     id: field::put_id(self.id),
                     spec: Some(spec.into()),
-                    update_services: true,
-                    ..Default::default()
                 };
                 call!(client.control().$rotate(request)).map(drop)
             }

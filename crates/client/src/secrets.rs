@@ -99,33 +99,6 @@ impl Client {
         })
     }
 
-    /// Gives the name of a secret to the version with the data and labels of `spec`; without a `spec`, back to
-    /// the version `id`. Returns the version that has the name then, or `None` if a dry run would have
-    /// created it.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Refused`] when the spec breaks a rule, or there is no such secret.
-    pub async fn rotate_secret(
-        &self,
-        id: SecretId,
-        spec: Option<&SecretSpec>,
-        dry_run: bool,
-    ) -> Result<Option<Secret>, ClientError> {
-        let id = field::put_id(id);
-        let request = v1::RotateSecretRequest {
-            request_id: request_id(),
-            version: spec.is_none().then(|| id.clone()),
-            id,
-            spec: spec.map(Into::into),
-            dry_run,
-            update_services: false,
-        };
-        let answer = call!(self.control().rotate_secret(request))?;
-        let next = answer.secret.map(Secret::try_from).transpose();
-        next.map_err(|error| self.unreadable(error))
-    }
-
     /// Removes a secret. Returns warnings.
     ///
     /// # Errors

@@ -86,13 +86,7 @@ impl Control {
     ) -> Result<v1::RotateConfigResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
         let name = name_of(&snapshot.config(&id).ok_or_else(|| not_found(id))?.spec.annotations);
-        let version = rotate.version.as_deref().map(object_id::<ConfigId>).transpose()?;
-        let mut spec: ConfigSpec = match version {
-            Some(version) => {
-                snapshot.config(&version).ok_or_else(|| not_found(version))?.spec.clone()
-            }
-            None => field::part(rotate.spec, "spec").map_err(invalid)?,
-        };
+        let mut spec: ConfigSpec = field::part(rotate.spec, "spec").map_err(invalid)?;
         name.clone_into(&mut spec.annotations.name);
         spec.annotations.labels.remove(VERSION_OF_LABEL);
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
@@ -101,7 +95,7 @@ impl Control {
         let all = snapshot.configs().map(|it| Version {
             id: it.id,
             annotations: &it.spec.annotations,
-            is_wanted: version.map_or_else(|| has_data(it), |version| version == it.id),
+            is_wanted: has_data(it),
         });
         let rotation = rotation(&spec.annotations, &all.collect::<Vec<_>>(), Change::RenameConfig);
         let rotation = rotation.ok_or_else(|| not_found(id))?;
@@ -109,12 +103,9 @@ impl Control {
             let config = Config { id, meta: Meta::default(), spec };
             Change::CreateConfig(Box::new(config))
         };
-        let follow = |id| match rotate.update_services {
-            true => use_version(&snapshot, name, ObjectId::Config(id)),
-            false => Vec::new(),
-        };
-        let next = self.rotate(request, rotation, create, follow, rotate.dry_run).await?;
-        let config = next.map(|id| stored(&self.core.raft.snapshot(), id)).transpose()?;
+        let follow = |id| use_version(&snapshot, name, ObjectId::Config(id));
+        let next = self.rotate(request, rotation, create, follow).await?;
+        let config = Some(stored(&self.core.raft.snapshot(), next)?);
         Ok(v1::RotateConfigResponse { config })
     }
 

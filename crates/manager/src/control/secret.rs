@@ -91,11 +91,7 @@ impl Control {
     ) -> Result<v1::RotateSecretResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
         let name = name_of(&found(&snapshot, id)?.spec.annotations);
-        let version = rotate.version.as_deref().map(object_id::<SecretId>).transpose()?;
-        let mut spec: SecretSpec = match version {
-            Some(version) => found(&snapshot, version)?.spec.clone(),
-            None => field::part(rotate.spec, "spec").map_err(invalid)?,
-        };
+        let mut spec: SecretSpec = field::part(rotate.spec, "spec").map_err(invalid)?;
         name.clone_into(&mut spec.annotations.name);
         spec.annotations.labels.remove(VERSION_OF_LABEL);
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
@@ -105,7 +101,7 @@ impl Control {
         let all = snapshot.secrets().filter(|it| !it.internal).map(|it| Version {
             id: it.id,
             annotations: &it.spec.annotations,
-            is_wanted: version.map_or_else(|| has_data(it), |version| version == it.id),
+            is_wanted: has_data(it),
         });
         let rotation = rotation(&spec.annotations, &all.collect::<Vec<_>>(), Change::RenameSecret);
         let rotation = rotation.ok_or_else(|| not_found(id))?;
@@ -113,12 +109,9 @@ impl Control {
             let secret = Secret { id, meta: Meta::default(), spec, internal: false };
             Change::CreateSecret(Box::new(secret))
         };
-        let follow = |id| match rotate.update_services {
-            true => use_version(&snapshot, name, ObjectId::Secret(id)),
-            false => Vec::new(),
-        };
-        let next = self.rotate(request, rotation, create, follow, rotate.dry_run).await?;
-        let secret = next.map(|id| stored(&self.core.raft.snapshot(), id)).transpose()?;
+        let follow = |id| use_version(&snapshot, name, ObjectId::Secret(id));
+        let next = self.rotate(request, rotation, create, follow).await?;
+        let secret = Some(stored(&self.core.raft.snapshot(), next)?);
         Ok(v1::RotateSecretResponse { secret })
     }
 
@@ -226,17 +219,16 @@ mod tests {
         let [one, two] = [world.request(), world.request()];
         control.create_secret(one, Some(spec("key", b"one"))).await.unwrap();
         let first: SecretId = one.created();
-        let rotate = async |request, data: &[u8], dry_run| {
+        let rotate = async |request, data: &[u8]| {
             let spec = Some(spec("other", data));
-            let rotate = v1::RotateSecretRequest { spec, dry_run, ..Default::default() };
+            let rotate = v1::RotateSecretRequest { spec, ..Default::default() };
             let rotated = control.rotate_secret(request, first, rotate).await.unwrap();
             rotated.secret.map(|it| field::id::<SecretId>(&it.id, "id").unwrap())
         };
 
-        assert_eq!(rotate(two, b"two", true).await, None);
-        assert_eq!(rotate(two, b"two", false).await, Some(two.created()));
-        assert_eq!(rotate(two, b"two", false).await, Some(two.created()), "repeated");
-        assert_eq!(rotate(world.request(), b"one", false).await, Some(first));
+        assert_eq!(rotate(two, b"two").await, Some(two.created()));
+        assert_eq!(rotate(two, b"two").await, Some(two.created()), "repeated");
+        assert_eq!(rotate(world.request(), b"one").await, Some(first));
         let snapshot = world.core.raft.snapshot();
         let named = |name| snapshot.secret_by_name(name).map(|it| it.id);
         assert_eq!([named("key"), named("key.v2")], [Some(first), Some(two.created())]);

@@ -386,9 +386,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateConfigRequest>,
     ) -> Answer<v1::RotateConfigResponse> {
-        let call = if request.get_ref().dry_run { "CompareConfig" } else { "RotateConfig" };
         self.audited(
-            call,
+            "RotateConfig",
             request,
             |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
             |id, config, request| self.rotate_config(id, config, request),
@@ -455,9 +454,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateSecretRequest>,
     ) -> Answer<v1::RotateSecretResponse> {
-        let call = if request.get_ref().dry_run { "CompareSecret" } else { "RotateSecret" };
         self.audited(
-            call,
+            "RotateSecret",
             request,
             |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
             |id, secret, request| self.rotate_secret(id, secret, request),

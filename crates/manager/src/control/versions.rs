@@ -10,7 +10,7 @@ use super::Control;
 
 impl Control {
     /// Carries out a rotation. If no version has the data, `create` makes one with the id of the request.
-    /// Returns the version that has the name then; `None` for a dry run that would create it.
+    /// Returns the version that has the name then.
     ///
     /// `follow` returns the changes that give the version to services. They are part of the same write.
     pub(super) async fn rotate<I: FreshId + Copy>(
@@ -19,11 +19,7 @@ impl Control {
         Rotation { next, mut changes }: Rotation<I>,
         create: impl FnOnce(I) -> Change,
         follow: impl FnOnce(I) -> Vec<Change>,
-        dry_run: bool,
-    ) -> Result<Option<I>, Status> {
-        if dry_run {
-            return Ok(next);
-        }
+    ) -> Result<I, Status> {
         let version = next.unwrap_or_else(|| request.created());
         if next.is_none() {
             changes.push(create(version));
@@ -32,7 +28,7 @@ impl Control {
         if !changes.is_empty() {
             self.change_all(request, Vec::new(), changes).await?;
         }
-        Ok(Some(version))
+        Ok(version)
     }
 }
 

@@ -169,13 +169,8 @@ impl Limiter {
             }
             Call::RotateSecret => {
                 let mut request = open::<v1::RotateSecretRequest>(request).await?;
-                let v1::RotateSecretRequest { id, version, spec, .. } = &mut request.message;
-                let mut is_open = true;
-                // The data can be that of another secret.
-                for id in [&*id].into_iter().chain(&*version) {
-                    let id: SecretId = field::id(id, "id").map_err(unreadable)?;
-                    is_open &= self.is_of_contained(id);
-                }
+                let v1::RotateSecretRequest { id, spec, .. } = &mut request.message;
+                let is_open = self.is_of_contained(field::id(id, "id").map_err(unreadable)?);
                 if !is_open {
                     self.check(Wish::OfHost(NEW_CONTENT))?;
                 }

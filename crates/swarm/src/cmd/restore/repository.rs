@@ -73,8 +73,8 @@ impl Source {
             set_backup(client, None).await?;
         }
         let secret = client.secret(&stored.secret, Consistency::Linearizable).await?.value;
-        let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec };
-        client.rotate_secret(secret.id, Some(&spec), false).await?;
+        let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec.clone() };
+        client.roll_out_secret(&secret, &spec).await?;
         if has_moved {
             let config = BackupConfig { repository: self.address.clone(), ..stored };
             set_backup(client, Some(config)).await?;
