@@ -210,7 +210,7 @@ fn services_of_other_profiles_are_left_out_but_known() {
     project.choose_profiles(&[]);
     let stack = project.stack("s", &client()).unwrap();
     assert_eq!(stack.services.len(), 1);
-    assert_eq!(["s_a", "s_b", "s_c"].map(|name| stack.defines(name)), [true, true, false]);
+    assert_eq!(Vec::from_iter(stack.disabled), ["s_a"]);
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub(crate) struct Releases {
     ordered: BTreeMap<DeploymentId, (u64, Option<u64>)>,
     /// The deployments whose plans said that they run the migration.
     announced: BTreeSet<DeploymentId>,
-    /// The images of the servers in the last deployment that completed.
+    /// The images of the servers in the last deployment that completed, or to which a user returned.
     completed: Option<[String; 2]>,
     /// The states in which deployments have been.
     pub(crate) states: Vec<DeploymentState>,
@@ -87,7 +87,7 @@ impl Releases {
         if !self.states.contains(&newest.status.state) {
             self.states.push(newest.status.state);
         }
-        if newest.status.state == DeploymentState::Completed {
+        if newest.status.state == DeploymentState::Completed || newest.is_rollback {
             self.completed = Some(SERVERS.map(|name| {
                 newest.service(name).unwrap().0.spec.as_ref().unwrap().image().to_owned()
             }));

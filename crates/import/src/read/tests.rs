@@ -55,7 +55,7 @@ fn deployed(
     let project = swarm_compose::load(vec![source], Path::new(CLIENT), host, Dialect::Stack, true);
     let deployed = project.unwrap().stack(stack, host).unwrap();
     let services = deployed.services.iter().map(|service| {
-        let mut spec = valid(service.bind(ids, None).unwrap());
+        let mut spec = valid(service.bind(ids).unwrap());
         let TaskRuntime::Container(container) = &mut spec.task.runtime else {
             panic!("no container")
         };

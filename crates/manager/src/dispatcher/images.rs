@@ -32,9 +32,9 @@ pub(super) fn used(
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::Change;
     use swarm_types::spec::service::ServiceSpec;
     use swarm_types::spec::task::TaskRuntime;
+    use swarm_types::{Change, Service};
 
     use super::*;
     use crate::testing::World;

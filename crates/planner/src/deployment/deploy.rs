@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeployedService};
+use swarm_types::object::deployment::{DeployAction, DeployedService, Workload};
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume::RULES_LABEL;
 use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
@@ -18,7 +18,6 @@ use super::release::{Header, Release, update_status};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, newest, services_of,
 };
-use crate::orchestrate::is_meant_to_end;
 use crate::rollback_target::update_service;
 
 /// A service of the files, beside the one that the cluster has.
@@ -86,7 +85,7 @@ impl<'a> Candidate<'a> {
         inherit(&mut spec, &present.spec);
         let is_open = release.unfinished(name, Some(present)).is_some()
             || jobs::is_cancelled(release.view, present)
-            || present.is_updating()
+            || present.is_updating() && !jobs::must_complete(release.view, present)
             || present.is_paused();
         let action = match differs(&spec, &present.spec) {
             true => DeployAction::Update,
@@ -124,6 +123,7 @@ impl<'a> Candidate<'a> {
             before: None,
             keeps_scale: self.file.keeps_scale,
             failure_action: named.unwrap_or(options.failure_action),
+            workload: Workload::Unknown,
         };
         release.record(entry, self.present);
     }
@@ -244,6 +244,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
             before: None,
             keeps_scale: false,
             failure_action: options.failure_action,
+            workload: Workload::Unknown,
         };
         release.record(entry, service);
     }
@@ -252,7 +253,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
 /// Whether the plan supersedes a deployment, starts a job, or changes a migration.
 fn may_interrupt_migration(view: &Snapshot, stack: &str, plan: &DeployPlan) -> bool {
     let is_migration =
-        |name| view.service_by_name(name).is_some_and(|it| is_meant_to_end(view, it));
+        |name| view.service_by_name(name).is_some_and(|it| jobs::is_migration(view, it));
     let mut services = plan.objects.iter().filter(|it| it.kind == "service");
     newest(view, stack).is_some_and(|it| it.status.state.is_active())
         || services.any(|it| {

@@ -14,13 +14,14 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, ServiceStatus,
+    FailureReason, RolloutState, ServiceStatus, Workload,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::text::format_duration;
 use swarm_types::{
-    Change, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, TaskState, Timestamp,
+    Change, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, Task, TaskState,
+    Timestamp,
 };
 
 use super::health::{Health, Verdict};
@@ -52,18 +53,21 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
 }
 
 /// Whether a deployment decides on the rollback of a service whose update has failed. The update then
-/// pauses, and does not roll back by itself.
+/// pauses, and does not roll back by itself. That of a migration always pauses.
 pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     let running = newest(view, annotations.stack());
     let running = running.filter(|it| it.status.state == DeploymentState::Running);
-    running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, status)| {
-        let keeps_data = entry.before.as_ref().is_some_and(|before| {
-            status.is_irreversible || rollback::rewrites_data(view, service, before)
-        });
-        entry.action != DeployAction::Keep
-            && (entry.failure_action == FailureAction::Rollback || keeps_data)
-    })
+    jobs::is_migration(view, service)
+        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, status)| {
+            let keeps_data = entry.before.as_ref().is_some_and(|before| {
+                status.is_irreversible || rollback::rewrites_data(view, service, before)
+            });
+            entry.action != DeployAction::Keep
+                && (entry.failure_action == FailureAction::Rollback
+                    || entry.workload == Workload::OneShot
+                    || keeps_data)
+        })
 }
 
 /// One look at a deployment.
@@ -122,7 +126,7 @@ impl<'v> Step<'v> {
         self.check_deadline();
         let is_going_on = !self.pending.is_empty();
         let has_failed = self.status.services.iter().any(|it| it.state == RolloutState::Failed);
-        let is_first = rollback::is_first(self.deployment);
+        let is_first = self.deployment.is_first;
         if self.rolls_back() || self.actions.iter().all(|it| *it == FailureAction::Continue) {
             self.status.state = match (is_going_on, has_failed) {
                 (true, _) => self.status.state,
@@ -155,12 +159,17 @@ impl<'v> Step<'v> {
             self.fail(position, FailureReason::UpdateFailed, update.message.clone());
             return Ok(());
         }
-        let (health, since) = (Health::of(self.view, service), self.deployment.meta.created_at);
+        let (health, since) = (
+            Health::of(self.view, service).with_workload(entry.workload),
+            self.deployment.meta.created_at,
+        );
         let Some(mut status) = self.status.services.get(position).copied() else { return Ok(()) };
         count_failures(&mut status, &health, since);
         if !self.rolls_back() {
             status.is_irreversible |= match &entry.before {
-                _ if health.must_complete => health.any_fresh(jobs::may_have_started),
+                _ if entry.workload == Workload::OneShot => {
+                    health.any_fresh(Task::may_have_started)
+                }
                 Some(before) if !service.spec.mode.is_job() => {
                     rollback::rewrites_data(self.view, service, before)
                 }
@@ -268,12 +277,12 @@ impl<'v> Step<'v> {
         }
     }
 
-    /// Expects that no decision has started a task that is being prepared on a `single` volume.
+    /// Expects that no decision has started a task that may get a `single` volume.
     fn unstarted_tasks(&self) -> Vec<Expect> {
         let tasks = self.pending.iter().flat_map(|(_, it)| self.view.tasks_of_service(&it.id));
-        let unstarted = tasks.filter(|it| it.wanted() && !jobs::may_have_started(it));
-        let on_volumes =
-            unstarted.filter(|it| it.volumes.iter().any(|volume| volume.copy.is_some()));
+        let unstarted = tasks.filter(|it| it.wanted() && !it.may_have_started());
+        let has_mounts = |it: &Task| it.spec().container().is_some_and(|it| !it.mounts.is_empty());
+        let on_volumes = unstarted.filter(|it| !it.volumes.is_empty() || has_mounts(it));
         on_volumes.map(|task| decided_task(task)).collect()
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::FailureReason;
+use swarm_types::object::deployment::{FailureReason, Workload};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateState;
@@ -28,7 +28,9 @@ pub(super) struct Health<'v> {
     view: &'v Snapshot,
     service: &'v Service,
     /// Whether its tasks must complete.
-    pub(super) must_complete: bool,
+    must_complete: bool,
+    /// Its earlier tasks were serving, so exit code 0 is a failure under every restart policy.
+    was_serving: bool,
     /// Number of slots that the service should have.
     pub(super) desired: u64,
     /// No node satisfies the requirements of a global service.
@@ -91,7 +93,12 @@ impl<'v> Health<'v> {
         let (must_complete, is_unplaced) =
             (jobs::must_complete(view, service), nodes == Some(None));
         let slots = slots.into_values().collect();
-        Self { view, service, must_complete, desired, is_unplaced, slots }
+        Self { view, service, must_complete, was_serving: false, desired, is_unplaced, slots }
+    }
+
+    /// Judges the tasks as those of that workload.
+    pub(super) fn with_workload(self, workload: Workload) -> Self {
+        Self { was_serving: workload == Workload::Server, ..self }
     }
 
     /// Number of slots with a running task of any spec.
@@ -112,10 +119,12 @@ impl<'v> Health<'v> {
 
     /// The tasks of the present spec that have failed. A server also fails by exiting with code 0.
     pub(super) fn failed_tasks(&self) -> impl Iterator<Item = &'v Task> {
-        let has_failed = |task: &&Task| {
-            task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete()
-        };
-        self.slots.iter().flat_map(|slot| slot.fresh.iter().copied()).filter(has_failed)
+        let tasks = self.slots.iter().flat_map(|slot| slot.fresh.iter().copied());
+        tasks.filter(|task| self.is_failure(task))
+    }
+
+    fn is_failure(&self, task: &Task) -> bool {
+        task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete()
     }
 
     /// The last task of a slot in which the restart policy allows no further one.
@@ -143,23 +152,30 @@ impl<'v> Health<'v> {
             return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
         }
         let stable_at = self.stable_at_all();
-        // A running update judges its failed tasks itself, but it would repeat a migration forever.
-        if stable_at.is_none() && (self.must_complete || !self.service.is_updating()) {
-            let exhausted = self.exhausted().find(|task| task.has_failed());
-            let is_looping = failed_tasks >= MAX_FAILURES.saturating_mul(self.desired.max(1));
-            let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
-            let task = exhausted.or(last.filter(|_| is_looping));
-            if let Some(task) = task.filter(|_| self.must_complete || !self.service.is_paused()) {
-                return Verdict::Failed(FailureReason::TasksFailed, failed(task, failed_tasks));
-            }
+        if self.must_complete && stable_at.is_some() {
+            return Verdict::Healthy;
         }
+        let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
         if let Some(update) = &self.service.update_status {
             let has_unplaced = update.state == UpdateState::Completed
                 && update.unplaced_tasks > 0
                 && update.completed_at >= Some(since);
             if update.state.is_paused() || has_unplaced && stable_at.is_none() {
-                return Verdict::Failed(FailureReason::UpdateFailed, update.message.clone());
+                let last =
+                    last.filter(|it| update.state.is_paused() && it.status.applied_at >= since);
+                let message = last.map_or(update.message.clone(), |it| failed(it, failed_tasks));
+                return Verdict::Failed(FailureReason::UpdateFailed, message);
             }
+        }
+        // A running update judges its failed tasks itself. However, it would repeat a migration forever,
+        // and it takes exit code 0 for a success.
+        let is_judged =
+            |task: &&Task| self.must_complete || !self.service.is_updating() || !task.has_failed();
+        let is_looping = failed_tasks >= MAX_FAILURES.saturating_mul(self.desired.max(1));
+        let exhausted = self.exhausted().filter(|task| self.is_failure(task));
+        let task = exhausted.chain(last.filter(|_| is_looping)).find(is_judged);
+        if let Some(task) = task.filter(|_| stable_at.is_none()) {
+            return Verdict::Failed(FailureReason::TasksFailed, failed(task, failed_tasks));
         }
         match stable_at.filter(|_| !self.service.is_updating() && self.stopping().is_none()) {
             Some(at) if is_over(at, self.monitor(), now) => Verdict::Healthy,
@@ -222,8 +238,10 @@ impl<'v> Health<'v> {
     /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically.
     fn may_complete(&self) -> bool {
         let restart = &self.service.spec.task.restart;
-        let is_server =
-            restart.condition == RestartCondition::Any && restart.delay <= self.monitor();
+        let is_server = match restart.condition {
+            RestartCondition::Any => restart.delay <= self.monitor(),
+            RestartCondition::OnFailure | RestartCondition::None => self.was_serving,
+        };
         self.must_complete || self.service.spec.mode.is_job() || !is_server
     }
 
@@ -237,9 +255,13 @@ impl<'v> Health<'v> {
         tasks.find(|task| !task.wanted() && task.may_run() && can_report(task)).map(|task| task.id)
     }
 
-    /// How long tasks must run before they count as stable.
     fn monitor(&self) -> Duration {
-        let monitor = self.service.spec.update.as_ref().map(|update| update.monitor);
+        Self::monitor_of(self.service)
+    }
+
+    /// How long tasks must run before they count as stable.
+    pub(super) fn monitor_of(service: &Service) -> Duration {
+        let monitor = service.spec.update.as_ref().map(|update| update.monitor);
         monitor.filter(|it| !it.is_zero()).unwrap_or(defaults::UPDATE_MONITOR)
     }
 }
@@ -252,11 +274,13 @@ impl Slot<'_> {
             return Some(task.status.err.replace(char::is_control, " "));
         }
         let failed = self.fresh.iter().rfind(|task| task.ended_by_itself());
-        let state = new.map(|task| match task.status.state {
-            TaskState::Running if task.status.unready => "a task is unhealthy",
-            TaskState::Running => "a task runs",
-            TaskState::Preparing => "a node prepares a task",
-            _ => "a task starts",
+        let state = new.filter(|task| task.status.state >= TaskState::Assigned).map(|task| {
+            match task.status.state {
+                TaskState::Running if task.status.unready => "a task is unhealthy",
+                TaskState::Running => "a task runs",
+                state if state < TaskState::Ready => "a node prepares a task",
+                _ => "a task starts",
+            }
         });
         failed.map(|task| format!("last try: {}", ending(task))).or(state.map(str::to_owned))
     }

@@ -4,10 +4,11 @@
 //! undone deployment ordered. A deploy never stops a migration halfway.
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::RolloutState;
+use swarm_types::object::deployment::{RolloutState, Workload};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Expect, Expected, ObjectId, Service, Task, TaskState, Timestamp};
 
+use super::health::Health;
 use super::{is_same_release, newest, services_of};
 use crate::orchestrate::{UnmetDependency, is_meant_to_end};
 
@@ -16,30 +17,29 @@ pub(super) fn must_complete(view: &Snapshot, service: &Service) -> bool {
     service.spec.mode.is_job() && !service.spec.is_scheduled() || is_meant_to_end(view, service)
 }
 
-/// Whether another spec would run the work of the service again. Beside jobs and migrations, this is
-/// true for a service whose last task without a failure exited with code 0 and was not restarted.
-pub(super) fn runs_once(view: &Snapshot, service: &Service) -> bool {
+/// Whether others wait for the completion of the service, or did so before a rollback.
+pub(super) fn is_migration(view: &Snapshot, service: &Service) -> bool {
+    is_meant_to_end(view, service) || is_cancelled(view, service)
+}
+
+/// The workload of a service, by its spec or else by its last task that has not failed.
+pub(super) fn observed_workload(view: &Snapshot, service: &Service) -> Workload {
+    if must_complete(view, service) || is_cancelled(view, service) {
+        return Workload::OneShot;
+    }
     let has_run = |task: &&Task| {
         task.status.state == TaskState::Complete
             || task.ran_at != Timestamp::default() && !task.has_failed()
     };
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref).filter(has_run);
-    let is_final = |task: &Task| {
-        task.status.state == TaskState::Complete
-            && task.spec().restart.condition != RestartCondition::Any
-    };
     let last = tasks.max_by_key(|task| task.meta.spec_version);
-    must_complete(view, service) || !service.spec.mode.is_job() && last.is_some_and(is_final)
-}
-
-/// Whether the process of the task has started, or may start without a further decision.
-pub(super) fn may_have_started(task: &Task) -> bool {
-    let had_process = task.status.container.as_ref().is_some_and(|it| it.exit_code.is_some());
-    match task.status.state {
-        TaskState::Starting | TaskState::Running | TaskState::Complete | TaskState::Failed => true,
-        TaskState::Rejected => false,
-        _ if task.may_run() => task.wanted() && task.desired > TaskState::Ready,
-        _ => had_process || task.ran_at != Timestamp::default(),
+    let Some(last) = last.filter(|_| !service.spec.mode.is_job()) else { return Workload::Unknown };
+    let is_stable = view.at().since(last.ran_at) >= Health::monitor_of(service);
+    match (last.status.state, last.spec().restart.condition) {
+        (TaskState::Complete, RestartCondition::Any) => Workload::Unknown,
+        (TaskState::Complete, _) => Workload::OneShot,
+        (TaskState::Running, _) if is_stable => Workload::Server,
+        _ => Workload::Unknown,
     }
 }
 
@@ -56,8 +56,11 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
 }
 
 /// Whether a rollback has cancelled the run of the job, and no user has ordered another one.
-pub(super) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
+pub(crate) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
+    if annotations.stack().is_empty() {
+        return false;
+    }
     let entry = newest(view, annotations.stack()).and_then(|it| it.service(&annotations.name));
     let cancelled = entry.filter(|(_, status)| status.state == RolloutState::Cancelled);
     cancelled.and_then(|(entry, _)| entry.spec.as_ref()).is_some_and(|spec| {
@@ -73,13 +76,10 @@ pub(super) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
 pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expect>, String> {
     let mut expect = Vec::new();
     let services = services_of(view, stack).into_iter();
-    for (name, service) in services.filter(|(_, service)| is_meant_to_end(view, service)) {
-        for task in view.tasks_of_service(&service.id).filter(|it| !it.status.state.is_terminal()) {
-            if !may_have_started(task) {
-                let what = Expected::Decided(task.meta.decided_version);
-                expect.push(Expect { object: ObjectId::Task(task.id), what });
-                continue;
-            }
+    for (name, service) in services.filter(|(_, service)| is_migration(view, service)) {
+        expect.push(Expect { object: ObjectId::Service(service.id), what: Expected::Idle });
+        let mut tasks = view.tasks_of_service(&service.id);
+        if let Some(task) = tasks.find(|task| task.may_run() && task.may_have_started()) {
             let node = task.node.and_then(|node| view.node(&node));
             let host = node.map_or("a removed node", |node| &node.description.hostname);
             return Err(match view.is_lost(task) {

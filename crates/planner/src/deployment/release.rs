@@ -6,11 +6,12 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, ServiceStatus,
+    FailureReason, RolloutState, ServiceStatus, Workload,
 };
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::spec::task::RestartCondition;
 use swarm_types::{
     Change, Deployment, Expect, Expected, Meta, ObjectId, Service, ServiceId, Timestamp,
 };
@@ -67,18 +68,42 @@ impl<'v> Release<'v> {
         (entry.action != DeployAction::Keep && !is_undone && is_in_place).then_some((entry, status))
     }
 
-    /// Records what the deployment does with a service. `entry.before` is filled in here.
+    /// The workload of a service before this release. The tasks of an unfinished deployment may
+    /// mislead, so its record counts instead.
+    pub(super) fn workload(&self, name: &str, present: Option<&Service>) -> Workload {
+        let recorded = self.unfinished(name, present).map(|(entry, _)| entry.workload);
+        let observed = || present.map(|service| jobs::observed_workload(self.view, service));
+        recorded.filter(|it| *it != Workload::Unknown).or_else(observed).unwrap_or_default()
+    }
+
+    /// Records what the deployment does with a service. Fills in `before` and `workload`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
-        let mut status = ServiceStatus::default();
+        let (mut status, last) = (ServiceStatus::default(), newest(self.view, self.stack));
+        entry.workload = self.workload(&entry.name, present);
         if entry.action == DeployAction::Keep {
             if present.is_some_and(|service| jobs::is_cancelled(self.view, service)) {
                 status.state = RolloutState::Cancelled;
             }
         } else {
-            let unfinished = self.unfinished(&entry.name, present);
+            // A first deployment has no earlier specs, and the specs of a rollback have completed before.
+            let is_inherited = last.is_some_and(|it| !it.is_first && !it.is_rollback);
+            let unfinished = self.unfinished(&entry.name, present).filter(|_| is_inherited);
+            // A service that a rollback had to leave stays so until it gets another image.
+            let retained =
+                last.and_then(|it| it.service(&entry.name)).filter(|(earlier, status)| {
+                    status.state == RolloutState::Retained
+                        && earlier.spec.as_ref().map(ServiceSpec::image)
+                            == entry.spec.as_ref().map(ServiceSpec::image)
+                });
+            let unfinished = unfinished.or(retained.filter(|(it, _)| {
+                it.before
+                    .as_ref()
+                    .zip(present)
+                    .is_some_and(|(spec, service)| self.view.can_take(service.id, spec))
+            }));
             entry.before = match unfinished {
                 Some((earlier, _)) => earlier.before.clone(),
-                None => present.map(|service| stable_spec(self.view, service).clone()),
+                None => present.map(|service| stable_spec(self.view, service, last).clone()),
             };
             status.is_irreversible = unfinished.is_some_and(|(_, it)| it.is_irreversible);
             status.state = match entry.action {
@@ -98,6 +123,7 @@ impl<'v> Release<'v> {
             before: None,
             keeps_scale: true,
             failure_action: FailureAction::Continue,
+            workload: Workload::Unknown,
         };
         self.record(entry, Some(service));
     }
@@ -138,6 +164,15 @@ impl<'v> Release<'v> {
             }
         }
         let (mut plan, after) = self.check()?;
+        for (entry, _) in self.services.values_mut() {
+            let Some(service) = after.service_by_name(&entry.name) else { continue };
+            let is_restarted = service.spec.task.restart.condition == RestartCondition::Any;
+            if jobs::must_complete(&after, service) {
+                entry.workload = Workload::OneShot;
+            } else if is_restarted && entry.workload == Workload::OneShot {
+                entry.workload = Workload::Unknown;
+            }
+        }
         let is_same = plan.objects.is_empty()
             && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep);
         let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
@@ -164,6 +199,11 @@ impl<'v> Release<'v> {
 
     fn deployment(self, header: Header, revision: u64) -> Deployment {
         let unfinished = newest(self.view, self.stack).filter(|it| is_unfinished(it));
+        let is_as_left = |(name, it): (&str, &Service)| self.unfinished(name, Some(it)).is_some();
+        let present = services_of(self.view, self.stack);
+        let is_first = present.is_empty()
+            || unfinished.is_some_and(|it| it.is_first) && present.into_iter().all(is_as_left);
+        let unfinished = unfinished.filter(|it| !it.is_first && !it.is_rollback);
         let (services, statuses) = self.services.into_values().unzip();
         let DeploymentOrigin { id, principal, caller } = header.origin;
         Deployment {
@@ -173,6 +213,7 @@ impl<'v> Release<'v> {
             revision,
             principal,
             caller,
+            is_first,
             is_rollback: header.target_revision.is_some(),
             target_revision: header.target_revision.unwrap_or_default(),
             progress_deadline: header.progress_deadline,
@@ -196,10 +237,17 @@ pub(super) fn update_status(state: UpdateState, message: String, now: Timestamp)
     UpdateStatus { state, started_at: Some(now), completed_at: None, unplaced_tasks: 0, message }
 }
 
-/// The last spec of the service whose update completed.
-fn stable_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
+/// The present spec of the service. During an update by hand since the `last` deployment, the one before.
+fn stable_spec<'s>(
+    view: &Snapshot,
+    service: &'s Service,
+    last: Option<&Deployment>,
+) -> &'s ServiceSpec {
     let state = service.update_status.as_ref().map(|status| status.state);
-    let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
+    let entry = last.and_then(|it| it.service(&service.spec.annotations.name));
+    let mut recorded = entry.into_iter().flat_map(|(it, _)| it.spec.iter().chain(&it.before));
+    let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused))
+        && !recorded.any(|spec| is_same_release(service, spec));
     let previous = service.previous.as_ref().map(|previous| &previous.spec);
     previous.filter(|spec| is_unproven && view.can_take(service.id, spec)).unwrap_or(&service.spec)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, VersionChange,
+    Workload,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
@@ -62,8 +63,8 @@ pub fn plan_rollback(
     let bound = view.after(&release.objects.changes)?;
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
-        if let Some(job) = present.filter(|service| jobs::runs_once(view, service)) {
-            cancel(&mut release, job);
+        if is_one_shot(&release, &name, present, earlier.spec.as_ref()) {
+            leave(&mut release, present, earlier.spec.as_ref());
             continue;
         }
         let mut spec = restored(&bound, &earlier, present)?;
@@ -72,7 +73,6 @@ pub fn plan_rollback(
         }
         let action = match (&spec, present) {
             (None, None) => continue,
-            (Some(spec), None) if is_job(&release, spec) => continue,
             (Some(_), None) => DeployAction::Create,
             (None, Some(_)) => DeployAction::Remove,
             (Some(spec), Some(present)) if *spec != present.spec => DeployAction::Update,
@@ -89,8 +89,15 @@ pub fn plan_rollback(
             ));
         }
         let (keeps_scale, failure_action) = (earlier.keeps_scale, FailureAction::Continue);
-        let entry =
-            DeployedService { name, action, spec, before: None, keeps_scale, failure_action };
+        let entry = DeployedService {
+            name,
+            action,
+            spec,
+            before: None,
+            keeps_scale,
+            failure_action,
+            workload: Workload::Unknown,
+        };
         release.record(entry, present);
     }
     release.finish(Header { origin, target_revision: Some(revision), progress_deadline })
@@ -112,12 +119,12 @@ pub(super) fn after_failure(
     let entries = deployment.services.iter().zip(&mut status.services);
     for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
         let present = service_of(view, stack, &entry.name);
-        let runs_once = match present {
-            Some(service) => jobs::runs_once(view, service),
-            None => entry.before.as_ref().is_some_and(|spec| is_job(&release, spec)),
-        };
-        if runs_once {
-            if status.state != RolloutState::Healthy {
+        let has_completed =
+            || present.is_some_and(|it| jobs::observed_workload(view, it) == Workload::OneShot);
+        if entry.workload == Workload::OneShot || entry.before.is_none() && has_completed() {
+            // A service that is not awaited counts as healthy while it runs.
+            let health = present.map(|service| Health::of(view, service));
+            if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
             }
         } else if let Some(service) = present.filter(|_| status.is_irreversible) {
@@ -157,7 +164,7 @@ pub(super) fn rewrites_data(view: &Snapshot, service: &Service, earlier: &Servic
         let mut volumes = task.volumes.iter();
         container.image == service.spec.image()
             && container.image != earlier.image()
-            && jobs::may_have_started(task)
+            && task.may_have_started()
             && volumes.any(|it| it.copy.is_some() && !is_read_only(&it.mount.target))
     })
 }
@@ -200,7 +207,7 @@ impl Resolved {
             (name.to_owned(), EarlierSpec { spec: spec.cloned(), keeps_scale })
         };
         let Some(target) = target else {
-            if is_first(last) {
+            if last.is_first {
                 return Err("no earlier deploy completed; `swarm stack rm` removes it".to_owned());
             }
             // The stack is older than its recorded deployments.
@@ -217,11 +224,6 @@ impl Resolved {
     }
 }
 
-/// True if no service of the stack existed before the deployment and its unfinished predecessors.
-pub(super) fn is_first(deployment: &Deployment) -> bool {
-    deployment.services.iter().all(|it| it.action != DeployAction::Keep && it.before.is_none())
-}
-
 /// Whether the number of replicas comes from a user and not from the deployment, which wrote `written`.
 fn is_scaled_by_hand(
     entry: &DeployedService,
@@ -231,17 +233,27 @@ fn is_scaled_by_hand(
     entry.keeps_scale || written.map(|spec| spec.mode) != present.map(|it| it.spec.mode)
 }
 
-/// Whether creating a service with this spec would run a job, or a migration of a recorded deployment.
-fn is_job(release: &Release<'_>, spec: &ServiceSpec) -> bool {
-    let recorded = release.view.deployments_of(release.stack).flat_map(|it| &it.services);
-    let mut recorded = recorded.flat_map(|it| it.spec.iter().chain(&it.before));
-    spec.mode.is_job() && !spec.is_scheduled()
-        || recorded.any(|other| other.awaits_completion_of(&spec.annotations.name))
+/// Whether writing the `earlier` spec would run the work of a job or migration again.
+fn is_one_shot(
+    release: &Release<'_>,
+    name: &str,
+    present: Option<&Service>,
+    earlier: Option<&ServiceSpec>,
+) -> bool {
+    let entries = release.view.deployments_of(release.stack).filter_map(|it| it.service(name));
+    entries.last().is_some_and(|(entry, _)| entry.workload == Workload::OneShot)
+        || release.workload(name, present) == Workload::OneShot
+        || earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
 }
 
 /// Leaves a job in place, and cancels a run that an unfinished deployment has ordered.
-fn cancel(release: &mut Release<'_>, job: &Service) {
+fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&ServiceSpec>) {
+    let Some(job) = job else { return };
     let name = &job.spec.annotations.name;
+    if earlier.is_none_or(|spec| !is_same_release(job, spec)) {
+        let warning = format!("job {name} keeps its newer spec, because a rollback starts no job");
+        release.objects.warnings.push(warning);
+    }
     let health = Health::of(release.view, job);
     let is_open = release.unfinished(name, Some(job)).is_some() && health.ready() < health.desired;
     release.keep(job);

@@ -4,6 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::Deployment;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentView, RolloutState, ServiceStatus, ServiceView,
+    Workload,
 };
 use swarm_types::spec::service::ServiceSpec;
 
@@ -22,6 +23,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         stack: deployment.stack().to_owned(),
         revision: deployment.revision,
         caller: deployment.caller.clone(),
+        is_first: deployment.is_first,
         is_rollback: deployment.is_rollback,
         target_revision: deployment.target_revision,
         created_at: deployment.meta.created_at,
@@ -46,9 +48,7 @@ fn service_view(
         action: entry.action,
         state: status.state,
         is_irreversible: status.is_irreversible,
-        is_job: status.state == RolloutState::Cancelled
-            || status.is_irreversible && entry.before.is_none()
-            || health.as_ref().is_some_and(|it| it.must_complete),
+        is_job: entry.workload == Workload::OneShot,
         old_image: image(&entry.before),
         new_image: image(&entry.spec),
         serving: health.as_ref().map_or(0, Health::serving),

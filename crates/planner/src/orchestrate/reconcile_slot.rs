@@ -12,6 +12,7 @@ use super::occupants::{Occupants, Outgoing, Tenure};
 use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{restart, restart_delay, stop};
+use crate::deployment::jobs::is_cancelled;
 use crate::plan_builder::{PlanBuilder, decided_task};
 use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
@@ -273,6 +274,9 @@ fn start(
     task: &Task,
     beside: Option<&Task>,
 ) {
+    if is_cancelled(builder.view, desired.service) {
+        return;
+    }
     let beside = beside.map(|task| task.id);
     let before = slot.tasks.iter().copied().take_while(|other| other.id != task.id);
     let before: Vec<&Task> = before.filter(|other| Some(other.id) != beside).collect();

@@ -4,7 +4,7 @@ use swarm_types::Principal;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, Deployment, DeploymentFailure, DeploymentState,
     DeploymentStatus, DeploymentView, FailureReason, RolloutState, ServiceStatus, ServiceView,
-    VersionChange,
+    VersionChange, Workload,
 };
 use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
 
@@ -12,6 +12,7 @@ use crate::codec::{mirror, words};
 
 words! {
     Principal { LocalAdmin }
+    Workload { Unknown, Server, OneShot }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
     RolloutState {
@@ -27,6 +28,7 @@ mirror!(Deployment {
     revision: same,
     principal: word,
     caller: same,
+    is_first: same,
     is_rollback: same,
     target_revision: same,
     services: list,
@@ -40,6 +42,7 @@ mirror!(DeployedService {
     before: maybe,
     keeps_scale: same,
     failure_action: word,
+    workload: word,
 });
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
@@ -52,6 +55,7 @@ mirror!(DeploymentView {
     stack: same,
     revision: same,
     caller: same,
+    is_first: same,
     is_rollback: same,
     target_revision: same,
     state: word,

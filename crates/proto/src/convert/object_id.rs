@@ -3,7 +3,7 @@
 use swarm_types::{Expect, Expected, ObjectId};
 
 use crate::codec::{id, need};
-use crate::v1::expect::{Absent, What};
+use crate::v1::expect::{Absent, Idle, What};
 use crate::v1::object_id::Object;
 use crate::{DecodeError, v1};
 
@@ -45,6 +45,7 @@ impl From<&Expect> for v1::Expect {
     fn from(it: &Expect) -> Self {
         let what = match it.what {
             Expected::Absent => What::Absent(Absent {}),
+            Expected::Idle => What::Idle(Idle {}),
             Expected::Version(version) => What::Version(version),
             Expected::SpecVersion(version) => What::SpecVersion(version),
             Expected::Decided(version) => What::Decided(version),
@@ -58,6 +59,7 @@ impl TryFrom<v1::Expect> for Expect {
     fn try_from(it: v1::Expect) -> Result<Self, DecodeError> {
         let what = match it.what.ok_or_else(|| DecodeError::missing("what"))? {
             What::Absent(_) => Expected::Absent,
+            What::Idle(_) => Expected::Idle,
             What::Version(version) => Expected::Version(version),
             What::SpecVersion(version) => Expected::SpecVersion(version),
             What::Decided(version) => Expected::Decided(version),

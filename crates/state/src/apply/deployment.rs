@@ -43,6 +43,17 @@ impl Txn {
         self.remove::<Deployment>(id)
     }
 
+    /// Refuses while a task of the service runs or has the order to start.
+    pub(super) fn need_idle(&self, object: ObjectId) -> Result<(), Refusal> {
+        let ObjectId::Service(id) = object else { return invalid("only a service can be idle") };
+        let keys = self.tables.in_slots(id, 0, u64::MAX);
+        let mut tasks = keys.filter_map(|key| self.tables.tasks.get(&key.task));
+        match tasks.find(|task| task.may_run() && task.may_have_started()) {
+            Some(task) => Err(Refusal::InUse { object, user: format!("task {}", task.name()) }),
+            None => Ok(()),
+        }
+    }
+
     fn need_valid(&self, deployment: &Deployment) -> Result<(), Refusal> {
         if deployment.services.len() != deployment.status.services.len() {
             return invalid("a deployment needs one status for each service");

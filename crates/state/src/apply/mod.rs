@@ -154,6 +154,7 @@ impl Txn {
             Expected::Version(expected) => same(expected, |meta| meta.version),
             Expected::SpecVersion(expected) => same(expected, |meta| meta.spec_version),
             Expected::Decided(expected) => same(expected, |meta| meta.decided_version),
+            Expected::Idle => self.need_idle(object),
         }
     }
 

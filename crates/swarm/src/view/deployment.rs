@@ -76,7 +76,6 @@ fn last_line(deployment: &DeploymentView) -> String {
         None => format!("`swarm stack ps {stack}`"),
     };
     let has = |state| deployment.services.iter().any(|it| it.state == state);
-    let is_first = deployment.services.iter().all(|it| it.old_image.is_empty());
     match deployment.state {
         DeploymentState::Running => {
             format!("{subject} goes on: follow it with `swarm stack status --wait {stack}`")
@@ -100,7 +99,7 @@ fn last_line(deployment: &DeploymentView) -> String {
         DeploymentState::RolledBack => {
             format!("{subject} failed and was rolled back: see {inspect}")
         }
-        DeploymentState::Failed if is_first || deployment.is_rollback => {
+        DeploymentState::Failed if deployment.is_first || deployment.is_rollback => {
             format!("{subject} failed and stays in place: see {inspect}, and deploy again")
         }
         DeploymentState::Failed => format!(
@@ -145,7 +144,7 @@ fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
             "unfinished".to_owned()
         }
         RolloutState::InProgress if service.is_job => format!("{ready}/{desired} completed"),
-        RolloutState::InProgress if service.old_image.is_empty() => "starting".to_owned(),
+        RolloutState::InProgress if service.action == DeployAction::Create => "starting".to_owned(),
         RolloutState::InProgress => format!("{ready}/{desired} updated"),
         RolloutState::RollingBack => format!("{ready}/{desired} rolled back"),
         RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
@@ -192,6 +191,7 @@ mod tests {
             stack: "shop".to_owned(),
             revision: 8,
             caller: String::new(),
+            is_first: false,
             is_rollback: false,
             target_revision: 0,
             created_at: Timestamp::default(),

@@ -25,6 +25,8 @@ pub struct Deployment {
     pub principal: Principal,
     /// The user and host of the request, for people.
     pub caller: String,
+    /// The stack has no earlier state that a rollback could restore.
+    pub is_first: bool,
     /// Whether `swarm stack rollback` ordered it.
     pub is_rollback: bool,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
@@ -86,6 +88,22 @@ pub struct DeployedService {
     pub keeps_scale: bool,
     /// What the deployment does if this service fails.
     pub failure_action: FailureAction,
+    /// Whether its tasks are meant to end, as far as that was known when the deployment began.
+    pub workload: Workload,
+}
+
+/// Whether the tasks of a service are meant to end. A restart policy alone does not tell: in compose
+/// files, servers often have none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Workload {
+    /// The service is new, or none of its tasks has served or completed.
+    #[default]
+    Unknown,
+    /// Its tasks were serving. A new task that ends with exit code 0 has failed.
+    Server,
+    /// A job, a migration, or a service that completed and was not restarted. Any other spec would run its
+    /// work again, so a rollback leaves it alone.
+    OneShot,
 }
 
 /// What a deployment does with an object.
@@ -253,6 +271,8 @@ pub struct DeploymentView {
     /// As in [`Deployment`].
     pub caller: String,
     /// As in [`Deployment`].
+    pub is_first: bool,
+    /// As in [`Deployment`].
     pub is_rollback: bool,
     /// As in [`Deployment`].
     pub target_revision: u64,
@@ -277,7 +297,7 @@ pub struct ServiceView {
     pub state: RolloutState,
     /// As in [`ServiceStatus`].
     pub is_irreversible: bool,
-    /// Whether its tasks are meant to end.
+    /// Whether it is a [`Workload::OneShot`].
     pub is_job: bool,
     /// Its image before the deployment; empty for a new service.
     pub old_image: String,

@@ -208,6 +208,19 @@ impl Task {
         self.status.state >= TaskState::Assigned && !self.status.state.is_terminal()
     }
 
+    /// True if its process has started, or may start without a further decision of the managers.
+    #[must_use]
+    pub fn may_have_started(&self) -> bool {
+        use TaskState::{Complete, Failed, Ready, Rejected, Running, Starting};
+        let had_process = self.status.container.as_ref().is_some_and(|it| it.exit_code.is_some());
+        match self.status.state {
+            Starting | Running | Complete | Failed => true,
+            Rejected => false,
+            _ if self.may_run() => self.wanted() && self.desired > Ready,
+            _ => had_process || self.ran_at != Timestamp::default(),
+        }
+    }
+
     /// `SERVICE.SLOT.ID`, or `SERVICE.NODE.ID` for global services; also the container's name. The
     /// container's id for an attachment, and its own name for a container of no service.
     #[must_use]

@@ -17,9 +17,9 @@ const COMPOSE: &str = include_str!("compose.yaml");
 
 /// What is wrong with a release: a text of the compose file, its replacement, and a part of the error.
 const FAULTS: [(&str, &str, &str); 5] = [
-    ("exec sleep 1000000", "exit 3", "service shop_worker: update paused"),
+    ("exec sleep 1000000", "exit 3", "service shop_worker: a task failed"),
     ("CREATE TABLE IF NOT EXISTS", "CREATE TABEL", "service shop_migrate: a task failed once"),
-    ("httpd -f -p 8080", "httpd -f -p 8081", "service shop_app: update paused"),
+    ("httpd -f -p 8080", "httpd -f -p 8081", "service shop_app: a task failed"),
     ("node.role == worker # app", "node.labels.typo == 1", "no suitable node"),
     (
         "target: 8080, published: 8080",

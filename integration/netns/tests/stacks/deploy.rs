@@ -244,7 +244,10 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let _ = folder.swarm(&["up", "-p", "s"]).ok();
     folder.write("compose.yaml", &with("sh -c 'exit 4'"));
     let back = folder.swarm(&["up", "-p", "s"]);
-    assert!(back.refusal().contains("service s_web: update paused due to "), "{back}");
+    assert!(
+        back.refusal().contains("service s_web: a task failed once: non-zero exit (4)"),
+        "{back}"
+    );
     assert!(back.refusal().ends_with("was rolled back: see `swarm service logs s_web`"), "{back}");
     assert_eq!(folder.swarm(&["stack", "status", "--wait", "s"]).code, Some(1));
     let _ = folder.swarm(&["down", "-p", "s"]).ok();

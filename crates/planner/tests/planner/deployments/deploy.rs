@@ -10,7 +10,12 @@ use swarm_types::{Change, LEVEL, Refusal, Sensitive};
 use super::{Rig, container, service, stack, with_secret};
 
 fn actions(rig: &mut Rig, stack: &StackSpec) -> Vec<DeployAction> {
-    rig.plan(stack, DeployOptions::default()).unwrap().objects.iter().map(|it| it.action).collect()
+    rig.plan(stack, DeployOptions::default())
+        .expect("it is allowed")
+        .objects
+        .iter()
+        .map(|it| it.action)
+        .collect()
 }
 
 fn with_ports(ports: [u16; 2], images: [&str; 2]) -> StackSpec {

@@ -24,7 +24,7 @@ fn release(app: &str, worker: &str, edit: Edit) -> StackSpec {
 }
 
 fn name_action(service: &mut StackServiceSpec, action: FailureAction) {
-    service.spec.update.as_mut().unwrap().failure_action = action;
+    service.spec.update.get_or_insert_default().failure_action = action;
     service.names_failure_action = true;
 }
 
@@ -250,5 +250,38 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
         assert_eq!((rig.newest().state, rig.state_of("worker")), (RolledBack, state), "{case}");
         assert_eq!(rig.service("worker").spec.image() == "db:16", state == Returned, "{case}");
         assert_eq!(rig.service("app").spec.image(), "app:7", "{case}");
+        rig.deploy(&with_secret(release("app:7", "db:missing2", edit), "old"));
+        let image = rig.service("worker").spec.image().to_owned();
+        assert_eq!(image == "db:16", state == Returned, "{case}: a later rollback wrote {image}");
     }
+}
+
+#[test]
+fn server_that_exits_with_code_0_fails_under_every_restart_policy() {
+    let edits: [Edit; 3] = [
+        |_| {},
+        |it| it.spec.task.restart.condition = RestartCondition::OnFailure,
+        |it| it.spec.task.restart.condition = RestartCondition::None,
+    ];
+    for edit in edits {
+        let mut rig = Rig::new(1);
+        rig.deploy(&release("app:7", "worker:7", edit));
+
+        assert_eq!(rig.deploy(&release("app:7", "worker:ends", edit)), RolledBack);
+
+        assert!(rig.newest().failures[0].message.ends_with("exit code 0"), "{:?}", rig.newest());
+        assert_eq!(rig.running(), ["app:7", "app:7", "worker:7", "worker:7"]);
+    }
+}
+
+#[test]
+fn rollback_after_a_first_deployment_that_was_repaired_by_hand_removes_no_service() {
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.deploy(&release("app:1", "worker:crash", |_| {})), Failed);
+    rig.world.update(rig.service("worker").id, |it| container(it).image = "worker:1".into());
+    rig.pass(60);
+
+    assert_eq!(rig.deploy(&release("app:2", "worker:crash", |_| {})), RolledBack);
+
+    assert_eq!(rig.running(), ["app:1", "app:1", "worker:1", "worker:1"]);
 }

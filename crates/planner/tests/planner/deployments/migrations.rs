@@ -1,12 +1,13 @@
 //! Migrations run once for each deployment, never by a rollback, and never beside another.
 
 use swarm_planner::RollbackTarget;
-use swarm_types::TaskState;
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Running};
 use swarm_types::object::deployment::RolloutState;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::DeployOptions;
 use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Expected, Group, Refusal, TaskState};
 
 use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration, with_secret};
 
@@ -47,19 +48,63 @@ fn new_secret_orders_a_migration_by_a_deploy_but_not_by_a_rotation() {
 }
 
 #[test]
-fn service_that_has_run_once_is_not_run_again_by_a_rollback() {
-    let mut rig = Rig::new(1);
+fn service_that_has_run_once_is_neither_stopped_nor_run_again_by_a_rollback() {
     let with = |init: &str, app: &str| {
         let mut init = service("init", init);
         init.spec.task.restart.condition = RestartCondition::None;
+        init.spec.update.get_or_insert_default().failure_action = FailureAction::Rollback;
         stack([init, service("app", app)])
     };
-    rig.deploy(&with("init:1-ends", "app:1"));
+    let pruned = stack([service("app", "app:crash")]);
+    for (files, running) in
+        [(with("init:crash", "app:2"), 0), (with("init:2", "app:crash"), 1), (pruned, 0)]
+    {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with("init:1-ends", "app:1"));
+        rig.submit(&files, DeployOptions { prune: true, ..DeployOptions::default() });
 
-    assert_eq!(rig.deploy(&with("init:crash", "app:2")), RolledBack);
+        assert_eq!(
+            (rig.finish(), rig.roll_back(RollbackTarget::Previous)),
+            (RolledBack, Completed)
+        );
 
-    rig.pass(30);
-    assert_eq!(rig.started("init:1").len(), 2);
+        rig.pass(30);
+        assert_eq!(rig.started("init:1").len(), 2);
+        assert!(rig.running().iter().filter(|it| *it == "init:2").count() >= running);
+    }
+}
+
+#[test]
+fn migration_that_starts_between_the_plan_and_its_write_refuses_the_write() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        rig.submit(&with_migration(mode, "m:1", "app:1"), DeployOptions::default());
+        let plan = rig.plan(&with_migration(mode, "m:2", "app:2"), Default::default()).unwrap();
+        rig.world.settle();
+        let expect = plan.expect.into_iter().filter(|it| it.what == Expected::Idle).collect();
+
+        let group = Group { request: rig.ids.draw(), expect, changes: plan.changes };
+        let result = rig.world.apply(vec![group]).results.remove(0);
+
+        assert!(matches!(result, Err(Refusal::InUse { .. })), "{mode:?}: {result:?}");
+    }
+}
+
+#[test]
+fn retry_that_waits_for_its_delay_does_not_start_after_a_rollback() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_migration(mode, "m:1-ends", "app:1"));
+        let mut bad = with_migration(mode, "m:crash", "app:2");
+        bad.services[1].spec.task.restart.condition = RestartCondition::OnFailure;
+        rig.submit(&bad, DeployOptions::default());
+        rig.pass(4);
+
+        assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+
+        rig.pass(60);
+        assert_eq!(rig.started("m:"), ["m:1-ends", "m:crash"], "{mode:?}");
+    }
 }
 
 #[test]

@@ -137,10 +137,7 @@ fn missing_new_copy_stops_no_task() {
 
         assert_has(&rig.error("pg", kind), "node n1 does not have the copy");
         assert_eq!(rig.world.wanted_in(db, 1).id, task, "{kind:?}");
-        assert_has(
-            &replace(&mut rig, Failover, false).expect_err("gone"),
-            "lacks the standby copy",
-        );
+        replace(&mut rig, Failover, false).expect("a round has renewed the standby copy");
     }
 }
 

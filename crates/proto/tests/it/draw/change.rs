@@ -42,6 +42,7 @@ fields! {
 cases! {
     Expected [
         |_| Expected::Absent,
+        |_| Expected::Idle,
         |from| Expected::Version(from.draw()),
         |from| Expected::SpecVersion(from.draw()),
         |from| Expected::Decided(from.draw()),

@@ -9,7 +9,7 @@ use swarm_types::object::service::*;
 use swarm_types::object::task::*;
 use swarm_types::object::volume::*;
 use swarm_types::object::volume_operation::*;
-use swarm_types::{Config, Meta, Network, Object, Reason, Secret, TaskState};
+use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
 
 use super::{Choices, Draw, cases, fields};
 
@@ -70,10 +70,10 @@ fields! {
         generation, copy, activity
     }
     Deployment {
-        id, meta, annotations, revision, principal, caller, is_rollback, target_revision,
+        id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
         progress_deadline, services, versions, status
     }
-    DeployedService { name, action, spec, before, keeps_scale, failure_action }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
@@ -142,6 +142,7 @@ cases! {
         |from| Object::Volume(from.draw()),
         |from| Object::Deployment(from.draw()),
     ]
+    Workload [|_| Workload::Unknown, |_| Workload::Server, |_| Workload::OneShot]
     Principal [
         |_| Principal::LocalAdmin,
     ]

@@ -15,7 +15,6 @@ use swarm_types::text::grammar::word;
 use super::diff::preview;
 use super::follow::follow;
 use super::input::{Files, Images, prepare};
-use super::volumes;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::flags::grammar;
@@ -91,15 +90,7 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
         return if is_change { Err(changes.into()) } else { Ok(()) };
     }
     let outcome = submit(&stack, &options, args.wait.timeout, client, out).await?;
-    let followed = conclude(&stack, &outcome, args.wait, client, out).await;
-    // After the wait, this node may have pulled more of the images.
-    let is_changed = |name: &String| {
-        outcome.objects.iter().any(|it| it.name == *name && it.action != DeployAction::Keep)
-    };
-    let specs = stack.services.iter().map(|it| &it.spec);
-    let changed: Vec<_> = specs.filter(|spec| is_changed(&spec.annotations.name)).collect();
-    volumes::warn_of_images(&changed, client, out).await;
-    followed
+    conclude(&stack, &outcome, args.wait, client, out).await
 }
 
 /// Sends a stack to the managers, and prints what they change. Waits while a migration of an earlier
@@ -125,7 +116,7 @@ pub(crate) async fn submit(
     }
 }
 
-/// Follows the deployment unless `--detach` is given, and then says where the volumes are.
+/// Follows the deployment unless `--detach` is given.
 pub(crate) async fn conclude(
     stack: &StackSpec,
     outcome: &DeployOutcome,
@@ -139,8 +130,7 @@ pub(crate) async fn conclude(
         }
         return Ok(());
     };
-    let specs: Vec<_> = stack.services.iter().map(|it| &it.spec).collect();
-    follow(deployment, wait, &specs, client, out).await
+    follow(deployment, wait, client, out).await
 }
 
 /// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.

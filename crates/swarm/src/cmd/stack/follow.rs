@@ -4,7 +4,6 @@
 
 use swarm_client::Client;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
-use swarm_types::spec::service::ServiceSpec;
 
 use super::volumes;
 use crate::cmd::service::wait::Wait;
@@ -12,8 +11,7 @@ use crate::cmd::waiting;
 use crate::output::Printer;
 use crate::view::deployment::{result, table};
 
-/// Waits until the deployment has ended, unless `--detach` is given. After a success, says where the
-/// volumes of `specs` are.
+/// Waits until the deployment has ended, unless `--detach` is given.
 ///
 /// # Errors
 ///
@@ -21,7 +19,6 @@ use crate::view::deployment::{result, table};
 pub(super) async fn follow(
     deployment: &DeploymentView,
     wait: Wait,
-    specs: &[&ServiceSpec],
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -31,6 +28,7 @@ pub(super) async fn follow(
          {stack}`"
     );
     if wait.detach {
+        describe_volumes(deployment, client, out).await;
         out.note(format_args!("Accepted; {goes_on}"));
         return Ok(());
     }
@@ -44,12 +42,25 @@ pub(super) async fn follow(
     let Some(ended) = ended else {
         anyhow::bail!("stack {stack} was removed before revision {revision} completed");
     };
-    if ended.state == DeploymentState::Completed && !specs.is_empty() {
-        // The services run, so a failure of this request must not fail the command.
-        let locations = volumes::locations(specs, client).await.unwrap_or_default();
+    // After the wait, this node may have pulled more of the images.
+    describe_volumes(&ended, client, out).await;
+    conclusion(&ended, client, out).await
+}
+
+/// Warns of data that ends with each task of a changed service. After a success, says where the volumes
+/// are. A failure of these requests must not fail the command.
+async fn describe_volumes(deployment: &DeploymentView, client: &Client, out: &mut Printer) {
+    if !deployment.failures.is_empty() {
+        return;
+    }
+    let rows = client.stack_services(&deployment.stack).await.unwrap_or_default();
+    let mut specs: Vec<_> = rows.iter().map(|row| &row.service.spec).collect();
+    if deployment.state == DeploymentState::Completed {
+        let locations = volumes::locations(&specs, client).await.unwrap_or_default();
         locations.iter().for_each(|location| out.note(location));
     }
-    conclusion(&ended, client, out).await
+    specs.retain(|spec| deployment.services.iter().any(|it| it.name == spec.annotations.name));
+    volumes::warn_of_images(&specs, client, out).await;
 }
 
 /// Prints the result of a deployment, or returns it as the error if it has failed.

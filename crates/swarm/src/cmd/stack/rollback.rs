@@ -32,7 +32,10 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
     let outcome = client.rollback_stack(stack, args.to_revision, deadline).await?;
     print_changes(&outcome, out);
-    if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
+    // The answer to a repeated request lists no objects.
+    if !outcome.objects.is_empty()
+        && outcome.objects.iter().all(|it| it.action == DeployAction::Keep)
+    {
         let target = match outcome.target_revision {
             0 => "its earlier specs".to_owned(),
             revision => format!("revision {revision}"),
@@ -43,7 +46,7 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         ));
     }
     match &outcome.deployment {
-        Some(deployment) => follow(deployment, args.wait, &[], client, out).await,
+        Some(deployment) => follow(deployment, args.wait, client, out).await,
         None => Ok(()),
     }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     let template = out.row_template()?;
     if args.wait {
         anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");
-        return follow(deployment, Wait { detach: false, timeout: args.timeout }, &[], client, out)
+        return follow(deployment, Wait { detach: false, timeout: args.timeout }, client, out)
             .await;
     }
     match template {
