@@ -55,8 +55,18 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
     })
 }
 
+/// Whether a task must not get a node or the order to start: a rollback has cancelled its run, or it
+/// belongs to an earlier version of a migration, and is about to be replaced.
+pub(crate) fn must_not_start(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let is_outdated = match service.job {
+        Some(job) => task.job_iteration != Some(job.iteration),
+        None => !task.is_up_to_date(service) && !task.template.is_rotated_in(&service.spec),
+    };
+    is_cancelled(view, service) || is_outdated && is_meant_to_end(view, service)
+}
+
 /// Whether a rollback has cancelled the run of the job, and no user has ordered another one.
-pub(crate) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
+pub(super) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
     let annotations = &service.spec.annotations;
     if annotations.stack().is_empty() {
         return false;

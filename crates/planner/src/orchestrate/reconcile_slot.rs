@@ -12,7 +12,7 @@ use super::occupants::{Occupants, Outgoing, Tenure};
 use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{restart, restart_delay, stop};
-use crate::deployment::jobs::is_cancelled;
+use crate::deployment::jobs::must_not_start;
 use crate::plan_builder::{PlanBuilder, decided_task};
 use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
@@ -274,7 +274,7 @@ fn start(
     task: &Task,
     beside: Option<&Task>,
 ) {
-    if is_cancelled(builder.view, desired.service) {
+    if must_not_start(builder.view, desired.service, task) {
         return;
     }
     let beside = beside.map(|task| task.id);

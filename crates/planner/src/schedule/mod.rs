@@ -36,7 +36,7 @@ pub(crate) use in_place::{has_capacity, waits};
 pub(crate) use node_info::NodeSet;
 pub(crate) use volumes::{best_node_for, group_refusal};
 
-use crate::deployment::jobs::is_cancelled;
+use crate::deployment::jobs::must_not_start;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::placement::may_have_volumes;
 use decision_tree::{Branch, Candidate, Level};
@@ -63,7 +63,7 @@ pub(crate) fn enqueue(builder: &mut PlanBuilder<'_>, task: &Task) {
     let service = task.service().filter(|_| waits).and_then(|id| builder.view.service(&id));
     if !waits
         || builder.touched(task.id)
-        || service.is_some_and(|it| is_cancelled(builder.view, it))
+        || service.is_some_and(|it| must_not_start(builder.view, it, task))
     {
         return;
     }
