@@ -80,7 +80,7 @@ fn import_migrates_stack_with_its_data() {
     fs::write(path("files/shop.yml"), published).unwrap();
     let service = ["-d", "--name", "web", "--replicas", "0", "-p", "8080:80", "busybox:test"];
     for (kind, name, flags, why) in [
-        ("service", "web", &service[..], "port 8080/tcp of service shop_db is already in use by"),
+        ("service", "web", &service[..], "port '8080' is already in use by service 'web'"),
         (
             "network",
             "shop_default",
