@@ -74,13 +74,18 @@ pub(super) async fn preview(
     if !jobs.is_empty() {
         out.line(format_args!("migrations and jobs that would run: {jobs}"))?;
     }
+    let awaited = outcome.objects.iter().filter(|it| it.action == DeployAction::Await);
+    let awaited = Vec::from_iter(awaited.map(|it| it.name.as_str())).join(", ");
+    if !awaited.is_empty() {
+        out.line(format_args!("unfinished releases that would be continued: {awaited}"))?;
+    }
     outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
     let changed = outcome.objects.iter().filter(is_written).filter_map(|it| it.spec.as_ref());
     volumes::warn_of_images(&changed.collect::<Vec<_>>(), client, out).await;
     Ok(outcome
         .objects
         .iter()
-        .any(|it| is_written(&it) || it.runs_job || !it.replaced_tasks.is_empty()))
+        .any(|it| it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()))
 }
 
 /// The effects of a deploy on a service.
