@@ -3,13 +3,13 @@
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentView, RolloutState, ServiceStatus, ServiceView,
-    Workload,
+    DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
+    ServiceView, Workload,
 };
 use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
-use super::service_of;
+use super::{is_same_release, service_of, services_of};
 
 /// The view of a deployment. It lists the services that change, and the jobs that a rollback cancelled.
 #[must_use]
@@ -30,7 +30,24 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         state: deployment.status.state,
         failures: deployment.status.failures.clone(),
         services: services.map(|entry| service_view(view, deployment, entry)).collect(),
+        drifted_services: drifted_services(view, deployment),
     }
+}
+
+fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
+    if deployment.status.state != DeploymentState::Completed {
+        return Vec::new();
+    }
+    let mut present = services_of(view, deployment.stack());
+    let mut drifted = Vec::new();
+    for entry in &deployment.services {
+        let Some(spec) = &entry.spec else { continue };
+        if !present.remove(entry.name.as_str()).is_some_and(|it| is_same_release(it, spec)) {
+            drifted.push(entry.name.clone());
+        }
+    }
+    drifted.extend(present.into_keys().map(str::to_owned));
+    drifted
 }
 
 fn service_view(

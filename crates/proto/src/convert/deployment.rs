@@ -61,6 +61,7 @@ mirror!(DeploymentView {
     state: word,
     failures: list,
     services: list,
+    drifted_services: same,
 } as { created_at_ns = created_at: time });
 mirror!(ServiceView {
     name: same,

@@ -198,6 +198,7 @@ mod tests {
             state,
             failures: Vec::new(),
             services,
+            drifted_services: Vec::new(),
         }
     }
 

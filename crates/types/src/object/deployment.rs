@@ -284,6 +284,9 @@ pub struct DeploymentView {
     pub failures: Vec<DeploymentFailure>,
     /// The services that it changes or waits for.
     pub services: Vec<ServiceView>,
+    /// Services of the stack that were created, changed or removed since, by name. Scaling, forced
+    /// restarts and rotations do not count. Empty unless the deployment has completed.
+    pub drifted_services: Vec<String>,
 }
 
 /// A service of a [`DeploymentView`]. The numbers of tasks are those of the present time.

@@ -175,6 +175,28 @@ fn deadline_counts_from_the_last_progress_and_spares_the_delay_of_an_update() {
 }
 
 #[test]
+fn change_by_hand_after_a_deployment_is_drift_unless_it_only_scales_or_rotates() {
+    type Hand = fn(&mut Rig);
+    let cases: [(Hand, &[&str]); 4] = [
+        (|rig| rig.world.scale(rig.service("app").id, 3), &[]),
+        (|rig| rig.rotate("by hand"), &[]),
+        (|rig| rig.world.change(Change::RemoveService(rig.service("app").id)), &["app"]),
+        (
+            |rig| rig.world.update(rig.service("app").id, |it| container(it).image = "x".into()),
+            &["app"],
+        ),
+    ];
+    for (hand, drifted) in cases {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_secret(release("app:1", "worker:1", |_| {}), "one"));
+
+        hand(&mut rig);
+
+        assert_eq!(rig.newest().drifted_services, drifted);
+    }
+}
+
+#[test]
 fn change_by_hand_supersedes_a_deployment_unless_it_only_scales_or_rotates() {
     type Hand = fn(&mut Rig);
     let cases: [(Hand, _); 4] = [

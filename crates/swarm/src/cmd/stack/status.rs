@@ -58,7 +58,8 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     let all = args.read.unwrap(client.deployments(stack, args.read.consistency()).await?, out);
     anyhow::ensure!(
         !all.is_empty(),
-        "stack {stack} has no deployment: only `swarm stack deploy` and `swarm up` record one"
+        "no deployment of stack {stack} is kept: `swarm stack deploy` and `swarm up` record one, \
+         and `swarm stack ls` lists the stacks"
     );
     if args.all {
         return out.list(&List::new(&KIND, all.iter().map(row).collect()));
@@ -67,6 +68,14 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     let deployment = found.with_context(|| {
         format!("that revision is not kept: `swarm stack status --all {stack}` lists them")
     })?;
+    if args.revision.is_none() && !deployment.drifted_services.is_empty() {
+        out.warn(format_args!(
+            "Revision {} says nothing about these services, which were changed since without a \
+             deployment: {}. See `swarm stack services {stack}`.",
+            deployment.revision,
+            deployment.drifted_services.join(", ")
+        ));
+    }
     let template = out.row_template()?;
     if args.wait {
         anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");
