@@ -56,7 +56,9 @@ impl Process {
 
     fn is_alive(&self) -> bool {
         // An ended process stays in the list until its parent has read the exit code.
-        let lives = |stat: &Stat| stat.started == self.started && !matches!(stat.state, 'Z' | 'X');
+        // The state is that of its first thread; files and sockets stay open until the last one ends.
+        let has_ended = |stat: &Stat| matches!(stat.state, 'Z' | 'X') && stat.threads <= 1;
+        let lives = |stat: &Stat| stat.started == self.started && !has_ended(stat);
         boot().as_ref() == Some(&self.boot) && stat(self.pid).as_ref().is_some_and(lives)
     }
 
@@ -110,6 +112,7 @@ pub(crate) fn motion(pid: i32) -> Motion {
 #[derive(Debug)]
 struct Stat {
     state: char,
+    threads: u32,
     started: u64,
 }
 
@@ -121,8 +124,9 @@ fn stat(pid: i32) -> Option<Stat> {
 fn read_stat(line: &str) -> Option<Stat> {
     let mut words = line.rsplit_once(')')?.1.split_whitespace();
     let state = words.next()?.chars().next()?;
-    // The start time is the 22nd word of the line, the state the third.
-    Some(Stat { state, started: words.nth(18)?.parse().ok()? })
+    // proc(5): the state is the third word, the number of threads the 20th, the start time the 22nd.
+    let threads = words.nth(16)?.parse().ok()?;
+    Some(Stat { state, threads, started: words.nth(1)?.parse().ok()? })
 }
 
 fn boot() -> Option<String> {
@@ -141,7 +145,7 @@ mod tests {
 
         let stat = read_stat(line).unwrap();
 
-        assert_eq!((stat.state, stat.started), ('S', 4711));
+        assert_eq!((stat.state, stat.threads, stat.started), ('S', 1, 4711));
     }
 
     #[test]
