@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 /// Commands with more than ten options, and the examples at the end of their help.
-const MANY: [(&str, &str); 8] = [
+const MANY: [(&str, &str); 9] = [
     (
         "daemon",
         "Examples:
@@ -52,6 +52,12 @@ node.labels.disk==ssd postgres
   swarm service update --image nginx:1.28 web
   swarm service update --env-add LEVEL=debug --update-parallelism 2 web
   swarm service update --rollback web",
+    ),
+    (
+        "stack deploy",
+        "Examples:
+  swarm stack deploy -c compose.yaml --dry-run shop
+  swarm stack deploy -c compose.yaml --with-registry-auth shop",
     ),
     (
         "up",

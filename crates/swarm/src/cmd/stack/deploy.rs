@@ -27,10 +27,6 @@ const CHANGES: u8 = 2;
 const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args, Debug)]
-#[command(
-    after_help = "Examples:\n  swarm stack deploy -c compose.yaml --dry-run shop\n  swarm stack \
-                  deploy -c compose.yaml --with-registry-auth shop"
-)]
 pub(crate) struct Deploy {
     #[command(flatten)]
     files: Files,
