@@ -260,7 +260,9 @@ mod tests {
         let message = "silent".to_owned();
         world.change(Change::NodeDown { node: id, session: None, message }).await;
 
-        let page = TextEncoder::new().encode_to_string(&gather(&world.core)[1..]).unwrap();
+        let mut families = gather(&world.core);
+        families.retain(|family| !family.get_metric().is_empty());
+        let page = TextEncoder::new().encode_to_string(&families).unwrap();
 
         for line in [
             "swarm_raft_quorum 1\n",
