@@ -57,7 +57,8 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
 
 /// Whether a task must not get a node or the order to start: a rollback has cancelled its run, or it
 /// belongs to an earlier version of a migration, and is about to be replaced.
-pub(crate) fn must_not_start(view: &Snapshot, service: &Service, task: &Task) -> bool {
+pub(crate) fn must_not_start(view: &Snapshot, task: &Task) -> bool {
+    let Some(service) = task.service().and_then(|id| view.service(&id)) else { return false };
     let is_outdated = match service.job {
         Some(job) => task.job_iteration != Some(job.iteration),
         None => !task.is_up_to_date(service) && !task.template.is_rotated_in(&service.spec),

@@ -274,7 +274,7 @@ fn start(
     task: &Task,
     beside: Option<&Task>,
 ) {
-    if must_not_start(builder.view, desired.service, task) {
+    if must_not_start(builder.view, task) {
         return;
     }
     let beside = beside.map(|task| task.id);

@@ -60,11 +60,7 @@ pub(crate) struct SchedulerContext<'a> {
 /// Passes a task of the snapshot to the scheduler if it needs a node.
 pub(crate) fn enqueue(builder: &mut PlanBuilder<'_>, task: &Task) {
     let waits = task.status.state == TaskState::Pending && task.wanted();
-    let service = task.service().filter(|_| waits).and_then(|id| builder.view.service(&id));
-    if !waits
-        || builder.touched(task.id)
-        || service.is_some_and(|it| must_not_start(builder.view, it, task))
-    {
+    if !waits || builder.touched(task.id) || must_not_start(builder.view, task) {
         return;
     }
     builder.wait(PendingTask::of(task, TargetGroup::Own(decided_task(task))));
