@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{Change, Expect, Expected, ObjectId, Reason, Task, TaskState, Timestamp};
 
+use super::dependencies::is_meant_to_end;
 use super::desired::DesiredService;
 use super::new_task::NewTask;
 use super::occupants::{Occupants, Outgoing, Tenure};
@@ -13,7 +14,7 @@ use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{restart, restart_delay, stop};
 use crate::deployment::jobs::must_not_start;
-use crate::plan_builder::{PlanBuilder, decided_task};
+use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
 
@@ -293,6 +294,10 @@ fn start(
     }
     let start =
         Change::SetDesired { task: task.id, desired: desired.goal(), reason: Reason::MayStart };
-    let expect = restart_delay::not_waited_for(builder, &before);
+    let mut expect = restart_delay::not_waited_for(builder, &before);
+    // A deploy may change a migration while none of its tasks has the order to start.
+    if is_meant_to_end(builder.view, desired.service) {
+        expect.extend(decided_service(desired.service));
+    }
     builder.decide_on(task, Reason::MayStart, expect, vec![start]);
 }
