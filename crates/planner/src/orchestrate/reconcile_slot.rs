@@ -158,6 +158,10 @@ fn order(
         UpdateOrder::StartFirst if shares && !schedule::has_capacity(builder.view, new) => {
             UpdateOrder::StopFirst
         }
+        // The order has changed since the new task was started, and that task is not prepared yet.
+        _ if new.desired > TaskState::Ready && new.status.state < TaskState::Ready => {
+            UpdateOrder::StartFirst
+        }
         order => order,
     }
 }
