@@ -232,10 +232,11 @@ fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Op
     let served = earlier.filter(|task| task.ran_at != Timestamp::default());
     let is_there =
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
-    let last = served.max_by_key(|task| (is_there(task), task.ran_at))?;
+    // Such a task may have outlived a successor that ran and failed.
+    let has_yielded = |task: &Task| task.meta.decided_version > new.meta.spec_version;
+    let last = served.max_by_key(|task| (is_there(task), has_yielded(task), task.ran_at))?;
     // A task can also fail while it is being stopped.
-    let was_stopped = last.status.state == TaskState::Shutdown
-        || last.meta.decided_version > new.meta.spec_version;
+    let was_stopped = last.status.state == TaskState::Shutdown || has_yielded(last);
     (last.may_run() || was_stopped).then_some(last)
 }
 
