@@ -73,8 +73,8 @@ payload! { Secret SecretId SecretSpec RotateSecretRequest secrets rotate_secret 
 payload! { Config ConfigId ConfigSpec RotateConfigRequest configs rotate_config remove_config }
 
 impl Client {
-    /// Gives a secret other data, and updates all services that use it. Returns these services. No job
-    /// runs for it, and a paused update stays paused.
+    /// Rotates a secret, and updates all services that use it. Returns these services. The rotation
+    /// starts no job, and a paused update stays paused.
     ///
     /// # Errors
     ///

@@ -29,7 +29,7 @@ pub struct LocalTask {
 /// How the tasks of one slot ended on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Attempts {
-    /// Tasks that ended without an order, except those that were meant to complete.
+    /// Number of tasks that exited unexpectedly. Stopped tasks and completed jobs do not count.
     pub ended: u64,
     /// Number of these tasks that ran out of memory.
     pub out_of_memory: u64,

@@ -35,13 +35,13 @@ pub struct ImageLookup {
 /// The managers' answer to a deploy or a rollback.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeployOutcome {
-    /// The new deployment; `None` after a dry run, if nothing has changed, and with `blocked_by`.
+    /// The new deployment. `None` for a dry run, for an unchanged stack, and if `blocked_by` is set.
     pub deployment: Option<DeploymentView>,
     /// Networks, secrets and configs that change, and then all services.
     pub objects: Vec<PlannedObject>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// A migration that must end first, for people. Nothing was written: repeat the call later.
+    /// Message about a running migration that blocks the deploy. Nothing was written: retry later.
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::rollback_target::update_service;
 
-/// A service of the files, beside the one that the cluster has.
+/// A service of the compose files, with the stored service of the same name.
 struct Candidate<'a> {
     file: &'a StackServiceSpec,
     /// The spec to store.

@@ -54,7 +54,7 @@ pub struct DeployPlan {
     pub objects: Vec<PlannedObject>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// A migration that must end before the changes may be proposed, for people.
+    /// Message about a running migration that must end before the changes may be proposed.
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 if no deployment recorded that state.
     pub target_revision: u64,

@@ -81,9 +81,9 @@ impl<'a> DesiredService<'a> {
     }
 
     fn differs_from(&self, view: &Snapshot, task: &Task) -> bool {
-        let is_kept =
+        let ignores_rotation =
             task.status.state == TaskState::Complete || self.runs_to_end && task.may_run();
-        if is_kept && self.rotated.contains(&task.spec_version()) {
+        if ignores_rotation && self.rotated.contains(&task.spec_version()) {
             return false;
         }
         match self.versions.get(&task.spec_version()) {
@@ -136,7 +136,7 @@ impl<'a> DesiredService<'a> {
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.
-    pub(super) fn kept_template(&self, task: &Task) -> Arc<Template> {
+    pub(super) fn successor_template(&self, task: &Task) -> Arc<Template> {
         match self.service.previous.as_ref().filter(|it| it.spec_version != task.spec_version()) {
             Some(it) => Arc::new(Template::of(self.service.id, it.spec_version, &it.spec)),
             None => Arc::clone(&task.template),

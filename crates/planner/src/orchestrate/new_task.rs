@@ -98,7 +98,7 @@ impl NewTask<'_> {
 
     fn template(&self) -> Arc<Template> {
         let present = || Arc::clone(&self.desired.template);
-        self.again.map_or_else(present, |task| self.desired.kept_template(task))
+        self.again.map_or_else(present, |task| self.desired.successor_template(task))
     }
 
     fn waiting(

@@ -232,7 +232,7 @@ fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Op
     let served = earlier.filter(|task| task.ran_at != Timestamp::default());
     let is_there =
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
-    // Such a task may have outlived a successor that ran and failed.
+    // Prefer the task that was stopped for `new`: a failed successor may have started later than it.
     let has_yielded = |task: &Task| task.meta.decided_version > new.meta.spec_version;
     let last = served.max_by_key(|task| (is_there(task), has_yielded(task), task.ran_at))?;
     // A task can also fail while it is being stopped.

@@ -312,6 +312,6 @@ pub struct ServiceView {
     pub ready: u64,
     /// Number of slots.
     pub desired: u64,
-    /// What the service waits for, for people; empty if nothing is known.
+    /// Human-readable reason why the service is not done; empty if unknown.
     pub waits_for: String,
 }

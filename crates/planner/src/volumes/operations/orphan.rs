@@ -26,11 +26,11 @@ pub(super) fn orphaned_writer<'v>(
     (!holders(view, volume.name()).any(has_joined)).then_some(writer)
 }
 
-/// When no orphaned task writes to the volume any more.
+/// The time from which the volume is fenced: the lease of its orphaned writer has expired.
 ///
 /// # Errors
 ///
-/// A message for the user if nothing stops such a task.
+/// A message that asks for `--force` if the orphaned task has no lease.
 pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<Timestamp, String> {
     let Some(writer) = orphaned_writer(view, volume) else { return Ok(Timestamp::default()) };
     let at = writer.lease_ends_at.ok_or_else(|| orphan_needs_force(view, volume, writer))?;
