@@ -47,7 +47,7 @@ pub use attach::{Attached, ContainerInput};
 pub use container::{
     AppArmor, BindOptions, Change, ContainerConfig, ContainerState, Device, Exit, File,
     FileArchive, FileChange, FileStat, Log, Mount, Network, Privileges, Propagation, Resources,
-    SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking, VolumeAccess,
+    SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use exec::{

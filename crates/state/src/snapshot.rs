@@ -16,6 +16,7 @@ use swarm_types::{
 };
 
 use crate::apply::{self, Txn, exists};
+use crate::event::Event;
 use crate::hash::Sum;
 use crate::history::{self, HistoryEntry};
 use crate::index::{Claim, NameOf, PortKey, Tables};
@@ -145,10 +146,20 @@ impl Snapshot {
     ///
     /// The refusal that the group would get.
     pub fn after(&self, changes: &[Change]) -> Result<Self, Refusal> {
+        self.effects(changes).map(|(after, _)| after)
+    }
+
+    /// The result of [`Self::after`], and the events that lead to it.
+    ///
+    /// # Errors
+    ///
+    /// The refusal that the group would get.
+    pub fn effects(&self, changes: &[Change]) -> Result<(Self, Vec<Event>), Refusal> {
         let (applied, at) = (self.applied() + 1, self.at());
         let mut txn = Txn::new(self.0.tables.clone(), applied, at, self.level());
         apply::changes(&mut txn, changes)?;
-        Ok(Self::new(View { tables: txn.tables, requests: self.0.requests.clone(), applied, at }))
+        let after = View { tables: txn.tables, requests: self.0.requests.clone(), applied, at };
+        Ok((Self::new(after), txn.events))
     }
 
     /// The volume of exactly that name.

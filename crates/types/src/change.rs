@@ -484,6 +484,21 @@ impl Object {
         }
     }
 
+    /// The stack that the object belongs to; empty without one.
+    #[must_use]
+    pub fn stack(&self) -> &str {
+        match self {
+            Self::Service(_)
+            | Self::Task(_)
+            | Self::Network(_)
+            | Self::Secret(_)
+            | Self::Config(_) => self.annotations().stack(),
+            Self::Volume(it) => &it.stack,
+            Self::Deployment(it) => it.stack(),
+            _ => "",
+        }
+    }
+
     /// The object's name and labels; those of its service for a task.
     #[must_use]
     pub fn annotations(&self) -> &Annotations {

@@ -28,13 +28,6 @@ pub const SHARED_NAMES_LABEL: &str = "swarm.dns.shared";
 pub const API_LABEL: &str = "swarm.api";
 /// Value of [`API_LABEL`].
 pub const API_READ: &str = "read";
-/// Label of containers that were made without power over their host, by a client that has none.
-pub const CONTAINERS_LABEL: &str = "swarm.containers";
-/// Value of [`CONTAINERS_LABEL`] on what a client in a container made: containers, volumes, secrets. Other
-/// clients in containers may use it.
-pub const CONTAINED: &str = "contained";
-/// Value of [`CONTAINERS_LABEL`] if the setting `containers` of the node limits the client.
-pub const RESTRICTED: &str = "restricted";
 /// Label of volumes that got a random name, as in Docker.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// Pause before a replacement starts.

@@ -115,6 +115,8 @@ ids! {
     VolumeId;
     /// A deployment of a stack.
     DeploymentId;
+    /// A user.
+    UserId;
     /// A copy of a volume on a node.
     CopyId;
     /// An operation on volumes, such as a move or a backup.

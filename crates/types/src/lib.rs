@@ -42,7 +42,7 @@ pub use change::{
 pub use history::{Origin, PastChange};
 pub use id::{
     ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId,
-    NodeId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, VolumeId,
+    NodeId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, UserId, VolumeId,
 };
 pub use object::Meta;
 pub use object::cluster::Cluster;
@@ -53,7 +53,7 @@ pub use object::secret::{Config, Secret};
 pub use object::service::Service;
 pub use object::task::{ContainerRef, Task, TaskStatus, Template};
 pub use object::volume::Volume;
-pub use principal::Principal;
+pub use principal::{ContainerPrincipal, Principal, Rights, Role, Stacks};
 pub use reason::Reason;
 pub use record::{Record, RememberedRequest, SnapshotHeader};
 pub use sensitive::Sensitive;

@@ -1,9 +1,104 @@
-//! The identity on whose authority a change is made.
+//! Who makes a call, and the rights that can be granted. The crate `swarm-access` decides what they
+//! allow.
 
-/// The identity on whose authority a change is made.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+use std::collections::BTreeSet;
+
+use crate::UserId;
+
+/// The identity of a caller. The socket or the certificate of a connection settles it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Principal {
-    /// A user with access to the socket of a manager.
+    /// A process with access to a socket of the host.
     #[default]
     LocalAdmin,
+    /// A user with a certificate. Its rights are looked up for each call.
+    User(UserId),
+    /// A container with a socket of its own.
+    Container(Box<ContainerPrincipal>),
+}
+
+/// A container that mounts the API's socket.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ContainerPrincipal {
+    /// Name of the task or container.
+    pub name: String,
+    /// The rights that its spec asks for.
+    pub rights: Rights,
+}
+
+/// A role, and what it applies to. An admin has everything, whatever the other fields say.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Rights {
+    /// The role.
+    pub role: Role,
+    /// The stacks that the role applies to.
+    pub stacks: Stacks,
+    /// Names of networks outside of these stacks that a deployer's services may join.
+    pub networks: BTreeSet<String>,
+    /// Ports that a deployer's services may publish on the routing mesh.
+    pub ports: BTreeSet<u16>,
+}
+
+impl Rights {
+    /// The role for these stacks, without further grants.
+    #[must_use]
+    pub const fn new(role: Role, stacks: Stacks) -> Self {
+        Self { role, stacks, networks: BTreeSet::new(), ports: BTreeSet::new() }
+    }
+
+    /// The rights of an admin.
+    #[must_use]
+    pub const fn admin() -> Self {
+        Self::new(Role::Admin, Stacks::All)
+    }
+}
+
+/// What a principal may do. Each role includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Role {
+    /// Lists and inspects objects, and reads logs.
+    #[default]
+    Viewer,
+    /// Creates, changes, enters and removes the objects of its stacks.
+    Deployer,
+    /// Does everything.
+    Admin,
+}
+
+impl Role {
+    /// The word of `--role`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+/// The stacks that a role applies to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Stacks {
+    /// All stacks. Objects without a stack can be read, but not changed.
+    All,
+    /// The stacks with these names.
+    Only(BTreeSet<String>),
+}
+
+impl Default for Stacks {
+    fn default() -> Self {
+        Self::Only(BTreeSet::new())
+    }
+}
+
+impl Stacks {
+    /// Whether the stack is among them. The empty name stands for objects without a stack.
+    #[must_use]
+    pub fn contains(&self, stack: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) => names.contains(stack),
+        }
+    }
 }

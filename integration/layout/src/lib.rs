@@ -13,6 +13,7 @@ pub fn floor(package: &str) -> Option<u8> {
         "swarm-proto" | "swarm-transfer" => 1,
         "swarm-state" | "swarm-crypto" | "swarm-compose" | "swarm-template" => 2,
         "swarm-planner" | "swarm-raft" | "swarm-net" | "swarm-runtime" | "swarm-client" => 3,
+        "swarm-access" => 3,
         "swarm-manager" | "swarm-agent" | "swarm-docker" | "swarm-cni" => 4,
         "swarm-containers" | "swarm-dev" | "swarm-import" | "swarm-ui" => 5,
         "swarm-node" => 6,

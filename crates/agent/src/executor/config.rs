@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use ipnetwork::IpNetwork;
 use swarm_net::{AttachRequest, Attached, HostPort, Mode, NetworkAttachment};
-use swarm_runtime::{AppArmor, ContainerConfig, Log, Privileges, Resources, Seccomp, VolumeAccess};
-use swarm_types::defaults::{CONTAINED, CONTAINERS_LABEL};
+use swarm_runtime::{AppArmor, ContainerConfig, Log, Privileges, Resources, Seccomp};
 use swarm_types::log::{LogDriver, LogFiles};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{self, ContainerSpec};
@@ -101,11 +100,6 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
         read_only_api: spec.read_only_api,
-        volume_access: match spec.labels.get(CONTAINERS_LABEL).map(String::as_str) {
-            None => VolumeAccess::All,
-            Some(CONTAINED) => VolumeAccess::OfContained,
-            Some(_) => VolumeAccess::WithoutOptions,
-        },
         mounts: mounts::of(spec, &task.volumes, &fill)?,
         sysctls: spec.sysctls.clone(),
         ulimits: spec.ulimits.clone(),

@@ -1,11 +1,10 @@
 //! Describes how a task ended. Users read the text in `service ps`.
 
+use swarm_types::object::task::UNHEALTHY;
 use swarm_types::text::{binary_size, ellipsis};
 
 use crate::executor::Exit;
 
-/// Docker's text for this cause.
-const UNHEALTHY: &str = "dockerexec: unhealthy container";
 /// Characters of a health check's output in the status. The status is replicated to all managers.
 const MAX_OUTPUT_CHARS: usize = 200;
 /// Exit codes above this are this number plus the number of a signal.

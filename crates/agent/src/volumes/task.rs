@@ -253,7 +253,7 @@ fn new_volume(name: &str, config: &ContainerConfig) -> NewVolume {
         Mount::Volume { name: mounted, labels, .. } if mounted == name => Some(labels.clone()),
         _ => None,
     });
-    let labels = config.volume_access.labelled(labels.unwrap_or_default());
+    let labels = labels.unwrap_or_default();
     NewVolume { name: name.to_owned(), labels, ..NewVolume::default() }
 }
 

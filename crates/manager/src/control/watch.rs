@@ -137,6 +137,7 @@ fn leads_now(snapshot: &Snapshot, node: NodeId, leads: bool) -> Option<v1::Objec
         kind: v1::ObjectKind::Node.into(),
         id: field::put_id(node),
         name,
+        stack: String::new(),
         attributes: attributes.map(|(key, value)| (key.to_owned(), value.to_string())).into(),
     })
 }
@@ -185,7 +186,8 @@ fn to_object_event(event: &Event) -> Option<v1::ObjectEvent> {
     };
     let (kind, id, name) = identity(object)?;
     let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    Some(v1::ObjectEvent { action: action.into(), kind: kind.into(), id, name, attributes })
+    let (action, kind, stack) = (action.into(), kind.into(), object.stack().to_owned());
+    Some(v1::ObjectEvent { action, kind, id, name, attributes, stack })
 }
 
 /// Adds who asked for the change. Managers and single calls have no command.

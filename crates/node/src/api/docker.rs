@@ -18,10 +18,11 @@ use swarm_client::Client;
 use swarm_docker::socket_holder::{self, Held};
 use swarm_docker::{Listeners, TcpPort};
 use swarm_types::spec_warnings::ENGINE_VOLUMES;
+use swarm_types::{ContainerPrincipal, Principal, Rights};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{OwnServices, socket};
+use super::{Api, socket};
 use crate::options::DOCKER_SOCKET;
 use crate::{NodeError, Options};
 
@@ -38,9 +39,6 @@ pub(crate) async fn open_port(options: &Options) -> Result<Option<TcpPort>, Node
     let Some(options) = options.docker_tcp.clone() else { return Ok(None) };
     Ok(Some(TcpPort::open(options).await?))
 }
-
-/// Name in the audit log of clients in containers.
-const CONTAINED: &str = "a container of this node";
 
 /// What the API is served on.
 pub(super) struct Sockets {
@@ -72,17 +70,19 @@ pub(super) async fn open(options: &Options, port: Option<TcpPort>) -> Result<Soc
 pub(super) fn serve(
     Sockets { listeners, alive }: Sockets,
     options: &Options,
-    services: OwnServices,
+    api: Api,
     tracker: &TaskTracker,
     stopping: &CancellationToken,
 ) {
     if listeners.socket.is_none() && listeners.port.is_none() {
         return;
     }
-    let OwnServices { services, host, contained } = services;
     let client = Client::unix(&socket::path(options));
-    let contained = socket::client_of(&services, &contained, CONTAINED);
-    let client_of = move |user: &str| socket::client_of(&services, &host, user);
+    let client_of = move |name: &str| {
+        let caller = ContainerPrincipal { name: name.to_owned(), rights: Rights::admin() };
+        api.client(Principal::Container(Box::new(caller)))
+    };
+    let contained = client_of("of this node");
     let served = swarm_docker::serve(listeners, [client, contained], client_of, stopping.clone());
     tracker.spawn(async move {
         served.await;
@@ -129,12 +129,6 @@ pub(crate) fn read_only_aliases(options: &Options, volumes: &Path) -> BTreeMap<P
     let names = [USUAL.into(), USUAL_LINKED.into(), socket.clone()];
     let names = names.map(|name: PathBuf| (name, read_only(socket)));
     names.into_iter().chain([(ENGINE_VOLUMES.into(), volumes.to_owned())]).collect()
-}
-
-/// Sources of binds that give a container the socket of the API. There, it has limits.
-pub(super) fn mounted_sockets(options: &Options) -> Vec<PathBuf> {
-    let socket = options.docker_socket.clone();
-    socket.into_iter().flat_map(|socket| [PathBuf::from(USUAL), socket]).collect()
 }
 
 /// Sockets through which a container would control this host.

@@ -2,7 +2,7 @@
 
 mod control;
 pub(crate) mod docker;
-mod limits;
+mod gate;
 mod metrics;
 mod networks;
 mod node_service;
@@ -22,8 +22,8 @@ use crate::NodeError;
 use crate::command::Handle;
 use crate::daemon::Daemon;
 use control::ControlGate;
-pub use limits::ContainerPolicy;
-use limits::{Limiter, Origin};
+pub(crate) use gate::Api;
+pub use gate::ContainerPolicy;
 use node_service::NodeService;
 
 /// Largest request that is taken; a backup comes in smaller pieces.
@@ -45,31 +45,10 @@ pub(crate) async fn serve(
     let plain = ContainersServer::new(daemon.containers.clone());
     let services =
         containers.add_services(Routes::new(node)).add_service(plain).add_service(control);
-    let limiter = |origin| Limiter {
-        policy: daemon.options.containers,
-        origin,
-        sockets: docker::mounted_sockets(&daemon.options).into(),
-        containers: daemon.containers.clone(),
-        view: lifecycle.view.clone(),
-    };
-    let services = OwnServices {
-        services,
-        host: limiter(Origin::Host),
-        contained: limiter(Origin::Container),
-    };
+    let api = Api { services, daemon: daemon.clone() };
     // First, so that a daemon whose own socket answers also answers the clients of Docker's API.
     let docker = docker::open(&daemon.options, docker_port).await?;
-    socket::serve(&daemon.options, &services, &daemon.tracker, &daemon.stopping)?;
-    docker::serve(docker, &daemon.options, services, &daemon.tracker, &daemon.stopping);
+    socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
+    docker::serve(docker, &daemon.options, api, &daemon.tracker, &daemon.stopping);
     Ok(())
-}
-
-/// The services of this node, and what limits their clients.
-#[derive(Clone, Debug)]
-struct OwnServices {
-    services: Routes,
-    /// For clients on the host.
-    host: Limiter,
-    /// For clients in containers of this node.
-    contained: Limiter,
 }

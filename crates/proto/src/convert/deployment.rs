@@ -1,6 +1,5 @@
 //! Stacks and their deployments.
 
-use swarm_types::Principal;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, Deployment, DeploymentFailure, DeploymentState,
     DeploymentStatus, DeploymentView, FailureReason, RolloutState, ServiceStatus, ServiceView,
@@ -11,7 +10,6 @@ use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, St
 use crate::codec::{mirror, words};
 
 words! {
-    Principal { LocalAdmin }
     Workload { Unknown, Server, OneShot }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
@@ -26,7 +24,7 @@ mirror!(Deployment {
     meta: need,
     annotations: need,
     revision: same,
-    principal: word,
+    principal: need,
     caller: same,
     is_first: same,
     is_rollback: same,

@@ -13,6 +13,7 @@ mod mount;
 mod network;
 mod node;
 mod object_id;
+mod principal;
 mod refusal;
 mod secret;
 mod service;

@@ -75,8 +75,6 @@ pub struct ContainerConfig {
     /// Mounts of the Docker API's socket only answer reads. What would reach this node's sockets
     /// otherwise is refused.
     pub read_only_api: bool,
-    /// The volumes that it may mount.
-    pub volume_access: VolumeAccess,
     /// Mounts; each path at most once.
     pub mounts: Vec<Mount>,
     /// Files of the host that appear in it.
@@ -100,19 +98,6 @@ pub enum Network {
     Host,
     /// A network namespace that is there, as a file to join.
     Netns(PathBuf),
-}
-
-/// The volumes that a container may mount.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum VolumeAccess {
-    /// All volumes of the node.
-    #[default]
-    All,
-    /// Volumes without options. The options can make a volume a path of the host.
-    WithoutOptions,
-    /// Volumes without options that a client in a container made. The volumes that are made for the
-    /// container belong to these.
-    OfContained,
 }
 
 /// Whether a process may gain privileges through set-uid programs.

@@ -40,7 +40,7 @@ use serde::{Deserialize, Serialize};
 
 pub use config::{
     AppArmor, BindOptions, ContainerConfig, Device, File, Log, Mount, Network, Privileges,
-    Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit, VolumeAccess,
+    Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};

@@ -8,18 +8,15 @@ mod apply;
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Component, Path, PathBuf};
 
-use swarm_types::defaults::{ANONYMOUS_LABEL, CONTAINED, CONTAINERS_LABEL};
+use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::spec_warnings::ENGINE_DIR;
 
 use super::spec::{Planned, Source};
-use super::{ContainerConfig, Mount, StoredVolume, VolumeAccess};
+use super::{ContainerConfig, Mount, StoredVolume};
 use crate::archive::digest;
 use crate::image::ImageConfig;
-use crate::volumes::{NewVolume, Volume, store, subpath};
+use crate::volumes::{NewVolume, store, subpath};
 use crate::{Error, Options};
-
-/// File name of the socket of a Docker API.
-const SOCKET: &str = "docker.sock";
 
 /// Volumes and bind sources of one container.
 #[derive(Debug, Default)]
@@ -31,38 +28,6 @@ pub(super) struct Plan {
     pub(super) mount_points: Vec<PathBuf>,
     /// Sockets of the host that no mount may lead to.
     forbidden: Vec<PathBuf>,
-    access: VolumeAccess,
-}
-
-impl VolumeAccess {
-    /// The labels of a volume that is created for a container with this access.
-    #[must_use]
-    pub fn labelled(self, mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
-        if self == Self::OfContained {
-            labels.insert(CONTAINERS_LABEL.to_owned(), CONTAINED.to_owned());
-        }
-        labels
-    }
-
-    /// Fails with the reason if a container may not mount the volume.
-    fn check(self, volume: &Volume) -> Result<(), String> {
-        let name = &volume.name;
-        let is_of_contained =
-            volume.labels.get(CONTAINERS_LABEL).is_some_and(|value| value == CONTAINED);
-        if self != Self::All && !volume.options.is_empty() {
-            return Err(format!(
-                "volume {name} has options, which can lead to a path of the host: this container was made \
-                 without host access"
-            ));
-        }
-        if self == Self::OfContained && !is_of_contained {
-            return Err(format!(
-                "volume {name} was made on the host, and this container by a client in a container: make \
-                 the container on the host, or the volume with the label {CONTAINERS_LABEL}={CONTAINED}"
-            ));
-        }
-        Ok(())
-    }
 }
 
 /// A volume and how the container uses it.
@@ -95,8 +60,7 @@ impl Plan {
         self.volumes.iter().map(extension).collect()
     }
 
-    fn volume(&mut self, container: &Volumes<'_>, target: &str, read_only: bool, mut used: Use) {
-        used.volume.labels = self.access.labelled(used.volume.labels);
+    fn volume(&mut self, container: &Volumes<'_>, target: &str, read_only: bool, used: Use) {
         let name = &used.volume.name;
         let place = if used.subpath.is_empty() {
             store::data(container.dir, name)
@@ -153,7 +117,7 @@ pub(super) fn plan(
         (&options.bind_aliases, Vec::new())
     };
     let volumes = Volumes { dir: &options.volume_dir, id: &config.id, aliases };
-    let mut plan = Plan { forbidden, access: config.volume_access, ..Plan::default() };
+    let mut plan = Plan { forbidden, ..Plan::default() };
     let mut targets = HashSet::new();
     for mount in &config.mounts {
         let target = target(mount)?;
@@ -184,14 +148,6 @@ fn add(plan: &mut Plan, volumes: &Volumes<'_>, mount: &Mount, to: &str) -> Resul
                 return Err(bad(format!("{}: a bind needs an absolute path", source.display())));
             }
             let source = volumes.aliases.get(source).unwrap_or(source);
-            // That of a Docker Engine has no limits.
-            let is_own = volumes.aliases.values().any(|own| own == source);
-            if plan.access == VolumeAccess::OfContained && source.ends_with(SOCKET) && !is_own {
-                return Err(bad(format!(
-                    "{} is not served by this node, and this container was made without host access",
-                    source.display()
-                )));
-            }
             if source.starts_with(ENGINE_DIR) && !source.exists() {
                 // There is no Docker Engine. Tools that look for its files start all the same.
                 let volume = volumes.own(to);

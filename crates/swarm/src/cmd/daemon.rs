@@ -118,8 +118,6 @@ struct Settings {
 enum Containers {
     /// All that `docker run` can ask for
     Full,
-    /// No privileges, devices, namespaces or paths of the host
-    Restricted,
     /// They cannot be created or started
     Off,
 }
@@ -128,7 +126,6 @@ impl From<Containers> for ContainerPolicy {
     fn from(containers: Containers) -> Self {
         match containers {
             Containers::Full => Self::Full,
-            Containers::Restricted => Self::Restricted,
             Containers::Off => Self::Off,
         }
     }

@@ -13,6 +13,10 @@ use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
 use crate::spec::task::{GenericResource, TaskRuntime, TaskSpec};
 use crate::{NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp};
 
+/// Part of [`TaskStatus::err`] after a failed health check, as in Docker. The output of the check
+/// follows it.
+pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
+
 /// One run of a service's template.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Task {

@@ -53,8 +53,8 @@ fn update(
 ) -> Option<(Timestamp, v1::ObjectEvent)> {
     let (kind, id, name) = identity(object)?;
     let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    let (action, kind) = (Action::Update.into(), kind.into());
-    Some((at, v1::ObjectEvent { action, kind, id, name, attributes }))
+    let (action, kind, stack) = (Action::Update.into(), kind.into(), object.stack().to_owned());
+    Some((at, v1::ObjectEvent { action, kind, id, name, attributes, stack }))
 }
 
 /// `None` for an object that this version cannot read.

@@ -8,7 +8,7 @@ mod change;
 mod object;
 mod spec;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,6 +132,12 @@ impl<T: Draw> Draw for Vec<T> {
     }
 }
 
+impl<T: Draw + Ord> Draw for BTreeSet<T> {
+    fn draw(from: &mut Choices) -> Self {
+        from.draw::<Vec<T>>().into_iter().collect()
+    }
+}
+
 impl<V: Draw> Draw for BTreeMap<String, V> {
     fn draw(from: &mut Choices) -> Self {
         let len = from.below(3);
@@ -212,5 +218,5 @@ macro_rules! ids {
 }
 
 ids! {
-    ClusterId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId RequestId VolumeId CopyId OperationId DeploymentId
+    ClusterId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId RequestId VolumeId CopyId OperationId DeploymentId UserId
 }

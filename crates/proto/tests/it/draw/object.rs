@@ -10,6 +10,7 @@ use swarm_types::object::task::*;
 use swarm_types::object::volume::*;
 use swarm_types::object::volume_operation::*;
 use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
+use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 
 use super::{Choices, Draw, cases, fields};
 
@@ -28,6 +29,8 @@ fields! {
     }
     RootRotation { cert, key, cross_signed }
     DataPathKey { key, generation, created_at }
+    ContainerPrincipal { name, rights }
+    Rights { role, stacks, networks, ports }
     RemovedNode { node, until }
     Node {
         id, meta, spec, description, status, role, key_fingerprint, manager_key, revoked_at,
@@ -145,6 +148,13 @@ cases! {
     Workload [|_| Workload::Unknown, |_| Workload::Server, |_| Workload::OneShot]
     Principal [
         |_| Principal::LocalAdmin,
+        |from| Principal::User(from.draw()),
+        |from| Principal::Container(from.draw()),
+    ]
+    Role [|_| Role::Viewer, |_| Role::Deployer, |_| Role::Admin]
+    Stacks [
+        |_| Stacks::All,
+        |from| Stacks::Only(from.draw()),
     ]
     DeployAction [
         |_| DeployAction::Keep,

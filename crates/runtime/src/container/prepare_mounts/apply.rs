@@ -60,10 +60,10 @@ impl Runtime {
         }
         let held = self.hold_volumes(turns(id, &plan.stored_volumes())).await?;
         let (rootfs, reserve) = (rootfs.to_vec(), self.options.disk_reserve);
-        let (forbidden, access) = (plan.forbidden.clone(), plan.access);
+        let forbidden = plan.forbidden.clone();
         let work = move |dir: &Path| {
             for volume in &volumes {
-                access.check(&store::create(dir, volume)?).map_err(bad)?;
+                store::create(dir, volume)?;
                 mount(dir, &volume.name)?;
                 let label = format!("volume {}", volume.name);
                 control::refuse(&store::data(dir, &volume.name), &label, &forbidden)?;

@@ -77,34 +77,6 @@ fn places_and_parts_stay_where_they_belong() {
 }
 
 #[test]
-fn containers_without_power_over_the_host_mount_only_some_volumes() {
-    let dir = tempfile::tempdir().unwrap();
-    let made = |name: &str, labelled: bool, options: &[(&str, &str)]| {
-        let word = |word: &str| word.to_owned();
-        let labels = labelled.then(|| (word(CONTAINERS_LABEL), word(CONTAINED)));
-        let options = options.iter().map(|(key, value)| (word(key), word(value)));
-        let (name, labels) = (word(name), labels.into_iter().collect());
-        let wanted = NewVolume { name, labels, options: options.collect(), ..NewVolume::default() };
-        store::create(dir.path(), &wanted).unwrap()
-    };
-    let options = [("type", "none"), ("o", "bind"), ("device", "/etc")];
-
-    for (volume, all, without_options, of_contained) in [
-        (made("own", true, &[]), true, true, true),
-        (made("other", false, &[]), true, true, false),
-        (made("etc", true, &options), true, false, false),
-    ] {
-        for (access, is_allowed) in [
-            (VolumeAccess::All, all),
-            (VolumeAccess::WithoutOptions, without_options),
-            (VolumeAccess::OfContained, of_contained),
-        ] {
-            assert_eq!(access.check(&volume).is_ok(), is_allowed, "{access:?} {volume:?}");
-        }
-    }
-}
-
-#[test]
 fn alias_replaces_bind_source() {
     for (source, expected) in [
         ("/var/run/docker.sock", "/run/own.sock"),
@@ -115,21 +87,6 @@ fn alias_replaces_bind_source() {
         assert_eq!(plan.binds[0].path, Path::new(expected));
         assert!(matches!(&plan.mounts[0].source, Source::Bind(it, _) if it == Path::new(expected)));
     }
-}
-
-#[test]
-fn a_container_without_power_over_the_host_gets_no_socket_of_a_docker_engine() {
-    let planned = |source: &str| {
-        let config = ContainerConfig {
-            mounts: vec![bind(source)],
-            volume_access: VolumeAccess::OfContained,
-            ..ContainerConfig::default()
-        };
-        planned_as(&config, &[])
-    };
-
-    assert!(planned("/var/run/docker.sock").is_ok(), "this node serves it");
-    assert!(planned("/run/docker.sock").is_err());
 }
 
 #[test]

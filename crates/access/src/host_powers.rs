@@ -1,0 +1,164 @@
+//! The one list of settings by which a container reaches its host. Only an admin may write them.
+//!
+//! The functions take the specs apart field by field, so a new field does not compile without a
+//! decision here.
+
+use swarm_types::spec::container::{ContainerSpec, Privileges, Seccomp};
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::service::{PublishMode, ServiceSpec};
+use swarm_types::spec::task::{NetworkTarget, TaskSpec};
+
+/// Log drivers that only write the container's own log files.
+const FILE_LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
+/// Capabilities that containers have by default (moby, `oci/caps/defaults.go`).
+const DEFAULT_CAPABILITIES: [&str; 14] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+/// Resource limits that let a process take CPU time or memory from the whole host.
+const HOST_ULIMITS: [&str; 3] = ["rtprio", "nice", "rttime"];
+
+/// A setting by which a container reaches its host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostPower {
+    /// Its key in a compose file, with its value if that matters, such as `cap_add SYS_ADMIN`.
+    pub setting: String,
+    /// What the container can do with it.
+    pub effect: &'static str,
+}
+
+fn power(setting: impl Into<String>, effect: &'static str) -> HostPower {
+    HostPower { setting: setting.into(), effect }
+}
+
+/// The host powers of a service: those of its tasks, and ports of the host.
+#[must_use]
+pub fn service_host_powers(spec: &ServiceSpec) -> Vec<HostPower> {
+    let ServiceSpec {
+        task,
+        endpoint,
+        annotations: _,
+        mode: _,
+        update: _,
+        rollback: _,
+        depends_on: _,
+    } = spec;
+    let ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    let ports = ports.map(|port| {
+        power(format!("ports {} in mode host", port.target), "takes a port of its node")
+    });
+    host_powers(task).into_iter().chain(ports).collect()
+}
+
+/// The host powers of a task or container.
+#[must_use]
+pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
+    let TaskSpec {
+        runtime: _,
+        networks,
+        log_driver,
+        resources: _,
+        restart: _,
+        placement: _,
+        force_update: _,
+        references: _,
+    } = task;
+    let mut powers = match task.container() {
+        Some(container) => of_container(container),
+        None => vec![power("a runtime other than a container", "is not confined")],
+    };
+    if networks.iter().any(|it| it.target == NetworkTarget::Host) {
+        powers.push(power("network host", "reaches everything that listens on its node"));
+    }
+    if let Some(driver) = log_driver.as_ref().filter(|it| !FILE_LOG_DRIVERS.contains(&&*it.name)) {
+        let effect = "writes to its node's log, or connects from its node";
+        powers.push(power(format!("logging {}", driver.name), effect));
+    }
+    powers
+}
+
+fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
+    #[rustfmt::skip]
+    let ContainerSpec {
+        privileged, devices, pid, ipc, userns_mode, capability_add, privileges, oom_score_adj,
+        ulimits, mounts,
+        // Validation only accepts parameters of the container's own namespaces.
+        sysctls: _,
+        image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
+        init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
+        healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,
+        pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, read_only_api: _,
+        attached: _,
+    } = spec;
+    let mut powers = Vec::new();
+    if *privileged {
+        powers.push(power("privileged", "as good as root on its node"));
+    }
+    for device in devices {
+        powers.push(power(format!("devices {}", device.source), "uses this device of its node"));
+    }
+    for (key, mode, effect) in [
+        ("pid", pid, "sees and may end all processes of its node"),
+        ("ipc", ipc, "reads and writes the shared memory of its node"),
+        ("userns_mode", userns_mode, "has the users of its node"),
+    ] {
+        powers.extend((!mode.is_empty()).then(|| power(format!("{key} {mode}"), effect)));
+    }
+    for name in capability_add {
+        let name = name.to_ascii_uppercase();
+        let name = name.strip_prefix("CAP_").unwrap_or(&name);
+        if !DEFAULT_CAPABILITIES.contains(&name) {
+            powers.push(power(format!("cap_add {name}"), "a right that containers do not have"));
+        }
+    }
+    powers.extend(of_profiles(privileges));
+    if *oom_score_adj < 0 {
+        powers.push(power("oom_score_adj", "lets the kernel kill other processes first"));
+    }
+    for limit in ulimits.iter().filter(|it| HOST_ULIMITS.contains(&&*it.name.to_lowercase())) {
+        powers.push(power(format!("ulimits {}", limit.name), "can starve its node"));
+    }
+    powers.extend(mounts.iter().filter_map(of_mount));
+    powers
+}
+
+fn of_profiles(privileges: &Privileges) -> impl Iterator<Item = HostPower> {
+    let Privileges { credential_spec, selinux, seccomp, apparmor_enabled, no_new_privileges: _ } =
+        privileges;
+    let profiles = [
+        ("credential_spec", credential_spec.is_some()),
+        ("security_opt label", selinux.is_some()),
+        ("security_opt seccomp", !matches!(seccomp, None | Some(Seccomp::Default))),
+        ("security_opt apparmor", *apparmor_enabled == Some(false)),
+    ];
+    let changed = profiles.into_iter().filter(|(_, is_changed)| *is_changed);
+    changed.map(|(setting, _)| power(setting, "changes a protection of its node"))
+}
+
+fn of_mount(mount: &Mount) -> Option<HostPower> {
+    let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+    let effect = match mount.kind {
+        MountKind::Bind if mount.source.ends_with(".sock") => "controls what answers there",
+        MountKind::Bind if mount.read_only => "reads these files of its node",
+        MountKind::Bind | MountKind::NamedPipe | MountKind::Cluster => {
+            "reads and writes these files of its node"
+        }
+        MountKind::Volume if driver.is_some_and(|it| !it.options.is_empty()) => {
+            "its options mount a folder, a device or a server"
+        }
+        MountKind::Volume | MountKind::Tmpfs | MountKind::Image => return None,
+    };
+    Some(power(format!("volumes {}", mount.source), effect))
+}
