@@ -1,16 +1,129 @@
-//! The table of all gRPC calls of a node's API.
+//! How the gRPC calls of a node's API are checked. [`CALLS`] has a row for each one.
 
-use swarm_types::Role;
+mod table;
 
-/// A call, and the lowest role that may make it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+use std::sync::Arc;
+
+use prost::Message;
+use swarm_proto::field;
+use swarm_state::Snapshot;
+use swarm_types::{Role, TaskId, Template};
+
+use crate::denied::Grant;
+use crate::{Action, Caller, Denied, authorize};
+pub use table::CALLS;
+
+/// Checks one encoded message. Returns it as it may pass, or `None` if it is left out.
+pub type Filter = fn(&Context<'_>, &[u8]) -> Result<Option<Vec<u8>>, Denied>;
+
+/// The rules for one call. They only apply to viewers and deployers.
+#[derive(Clone, Copy, Debug)]
 pub struct Call {
-    /// The lowest role. The objects of the call may need more.
+    /// `SERVICE/METHOD`.
+    pub name: &'static str,
+    /// The lowest role that may make it.
     pub role: Role,
+    /// Checks the first message of the request.
+    pub request: Option<Filter>,
+    /// Filters each message of the answer.
+    pub answer: Option<Filter>,
+}
+
+impl Call {
+    const fn new(name: &'static str, role: Role) -> Self {
+        Self { name, role, request: None, answer: None }
+    }
+
+    const fn request(self, filter: Filter) -> Self {
+        Self { request: Some(filter), ..self }
+    }
+
+    const fn answer(self, filter: Filter) -> Self {
+        Self { answer: Some(filter), ..self }
+    }
 }
 
 /// The call with this path, such as `/swarm.v1.Control/ListServices`. Unknown calls are for admins.
 #[must_use]
-pub const fn call(_path: &str) -> Call {
-    Call { role: Role::Admin }
+pub fn call(path: &str) -> &'static Call {
+    static UNKNOWN: Call = Call::new("an unknown method", Role::Admin);
+    let name = path.strip_prefix("/swarm.v1.");
+    CALLS.iter().find(|call| Some(call.name) == name).unwrap_or(&UNKNOWN)
+}
+
+/// The caller, and what its node knows at the time of one message.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// The caller.
+    pub caller: &'a Caller,
+    /// The state of the cluster; `None` on a node without a running manager.
+    pub state: Option<&'a Snapshot>,
+    /// Finds the template of a task that the node runs.
+    pub local_task: &'a dyn Fn(TaskId) -> Option<Arc<Template>>,
+}
+
+impl Context<'_> {
+    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), Denied> {
+        authorize(self.caller, action)
+    }
+
+    pub(crate) fn reads(&self, stack: &str) -> bool {
+        self.authorize(Action::Read(stack)).is_ok()
+    }
+
+    /// Only a manager knows which data is a deployer's.
+    pub(crate) fn state(&self) -> Result<&Snapshot, Denied> {
+        let advice = Grant::Advice("use the socket of a manager");
+        self.state.ok_or_else(|| self.caller.deny("change anything through a worker", advice))
+    }
+
+    pub(crate) fn template(&self, task: &[u8]) -> Option<Arc<Template>> {
+        let id: TaskId = field::id(task, "task").ok()?;
+        let known = self.state.and_then(|state| state.task(&id));
+        known.map(|task| task.template.clone()).or_else(|| (self.local_task)(id))
+    }
+
+    /// Empty for a plain container, and for an unknown id.
+    pub(crate) fn stack_of_task(&self, task: &[u8]) -> String {
+        let template = self.template(task).filter(|it| it.service.is_some());
+        template.map(|it| it.service_annotations.stack().to_owned()).unwrap_or_default()
+    }
+
+    /// Empty for a volume that managers do not track.
+    pub(crate) fn stack_of_volume(&self, name: &str) -> &str {
+        self.state.and_then(|state| state.volume_by_name(name)).map_or("", |it| &it.stack)
+    }
+}
+
+/// The result of a function that checks or edits a message.
+trait Verdict {
+    /// Whether the message passes.
+    fn passes(self) -> Result<bool, Denied>;
+}
+
+impl Verdict for () {
+    fn passes(self) -> Result<bool, Denied> {
+        Ok(true)
+    }
+}
+
+impl Verdict for bool {
+    fn passes(self) -> Result<bool, Denied> {
+        Ok(self)
+    }
+}
+
+impl Verdict for Result<(), Denied> {
+    fn passes(self) -> Result<bool, Denied> {
+        self.map(|()| true)
+    }
+}
+
+/// Encoding the message again also drops the fields that this version does not know.
+fn filter<T: Message + Default, V: Verdict>(
+    encoded: &[u8],
+    edit: impl FnOnce(&mut T) -> V,
+) -> Result<Option<Vec<u8>>, Denied> {
+    let mut message = T::decode(encoded).map_err(Denied::unreadable)?;
+    Ok(edit(&mut message).passes()?.then(|| message.encode_to_vec()))
 }

@@ -65,7 +65,7 @@ use control::Control;
 /// The leader's decisions, for the simulator.
 pub use leader::control_loop::{Driver, Outcome};
 pub use manager_channel::{any_manager_channel, manager_channel};
-pub use relay::{CALL_WINDOW, FOR_NODE, MAX_CALLS};
+pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS};
 
 /// The decisions of managers, without clock and I/O, for the simulator.
 pub mod pure {
@@ -98,21 +98,27 @@ pub struct Options {
     pub peers: mpsc::Sender<Connection>,
 }
 
-/// The control service for the node's own socket.
+/// The control service for the node's own API. Each request needs an `Arc<swarm_access::Caller>` in its
+/// extensions.
 #[derive(Clone, Debug)]
-pub struct LocalControl(ControlServer<Control>);
+pub struct LocalControl(Arc<Core>);
 
 impl Service<Request<Body>> for LocalControl {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Service::<Request<Body>>::poll_ready(&mut self.0, context)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        Box::pin(self.0.call(request))
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let Some(caller) = request.extensions_mut().remove() else {
+            let refusal = Status::unauthenticated("the call has no caller");
+            return Box::pin(std::future::ready(Ok(refusal.into_http())));
+        };
+        let server = ControlServer::new(Control::local(self.0.clone(), caller));
+        Box::pin(server.max_decoding_message_size(MAX_REQUEST).call(request))
     }
 }
 
@@ -201,11 +207,10 @@ impl Manager {
         self.failed.clone()
     }
 
-    /// The control service for the node's own socket. The permissions of the socket decide about
-    /// access.
+    /// The control service for the node's own API.
     #[must_use]
     pub fn local_control(&self) -> LocalControl {
-        LocalControl(control_server(&self.core, Access::Local))
+        LocalControl(self.core.clone())
     }
 
     /// The certificate authority, for this manager's own key.

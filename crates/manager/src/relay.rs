@@ -35,7 +35,7 @@ use crate::Core;
 use crate::access::{self, Access, Caller};
 use crate::dispatcher::check_epoch;
 use crate::dispatcher::sessions::MAX_CONNECTIONS;
-use ending::Ending;
+pub use ending::Ending;
 
 /// Metadata key of calls to `Tasks` between managers. Its value is the id of the target node.
 pub const FOR_NODE: &str = "swarm-node";

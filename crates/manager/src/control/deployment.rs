@@ -16,7 +16,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, RolloutState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Change, Deployment, DeploymentId, IdSource, Principal, Refusal, RequestId};
+use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
 use tonic::Status;
 
 use super::{Control, credentials, invalid, network, secret, service, single_calls};
@@ -79,8 +79,11 @@ impl Control {
         plan: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<DeployPlan, Status> + Sync),
     ) -> Result<v1::DeployStackResponse, Status> {
         let id: DeploymentId = request.created();
-        let origin =
-            DeploymentOrigin { id, principal: Principal::LocalAdmin, caller: origin::caller() };
+        let origin = DeploymentOrigin {
+            id,
+            principal: self.principal.principal.clone(),
+            caller: origin::caller(),
+        };
         for _ in 0..MAX_ATTEMPTS {
             if let Some(written) = snapshot.deployment(&id) {
                 let target_revision = written.target_revision;
@@ -88,6 +91,8 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = plan(&snapshot, origin.clone())?;
+            // Also for a dry run, and before any upload.
+            self.authorize(&snapshot, &plan.changes)?.map_err(|it| errors::refused(&it))?;
             if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
                 return Ok(response(&snapshot, id, plan, dry_run));
             }

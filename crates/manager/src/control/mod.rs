@@ -4,6 +4,7 @@
 //! Reads are answered from a snapshot. Names, references and versions are checked when the change
 //! is applied, because all replicas must agree on them.
 
+mod authorize;
 mod backup;
 mod cluster;
 mod config;
@@ -57,11 +58,18 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct Control {
     core: Arc<Core>,
     access: Access,
+    /// The caller whose rights limit the writes. Other managers have those of an admin.
+    principal: Arc<swarm_access::Caller>,
 }
 
 impl Control {
-    pub(crate) const fn new(core: Arc<Core>, access: Access) -> Self {
-        Self { core, access }
+    pub(crate) fn new(core: Arc<Core>, access: Access) -> Self {
+        Self { core, access, principal: Arc::new(swarm_access::Caller::local_admin()) }
+    }
+
+    /// The control API for one caller of the node's API.
+    pub(crate) const fn local(core: Arc<Core>, principal: Arc<swarm_access::Caller>) -> Self {
+        Self { core, access: Access::Local, principal }
     }
 
     fn caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
@@ -123,15 +131,19 @@ impl Control {
     ///
     /// # Errors
     ///
-    /// No manager became leader within 3 s. Nothing was changed.
+    /// The caller may not make the changes, or no manager became leader within 3 s. Nothing was changed.
     async fn propose(
         &self,
         request: RequestId,
         expect: Vec<Expect>,
         changes: Vec<Change>,
     ) -> Result<Result<(), ProposeError>, Status> {
-        let changes = origin::change().into_iter().chain(changes).collect();
-        let group = Arc::new(Group { request, expect, changes });
+        let mut group = match self.authorized(Group { request, expect, changes }).await? {
+            Ok(group) => group,
+            Err(refusal) => return Ok(Err(ProposeError::Refused(refusal))),
+        };
+        group.changes.splice(..0, origin::change());
+        let group = Arc::new(group);
         let deadline = Instant::now() + PROPOSE_DEADLINE;
         loop {
             match self.core.raft.propose(Lane::Control, group.clone(), deadline).await {

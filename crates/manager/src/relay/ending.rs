@@ -13,7 +13,7 @@ use tonic::codegen::{Bytes, http};
 type Over = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// A body that ends when `Over` resolves.
-pub(super) struct Ending {
+pub struct Ending {
     body: Body,
     over: Option<Over>,
     last: fn(Status) -> Result<Frame<Bytes>, Status>,
@@ -21,15 +21,12 @@ pub(super) struct Ending {
 
 impl Ending {
     /// A request body. When it ends early, the call fails.
-    pub(super) fn request(body: Body, over: impl Future<Output = Status> + Send + 'static) -> Body {
+    pub fn request(body: Body, over: impl Future<Output = Status> + Send + 'static) -> Body {
         Body::new(Self { body, over: Some(Box::pin(over)), last: Err })
     }
 
     /// A response body. When it ends early, the reason becomes its status.
-    pub(super) fn response(
-        body: Body,
-        over: impl Future<Output = Status> + Send + 'static,
-    ) -> Body {
+    pub fn response(body: Body, over: impl Future<Output = Status> + Send + 'static) -> Body {
         Body::new(Self { body, over: Some(Box::pin(over)), last: trailers })
     }
 }

@@ -3,7 +3,9 @@
 //! The principal of a connection is fixed. The Docker API and the web page are clients of these
 //! services, each in the name of its own caller.
 
+mod filtered;
 mod first_message;
+mod policy;
 
 use std::convert::Infallible;
 use std::io;
@@ -15,13 +17,13 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use swarm_access::Caller;
+use swarm_access::{Action, Call, Caller, Denied, Filter, authorize};
 use swarm_client::Client;
-use swarm_proto::v1::change_container_request::Change;
-use swarm_proto::v1::{self, exec_request};
+use swarm_manager::ManagerHandle;
 use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -30,28 +32,24 @@ use tower::{Service, ServiceExt};
 
 use super::MAX_REQUEST;
 use crate::daemon::Daemon;
+use crate::view::View;
+use filtered::Filtered;
 use first_message::Opened;
+pub use policy::ContainerPolicy;
 
 /// Maximum number of calls on one connection, including streams.
 const MAX_CALLS: u32 = 256;
 /// Interval of pings on a connection, and the time for their answers.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
-
-/// Whether a node runs containers without a service.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ContainerPolicy {
-    /// Admins get all that `docker run` can ask for.
-    #[default]
-    Full,
-    /// They can be neither created nor started, and no command gets all capabilities.
-    Off,
-}
+/// Longest refusal in the log. It quotes names from the request.
+const MAX_LOGGED_CHARS: usize = 400;
 
 /// The node's gRPC services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     pub(super) services: Routes,
     pub(super) daemon: Arc<Daemon>,
+    pub(super) view: watch::Receiver<Option<View>>,
 }
 
 impl Api {
@@ -100,6 +98,11 @@ pub(super) struct Gate {
 }
 
 impl Gate {
+    fn manager(&self) -> Option<ManagerHandle> {
+        self.api.view.borrow().as_ref()?.manager().cloned()
+    }
+
+    /// The principal with the rights that it has now.
     fn caller(&self) -> Result<Caller, Status> {
         let (name, rights) = match &self.principal {
             Principal::LocalAdmin => return Ok(Caller::local_admin()),
@@ -110,49 +113,61 @@ impl Gate {
     }
 
     async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let caller = self.caller()?;
-        if caller.rights.role < swarm_access::call(request.uri().path()).role {
-            return Err(Status::permission_denied("this call needs the role admin"));
-        }
-        let request = self.apply_policy(request).await?;
-        let call = self.api.services.oneshot(request);
+        let (caller, call) = (Arc::new(self.caller()?), swarm_access::call(request.uri().path()));
+        let request = self.admit(&caller, call, request).await?;
+        let mut request = self.api.daemon.options.containers.admit(request).await?;
+        request.extensions_mut().insert(caller.clone());
+        let answer = self.api.services.clone().oneshot(request);
         let Ok(response) = match caller.principal {
-            Principal::LocalAdmin => call.await,
-            _ => swarm_manager::for_user(caller.to_string().into(), call).await,
+            Principal::LocalAdmin => answer.await,
+            _ => swarm_manager::for_user(caller.to_string().into(), answer).await,
         };
-        Ok(response)
+        Ok(match call.answer.filter(|_| !caller.is_admin()) {
+            None => response,
+            Some(filter) => response.map(|body| {
+                Filtered::body(body, move |message| self.apply(&caller, call, filter, message))
+            }),
+        })
     }
 
-    /// Refuses what `containers = "off"` forbids to everybody.
-    async fn apply_policy(&self, request: Request<Body>) -> Result<Request<Body>, Status> {
-        if self.api.daemon.options.containers == ContainerPolicy::Full {
-            return Ok(request);
-        }
-        let refusal = |what| {
-            Err(Status::permission_denied(format!("{what}: containers = \"off\" in daemon.toml")))
-        };
-        let no_containers = "this node runs no containers without a service";
-        match request.uri().path() {
-            "/swarm.v1.Containers/Create" => refusal(no_containers),
-            "/swarm.v1.Containers/Change" => {
-                let call = Opened::<v1::ChangeContainerRequest>::read(request, MAX_REQUEST).await?;
-                match call.message.change {
-                    Some(Change::Start(_) | Change::Restart(_)) => refusal(no_containers),
-                    _ => Ok(call.close()),
-                }
-            }
-            "/swarm.v1.Tasks/Exec" => {
-                let call = Opened::<v1::ExecRequest>::read(request, MAX_REQUEST).await?;
-                match &call.message.part {
-                    Some(exec_request::Part::Start(start)) if start.privileged => {
-                        refusal("this node runs no privileged commands")
-                    }
-                    _ => Ok(call.close()),
-                }
-            }
-            _ => Ok(request),
-        }
+    /// Returns the request, if the caller may make the call with these objects.
+    async fn admit(
+        &self,
+        caller: &Caller,
+        call: &'static Call,
+        request: Request<Body>,
+    ) -> Result<Request<Body>, Status> {
+        authorize(caller, Action::Call(call)).map_err(|it| refuse(caller, call, &it))?;
+        let Some(filter) = call.request.filter(|_| !caller.is_admin()) else { return Ok(request) };
+        let mut opened = Opened::read(request, MAX_REQUEST).await?;
+        let checked = self.apply(caller, call, filter, &opened.message)?;
+        opened.message = checked.ok_or_else(|| Status::permission_denied("permission denied"))?;
+        Ok(opened.close())
     }
+
+    /// Applies a filter to one message, with the state as it is now.
+    fn apply(
+        &self,
+        caller: &Caller,
+        call: &Call,
+        filter: Filter,
+        message: &[u8],
+    ) -> Result<Option<Vec<u8>>, Status> {
+        let state = self.manager().map(|manager| manager.raft().snapshot());
+        let member =
+            self.api.view.borrow().as_ref().and_then(|it| Some(it.member.as_ref()?.parts.clone()));
+        let local_task = |id| Some(member.as_ref()?.tasks.borrow().get(&id)?.task.template.clone());
+        let context =
+            swarm_access::Context { caller, state: state.as_ref(), local_task: &local_task };
+        filter(&context, message).map_err(|it| refuse(caller, call, &it))
+    }
+}
+
+/// Writes a refusal to the audit log.
+fn refuse(caller: &Caller, call: &Call, denied: &Denied) -> Status {
+    let outcome: String = denied.to_string().escape_debug().take(MAX_LOGGED_CHARS).collect();
+    tracing::info!(target: "swarm::audit", call = call.name, %caller, outcome, "refused");
+    Status::permission_denied(denied.to_string())
 }
 
 impl Service<Request<Body>> for Gate {

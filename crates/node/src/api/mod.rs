@@ -45,7 +45,7 @@ pub(crate) async fn serve(
     let plain = ContainersServer::new(daemon.containers.clone());
     let services =
         containers.add_services(Routes::new(node)).add_service(plain).add_service(control);
-    let api = Api { services, daemon: daemon.clone() };
+    let api = Api { services, daemon: daemon.clone(), view: lifecycle.view.clone() };
     // First, so that a daemon whose own socket answers also answers the clients of Docker's API.
     let docker = docker::open(&daemon.options, docker_port).await?;
     socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;

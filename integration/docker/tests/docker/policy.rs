@@ -7,12 +7,12 @@ use node_test::{Node, Ran};
 use testbed::Format;
 
 #[test]
-fn the_configuration_limits_containers_without_a_service() {
+fn containers_off_refuses_new_containers_and_privileged_commands() {
     let config = tempfile::NamedTempFile::new().unwrap();
     let set = |value: &str| {
         fs::write(config.path(), format!("containers = \"{value}\"\n")).unwrap();
     };
-    set("restricted");
+    set("full");
     let node = Node::start_with(&["--config", config.path().to_str().unwrap()]);
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
@@ -24,32 +24,20 @@ fn the_configuration_limits_containers_without_a_service() {
     let run = |flags: &[&str]| {
         docker.run(&[&["run"], flags, &["busybox:test", "sleep", "100000"]].concat())
     };
-    let refused = |ran: Ran, value: &str| {
-        let text = format!("containers = \"{value}\" in daemon.toml");
-        assert!(ran.code != Some(0) && ran.stderr.contains(&text), "{ran}");
+    let refused = |ran: Ran| {
+        let text = "containers = \"off\" in daemon.toml";
+        assert!(ran.code != Some(0) && ran.stderr.contains(text), "{ran}");
     };
 
-    for flags in [
-        &["--privileged"][..],
-        &["--device", "/dev/null"],
-        &["--pid", "host"],
-        &["--network", "host"],
-        &["-v", "/etc:/x"],
-        &["--cap-add", "SYS_ADMIN"],
-    ] {
-        refused(run(flags), "restricted");
-    }
     let _ = run(&["-d", "--name", "kept", "--restart", "always", "-v", "data:/x"]).ok();
-    assert_eq!(docker.run(&["exec", "kept", "echo", "inside"]).ok(), "inside");
-    refused(docker.run(&["exec", "--privileged", "kept", "true"]), "restricted");
+    let _ = docker.run(&["exec", "--privileged", "kept", "true"]).ok();
 
     restart("off");
-    refused(run(&["-d"]), "off");
-    refused(docker.run(&["restart", "-t", "0", "kept"]), "off");
+    refused(run(&["-d"]));
+    refused(docker.run(&["restart", "-t", "0", "kept"]));
     // Containers that run already are left alone.
     assert_eq!(docker.run(&["ps", "--format", "{{.Names}} {{.State}}"]).ok(), "kept running");
+    assert_eq!(docker.run(&["exec", "kept", "echo", "inside"]).ok(), "inside");
+    refused(docker.run(&["exec", "--privileged", "kept", "true"]));
     let _ = docker.run(&["rm", "-f", "kept"]).ok();
-
-    restart("full");
-    let _ = run(&["-d", "--privileged", "--network", "host"]).ok();
 }

@@ -15,62 +15,71 @@ use tonic::codegen::http::{Request, request};
 
 /// A flag for compression, and the length of the message.
 const HEAD: usize = 5;
-/// How long the message may take to come.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// How long the message may take to come. A deploy can have 16 MiB, and come from a laptop.
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A request whose first message was read.
-pub(super) struct Opened<T> {
-    pub(super) message: T,
+pub(super) struct Opened {
+    /// The encoded message.
+    pub(super) message: Vec<u8>,
     parts: request::Parts,
     /// Bytes that were read past the end of the first message.
     after: Vec<u8>,
     body: Body,
 }
 
-impl<T: Message + Default> Opened<T> {
-    pub(super) async fn read(request: Request<Body>, most: usize) -> Result<Self, Status> {
+impl Opened {
+    pub(super) async fn read(request: Request<Body>, max_bytes: usize) -> Result<Self, Status> {
         let (parts, mut body) = request.into_parts();
-        let mut read = Vec::new();
         let late = |_| Status::deadline_exceeded("the request has no message");
-        let length = timeout(DEADLINE, fill(&mut body, &mut read, most)).await.map_err(late)??;
-        let after = read.split_off(HEAD + length);
-        let message = T::decode(&read[HEAD..]);
-        let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let (message, after) =
+            timeout(DEADLINE, first(&mut body, max_bytes)).await.map_err(late)??;
         Ok(Self { message, parts, after, body })
+    }
+
+    pub(super) fn decode<T: Message + Default>(&self) -> Result<T, Status> {
+        T::decode(&self.message[..]).map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
     /// The request with the message as it is now.
     pub(super) fn close(self) -> Request<Body> {
-        let message = self.message.encode_to_vec();
-        let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
-        let first = [&[0], &length[..], &message, &self.after].concat();
+        let first = [framed(&self.message), self.after].concat();
         let body = Closed { first: Some(first.into()), rest: self.body };
         Request::from_parts(self.parts, Body::new(body))
     }
 }
 
-/// Reads until `read` has a whole message, and returns its length.
-async fn fill(body: &mut Body, read: &mut Vec<u8>, most: usize) -> Result<usize, Status> {
+/// A message as gRPC sends it.
+pub(super) fn framed(message: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    [&[0], &length[..], message].concat()
+}
+
+/// A message, and the bytes after it.
+type Split<'a> = (&'a [u8], &'a [u8]);
+
+/// Splits the first message off; `None` while it is incomplete.
+pub(super) fn split_message(bytes: &[u8], max_bytes: usize) -> Result<Option<Split<'_>>, Status> {
+    let Some((&[compressed, length @ ..], rest)) = bytes.split_first_chunk::<HEAD>() else {
+        return Ok(None);
+    };
+    let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
+    if compressed != 0 || length > max_bytes {
+        let text = format!("a message of at most {max_bytes} bytes, not compressed, is expected");
+        return Err(Status::out_of_range(text));
+    }
+    Ok(rest.split_at_checked(length))
+}
+
+/// Reads the first message. Also returns the bytes that came after it.
+async fn first(body: &mut Body, max_bytes: usize) -> Result<(Vec<u8>, Vec<u8>), Status> {
+    let mut read = Vec::new();
     loop {
-        if let Some((head, message)) = read.split_first_chunk::<HEAD>() {
-            let [compressed, length @ ..] = *head;
-            let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
-            if compressed != 0 || length > most {
-                let text =
-                    format!("a request of at most {most} bytes, not compressed, is expected");
-                return Err(Status::out_of_range(text));
-            }
-            if message.len() >= length {
-                return Ok(length);
-            }
+        if let Some((message, rest)) = split_message(&read, max_bytes)? {
+            return Ok((message.to_vec(), rest.to_vec()));
         }
         match poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
-            Some(Ok(frame)) => {
-                if let Ok(data) = frame.into_data() {
-                    read.extend_from_slice(&data);
-                }
-            }
-            Some(Err(broken)) => return Err(broken),
+            Some(frame) => read.extend_from_slice(&frame?.into_data().unwrap_or_default()),
             None => return Err(Status::invalid_argument("the request has no message")),
         }
     }
@@ -99,15 +108,7 @@ impl http_body::Body for Closed {
 
 #[cfg(test)]
 mod tests {
-    use swarm_proto::v1::AttachRequest;
-    use swarm_proto::v1::attach_request::Part;
-
     use super::*;
-
-    fn frame(data: &[u8]) -> Vec<u8> {
-        let message = AttachRequest { part: Some(Part::Input(data.to_vec())) }.encode_to_vec();
-        [&[0, 0, 0, 0, u8::try_from(message.len()).unwrap()], &message[..]].concat()
-    }
 
     fn request(bytes: Vec<u8>) -> Request<Body> {
         Request::new(Body::new(Closed { first: Some(bytes.into()), rest: Body::empty() }))
@@ -115,22 +116,21 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_of_a_request_is_lost() {
-        let both = [frame(b"first"), frame(b"second")].concat();
+        let both = [framed(b"first"), framed(b"second")].concat();
 
-        let opened = Opened::<AttachRequest>::read(request(both), 100).await.unwrap();
-        assert_eq!(opened.message.part, Some(Part::Input(b"first".to_vec())));
-        let mut again = Opened::<AttachRequest>::read(opened.close(), 100).await.unwrap();
-        again.message.part = None;
-        let changed = Opened::<AttachRequest>::read(again.close(), 100).await.unwrap();
+        let mut opened = Opened::read(request(both), 100).await.unwrap();
+        assert_eq!(opened.message, b"first");
+        opened.message = b"edited".to_vec();
+        let again = Opened::read(opened.close(), 100).await.unwrap();
 
-        assert_eq!((changed.message.part, changed.after), (None, frame(b"second")));
+        assert_eq!((again.message, again.after), (b"edited".to_vec(), framed(b"second")));
     }
 
     #[tokio::test]
     async fn a_request_without_a_readable_message_is_refused() {
-        let compressed = [&[1], &frame(b"x")[1..]].concat();
-        for bytes in [Vec::new(), vec![0, 0], frame(&[0; 100]), compressed] {
-            assert!(Opened::<AttachRequest>::read(request(bytes), 50).await.is_err());
+        let compressed = [&[1], &framed(b"x")[1..]].concat();
+        for bytes in [Vec::new(), vec![0, 0], framed(&[0; 100]), compressed] {
+            assert!(Opened::read(request(bytes), 50).await.is_err());
         }
     }
 }

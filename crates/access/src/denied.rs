@@ -1,0 +1,67 @@
+//! Refusals. Each one names the role, the missing right, and the command that grants it.
+
+use std::fmt::Display;
+
+use swarm_types::defaults::API_LABEL;
+use swarm_types::{Principal, Role, Stacks};
+
+use crate::Caller;
+
+/// Why a caller may not do something, for people.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("permission denied: {0}")]
+pub struct Denied(String);
+
+impl Denied {
+    /// The refusal of a request whose objects are unknown, so that it cannot be checked.
+    pub(crate) fn unreadable(cause: impl Display) -> Self {
+        Self(format!("the request cannot be checked: {cause}"))
+    }
+}
+
+/// What would allow a refused action.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Grant<'a> {
+    Role(Role),
+    Stack(&'a str),
+    AllStacks,
+    Network(&'a str),
+    Port(u16),
+    /// The caller can change its request; the text says how.
+    Advice(&'a str),
+}
+
+/// The action is for admins.
+pub(crate) const ADMIN: Grant<'static> = Grant::Role(Role::Admin);
+
+impl Caller {
+    /// The refusal of `action`, a phrase that follows "may not".
+    pub(crate) fn deny(&self, action: impl Display, grant: Grant<'_>) -> Denied {
+        let stacks = match &self.rights.stacks {
+            Stacks::All => "all stacks".to_owned(),
+            Stacks::Only(names) if names.is_empty() => "no stack".to_owned(),
+            Stacks::Only(names) => Vec::from_iter(names.iter().map(String::as_str)).join(", "),
+        };
+        let (role, remedy) = (self.rights.role.as_str(), self.remedy(grant));
+        Denied(format!("{self} ({role} of {stacks}) may not {action}; {remedy}"))
+    }
+
+    fn remedy(&self, grant: Grant<'_>) -> String {
+        let option = match grant {
+            Grant::Advice(advice) => return advice.to_owned(),
+            Grant::Role(role) => format!("--role {}", role.as_str()),
+            Grant::Stack(stack) => format!("--stack-add {stack}"),
+            Grant::AllStacks => "--all-stacks".to_owned(),
+            Grant::Network(network) => format!("--network-add {network}"),
+            Grant::Port(port) => format!("--port-add {port}"),
+        };
+        match self.principal {
+            Principal::User(_) => {
+                format!("an admin grants that with `swarm user update {} {option}`", self.name)
+            }
+            Principal::Container(_) | Principal::LocalAdmin => {
+                format!("its label {API_LABEL} sets its role, and without the label it is an admin")
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Which objects a deployer may use and change.
+//!
+//! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
+//! if a service with host powers uses it, because new content would run with these powers. A volume is
+//! also reserved if a service of another stack mounts it. Specs that a rollback can restore count too.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::mount::MountKind;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Object, ObjectId, Role};
+
+use crate::denied::{ADMIN, Grant};
+use crate::{Caller, Denied, service_host_powers};
+
+/// Begins a placeholder in the name of a volume.
+const PLACEHOLDER: &str = "{{";
+
+/// Whether the caller is a deployer of the stack. Objects without a stack are no deployer's.
+pub(crate) fn deploys(caller: &Caller, stack: &str) -> bool {
+    caller.rights.role >= Role::Deployer
+        && !stack.is_empty()
+        && caller.rights.stacks.contains(stack)
+}
+
+/// Refuses `object` unless the caller is a deployer of its stack.
+pub(crate) fn check_stack(caller: &Caller, object: &str, stack: &str) -> Result<(), Denied> {
+    match stack {
+        _ if deploys(caller, stack) => Ok(()),
+        "" => Err(caller.deny(format!("change or use {object} outside of its stacks"), ADMIN)),
+        _ => {
+            Err(caller
+                .deny(format!("change or use {object} of stack {stack}"), Grant::Stack(stack)))
+        }
+    }
+}
+
+/// Whether the name begins with `STACK_`.
+pub(crate) fn has_prefix(name: &str, stack: &str) -> bool {
+    name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
+}
+
+/// The sources of the named volumes of a task.
+pub(crate) fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
+    let mounts = task.container().into_iter().flat_map(|it| &it.mounts);
+    let volumes = mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty());
+    volumes.map(|it| it.source.as_str())
+}
+
+/// A source that stands for the anonymous volumes of a service, whose names are `SERVICE.SLOT.PATH`.
+fn anonymous_volumes(spec: &ServiceSpec) -> String {
+    format!("{}.{PLACEHOLDER}", spec.annotations.name)
+}
+
+/// Whether two sources can name the same volume. A placeholder can stand for any text.
+fn overlap(left: &str, right: &str) -> bool {
+    match (left.split_once(PLACEHOLDER), right.split_once(PLACEHOLDER)) {
+        (None, None) => left == right,
+        (Some((prefix, _)), None) => right.starts_with(prefix.trim_end()),
+        (None, Some(_)) => overlap(right, left),
+        (Some((first, _)), Some((second, _))) => overlap(left, second) || overlap(right, first),
+    }
+}
+
+/// The objects of one deployer in one state.
+pub(crate) struct Ownership<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) state: &'a Snapshot,
+    /// Present and restorable specs with host powers.
+    powerful: Vec<&'a ServiceSpec>,
+    /// Those of other stacks, without host powers.
+    foreign: Vec<&'a ServiceSpec>,
+}
+
+impl<'a> Ownership<'a> {
+    pub(crate) fn new(caller: &'a Caller, state: &'a Snapshot) -> Self {
+        let present = state.services().map(|it| &it.spec);
+        let previous = state.services().filter_map(|it| Some(&it.previous.as_ref()?.spec));
+        let retained = state.deployments().flat_map(|it| it.retained_specs());
+        let specs = present.chain(previous).chain(retained);
+        let (powerful, mut foreign): (Vec<_>, Vec<_>) =
+            specs.partition(|spec| !service_host_powers(spec).is_empty());
+        foreign.retain(|spec| !deploys(caller, spec.annotations.stack()));
+        Self { caller, state, powerful, foreign }
+    }
+
+    /// Checks the name of a new object of `stack`.
+    pub(crate) fn check_name(&self, kind: &str, name: &str, stack: &str) -> Result<(), Denied> {
+        if !has_prefix(name, stack) {
+            let advice = format!("use a name that begins with {stack}_");
+            return Err(self.caller.deny(format!("create {kind} {name}"), Grant::Advice(&advice)));
+        }
+        // The names of stack `shop_admin` begin with `shop_` too.
+        let stacks = self.powerful.iter().chain(&self.foreign).map(|it| it.annotations.stack());
+        let longer = stacks.filter(|other| other.len() > stack.len() && has_prefix(name, other));
+        for other in BTreeSet::from_iter(longer) {
+            check_stack(self.caller, &format!("the name {name}"), other)?;
+        }
+        Ok(())
+    }
+
+    /// Checks a secret or config that a spec names, or that a write changes.
+    pub(crate) fn check_payload(&self, payload: &Object) -> Result<(), Denied> {
+        let (id, annotations) = (payload.id(), payload.annotations());
+        let object = format!("{} {}", id.kind(), annotations.name);
+        check_stack(self.caller, &object, payload.stack())?;
+        if let Some(user) = self.powerful.iter().find(|it| names_payload(&it.task, id, annotations))
+        {
+            return Err(self.reserved(&object, user, "has host access"));
+        }
+        let backup = self.state.cluster().and_then(|it| it.spec.backup.as_ref());
+        if matches!(id, ObjectId::Secret(_))
+            && backup.is_some_and(|it| annotations.had_name(&it.secret))
+        {
+            return Err(self
+                .caller
+                .deny(format!("change or use {object}, which opens the backups"), ADMIN));
+        }
+        Ok(())
+    }
+
+    /// Checks the source of a mount in a service of `stack`. `is_new`: the service did not have it before.
+    pub(crate) fn check_mount(
+        &self,
+        source: &str,
+        stack: &str,
+        is_new: bool,
+    ) -> Result<(), Denied> {
+        self.check_unreserved(source)?;
+        for volume in self.state.volumes().filter(|it| overlap(source, it.name())) {
+            check_stack(self.caller, &format!("volume {}", volume.name()), &volume.stack)?;
+        }
+        if is_new && self.state.volume_by_name(source).is_none() {
+            self.check_name("volume", source, stack)?;
+        }
+        for node in self.state.nodes() {
+            let mut copies = node.volumes.iter().filter(|it| overlap(source, &it.name));
+            let is_unknown = |name| is_new && self.state.volume_by_name(name).is_none();
+            if let Some(copy) = copies.find(|it| it.is_external || is_unknown(&it.name)) {
+                let (name, host) = (&copy.name, &node.description.hostname);
+                let why = if copy.is_external { "has options" } else { "belongs to no stack" };
+                return Err(self
+                    .caller
+                    .deny(format!("use volume {name}, which {why} on {host}"), ADMIN));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a volume whose data the caller reads, replaces or removes. Managers must track it.
+    pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
+        let stack = self.state.volume_by_name(name).map_or("", |it| &it.stack);
+        check_stack(self.caller, &format!("volume {name}"), stack)?;
+        self.check_mount(name, stack, false)
+    }
+
+    fn check_unreserved(&self, source: &str) -> Result<(), Denied> {
+        let mounts = |spec: &&&ServiceSpec| {
+            let mut named = volume_sources(&spec.task);
+            overlap(&anonymous_volumes(spec), source) || named.any(|it| overlap(it, source))
+        };
+        for (specs, why) in
+            [(&self.powerful, "has host access"), (&self.foreign, "is outside of these stacks")]
+        {
+            if let Some(user) = specs.iter().find(mounts) {
+                return Err(self.reserved(&format!("volume {source}"), user, why));
+            }
+        }
+        Ok(())
+    }
+
+    fn reserved(&self, object: &str, user: &ServiceSpec, why: &str) -> Denied {
+        let service = &user.annotations.name;
+        let action = format!(
+            "change or use {object}: service {service}, or a version that a rollback can restore, \
+             uses it and {why}"
+        );
+        self.caller.deny(action, ADMIN)
+    }
+}
+
+/// Whether the task gets this secret or config, now or after a rotation.
+fn names_payload(task: &TaskSpec, id: ObjectId, annotations: &Annotations) -> bool {
+    let has_name = task.container().is_some_and(|container| match id {
+        ObjectId::Secret(_) => container.secrets.iter().any(|it| annotations.had_name(&it.name)),
+        _ => container.configs.iter().any(|it| annotations.had_name(&it.name)),
+    });
+    has_name || task.payloads().any(|it| it == id)
+}

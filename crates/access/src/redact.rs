@@ -1,0 +1,136 @@
+//! Objects as a viewer gets them. Specs are taken apart field by field, so a new field
+//! does not compile without a decision here.
+
+use std::collections::BTreeMap;
+
+use swarm_proto::v1;
+use swarm_types::object::task::UNHEALTHY;
+
+/// Removes the values of a task's environment, its registry login, and the values of drivers' options,
+/// which hold the passwords of servers. Names stay.
+pub(crate) fn task_spec(spec: &mut v1::TaskSpec) {
+    let v1::TaskSpec {
+        runtime,
+        log_driver,
+        resources: _,
+        restart: _,
+        placement: _,
+        networks: _,
+        force_update: _,
+        references: _,
+    } = spec;
+    log_driver.iter_mut().for_each(|it| option_values(&mut it.options));
+    match runtime.as_mut().and_then(|it| it.runtime.as_mut()) {
+        Some(v1::task_runtime::Runtime::Container(it)) => container(it),
+        Some(v1::task_runtime::Runtime::Generic(it)) => it.payload.clear(),
+        Some(v1::task_runtime::Runtime::Attachment(_)) | None => {}
+    }
+}
+
+fn container(spec: &mut v1::ContainerSpec) {
+    #[rustfmt::skip]
+    let v1::ContainerSpec {
+        env, mounts, pull,
+        image: _, labels: _, command: _, args: _, hostname: _, dir: _, user: _, groups: _,
+        privileges: _, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _,
+        stop_grace_period_ns: _, healthcheck: _, hosts: _, dns: _, secrets: _, configs: _,
+        isolation: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _, oom_score_adj: _,
+        shutdown_delay_ns: _, privileged: _, devices: _, ipc: _, pid: _, userns_mode: _,
+        shm_size_bytes: _, read_only_api: _, attached: _, stop_after_disconnect_ns: _,
+    } = spec;
+    env.iter_mut().for_each(env_value);
+    let drivers = mounts.iter_mut().filter_map(|it| it.volume.as_mut()?.driver.as_mut());
+    drivers.for_each(|it| option_values(&mut it.options));
+    pull.iter_mut().for_each(|it| it.registry_auth = Some(v1::Sensitive::default()));
+}
+
+/// Leaves `KEY=` of `KEY=VALUE`: clients expect the sign.
+fn env_value(pair: &mut String) {
+    if let Some(sign) = pair.find('=') {
+        pair.truncate(sign + 1);
+    }
+}
+
+pub(crate) fn option_values(options: &mut BTreeMap<String, String>) {
+    options.values_mut().for_each(String::clear);
+}
+
+pub(crate) fn service(service: &mut v1::Service) {
+    let v1::Service { spec, previous, update_status, id: _, meta: _, endpoint: _, job: _ } =
+        service;
+    let previous = previous.as_mut().and_then(|it| it.spec.as_mut());
+    spec.iter_mut().chain(previous).filter_map(|it| it.task.as_mut()).for_each(task_spec);
+    update_status.iter_mut().for_each(|it| health_output(&mut it.message));
+}
+
+/// For a task that has its own template, and for one that shares it.
+pub(crate) fn task(task: &mut v1::Task) {
+    if let Some(v1::task::Template::Own(template)) = &mut task.template {
+        template.spec.iter_mut().for_each(task_spec);
+    }
+    task.status.iter_mut().for_each(|it| health_output(&mut it.err));
+}
+
+/// Cuts the output of a health check from a text that may quote a task's error.
+pub(crate) fn health_output(text: &mut String) {
+    if let Some(start) = text.find(UNHEALTHY) {
+        text.truncate(start + UNHEALTHY.len());
+    }
+}
+
+pub(crate) fn health(health: &mut v1::ContainerHealth) {
+    health.log.iter_mut().for_each(|probe| probe.output.clear());
+}
+
+pub(crate) fn deployment(view: &mut v1::DeploymentView) {
+    view.failures.iter_mut().for_each(|it| health_output(&mut it.message));
+    view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
+}
+
+pub(crate) fn plain_container(container: &mut v1::LocalContainer) {
+    container.task.iter_mut().for_each(task);
+    container.health.iter_mut().for_each(health);
+    if let Some(request) = &mut container.request {
+        request.spec.iter_mut().for_each(task_spec);
+        request.docker.clear();
+    }
+}
+
+/// The configuration document of an image, without the values of its environment and without its build
+/// steps, which repeat them.
+pub(crate) fn image_document(document: &mut Vec<u8>) {
+    use serde_json::{Map, Value};
+    const FIELDS: [&str; 7] =
+        ["architecture", "os", "variant", "created", "author", "config", "rootfs"];
+    let mut fields: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
+    fields.retain(|key, _| FIELDS.contains(&key.as_str()));
+    let env = fields.get_mut("config").and_then(|it| it.get_mut("Env")?.as_array_mut());
+    for pair in env.into_iter().flatten() {
+        if let Value::String(pair) = pair {
+            env_value(pair);
+        }
+    }
+    *document = Value::Object(fields).to_string().into_bytes();
+}
+
+/// The settings of the cluster, without the addresses and options of its servers.
+pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
+    cluster.backup = None;
+    let Some(spec) = &mut cluster.spec else { return };
+    let v1::ClusterSpec {
+        ca,
+        default_log_driver,
+        backup,
+        annotations: _,
+        task_history_limit: _,
+        raft: _,
+        heartbeat_period_ns: _,
+        autolock: _,
+        node_stop_grace_ns: _,
+        network_key_period_ns: _,
+        rebalance: _,
+    } = spec;
+    *backup = None;
+    default_log_driver.iter_mut().for_each(|it| option_values(&mut it.options));
+    ca.iter_mut().for_each(|it| it.external_cas.clear());
+}

@@ -1,0 +1,82 @@
+//! Finds the [`Action`]s in the first message of a call. Writes of the state need little here, because
+//! the manager checks their effect.
+
+use swarm_proto::{field, v1};
+use swarm_types::Stacks;
+use swarm_types::spec::NAMESPACE_LABEL;
+
+use crate::denied::ADMIN;
+use crate::ownership::has_prefix;
+use crate::{Action, Context, Denied};
+
+type Checked = Result<(), Denied>;
+
+pub(crate) fn read_tasks(cx: &Context<'_>, ids: &[Vec<u8>]) -> Checked {
+    ids.iter().try_for_each(|id| read_task(cx, id))
+}
+
+pub(crate) fn read_task(cx: &Context<'_>, id: &[u8]) -> Checked {
+    cx.authorize(Action::Read(&cx.stack_of_task(id)))
+}
+
+pub(crate) fn enter(cx: &Context<'_>, id: &[u8]) -> Checked {
+    match cx.template(id) {
+        Some(task) => cx.authorize(Action::Enter(&task, cx.state()?)),
+        None => Err(cx.caller.deny("enter a container that is no task of its stacks", ADMIN)),
+    }
+}
+
+pub(crate) fn exec(cx: &Context<'_>, request: &v1::ExecRequest) -> Checked {
+    match &request.part {
+        Some(v1::exec_request::Part::Start(start)) if start.privileged => {
+            Err(cx.caller.deny("run a privileged command", ADMIN))
+        }
+        Some(v1::exec_request::Part::Start(start)) => enter(cx, &start.task),
+        _ => Err(no_header()),
+    }
+}
+
+pub(crate) fn write_files(cx: &Context<'_>, request: &v1::WriteFilesRequest) -> Checked {
+    match &request.part {
+        Some(v1::write_files_request::Part::Header(header)) => enter(cx, &header.container),
+        _ => Err(no_header()),
+    }
+}
+
+pub(crate) fn use_volume(cx: &Context<'_>, name: &str) -> Checked {
+    cx.authorize(Action::UseVolume(name, cx.state()?))
+}
+
+pub(crate) fn import_volume(cx: &Context<'_>, request: &v1::ImportVolumeRequest) -> Checked {
+    match &request.part {
+        Some(v1::import_volume_request::Part::Header(header)) => use_volume(cx, &header.name),
+        _ => Err(no_header()),
+    }
+}
+
+fn no_header() -> Denied {
+    Denied::unreadable("its first message names no object")
+}
+
+/// The answer to a change would tell whether a guess of the data is right, so the owner is checked first.
+pub(crate) fn change_secret(cx: &Context<'_>, id: &[u8]) -> Checked {
+    let id = field::id(id, "id").map_err(Denied::unreadable)?;
+    let secret = cx.state()?.secret(&id);
+    secret.map_or(Ok(()), |it| cx.authorize(Action::Change(it.spec.annotations.stack())))
+}
+
+/// As [`change_secret`].
+pub(crate) fn change_config(cx: &Context<'_>, id: &[u8]) -> Checked {
+    let id = field::id(id, "id").map_err(Denied::unreadable)?;
+    let config = cx.state()?.config(&id);
+    config.map_or(Ok(()), |it| cx.authorize(Action::Change(it.spec.annotations.stack())))
+}
+
+/// Gives a new object without a stack the caller's stack with which its name begins.
+pub(crate) fn infer_stack(cx: &Context<'_>, object: Option<&mut v1::Annotations>) {
+    let (Some(object), Stacks::Only(stacks)) = (object, &cx.caller.rights.stacks) else { return };
+    // The last match is the longest.
+    if let Some(stack) = stacks.iter().rfind(|stack| has_prefix(&object.name, stack)) {
+        object.labels.entry(NAMESPACE_LABEL.to_owned()).or_insert_with(|| stack.clone());
+    }
+}

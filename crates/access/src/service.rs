@@ -1,0 +1,173 @@
+//! Which services a deployer may write, remove and enter.
+
+use swarm_state::Snapshot;
+use swarm_types::defaults::SHARED_NAMES_LABEL;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
+use swarm_types::{Object, ObjectId, Principal, Template};
+
+use crate::denied::{ADMIN, Grant};
+use crate::ownership::{Ownership, check_stack, deploys, volume_sources};
+use crate::{Denied, registry, service_host_powers};
+
+/// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
+/// other objects of the same write.
+pub(crate) fn check_write(
+    own: &Ownership<'_>,
+    after: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denied> {
+    let (name, stack) = (&new.annotations.name, new.annotations.stack());
+    let object = format!("service {name}");
+    check_stack(own.caller, &object, old.unwrap_or(new).annotations.stack())?;
+    match old {
+        Some(old) if is_scaled_or_restarted(old, new) => return Ok(()),
+        Some(old) if old.annotations.stack() != stack => {
+            return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
+        }
+        Some(old) => check_unreserved(own, old, "change more than the replicas of")?,
+        None => own.check_name("service", name, stack)?,
+    }
+    if let Some(power) = service_host_powers(new).first() {
+        let action = format!("give {object} host access ({})", power.setting);
+        return Err(own.caller.deny(action, ADMIN));
+    }
+    check_data(own, after, old, new)?;
+    // Nobody can grant anything to a container, so it keeps what an admin has written.
+    let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
+    check_networks(own, after, granted, new)?;
+    check_ports(own, granted, new)?;
+    // Tasks of other stacks would resolve its names.
+    let shares = |spec: &ServiceSpec| spec.annotations.labels.contains_key(SHARED_NAMES_LABEL);
+    if shares(new) && old.is_none_or(|old| !shares(old) || old.task.networks != new.task.networks) {
+        return Err(own
+            .caller
+            .deny(format!("share the names of {object} ({SHARED_NAMES_LABEL})"), ADMIN));
+    }
+    match old.is_some_and(|old| repository(old) == repository(new)) {
+        true => Ok(()),
+        false => registry::check(own.caller, new.image()),
+    }
+}
+
+/// Checks the removal of a service.
+pub(crate) fn check_removal(own: &Ownership<'_>, spec: &ServiceSpec) -> Result<(), Denied> {
+    let object = format!("service {}", spec.annotations.name);
+    check_stack(own.caller, &object, spec.annotations.stack())?;
+    check_unreserved(own, spec, "remove")
+}
+
+/// A caller inside a task has all that the task has. So it must be allowed to write the task's spec.
+pub(crate) fn check_enter(own: &Ownership<'_>, task: &Template) -> Result<(), Denied> {
+    let spec = ServiceSpec {
+        annotations: task.service_annotations.clone(),
+        task: task.spec.clone(),
+        endpoint: task.endpoint.clone(),
+        ..ServiceSpec::default()
+    };
+    let stack = if task.service.is_some() { spec.annotations.stack() } else { "" };
+    check_stack(own.caller, &format!("the tasks of {}", spec.annotations.name), stack)?;
+    check_unreserved(own, &spec, "enter")?;
+    // An older task has the anonymous volumes of the present spec.
+    if let Some(service) = task.service.and_then(|id| own.state.service(&id)) {
+        check_unreserved(own, &service.spec, "enter")?;
+    }
+    let granted = Some(&spec).filter(|_| matches!(own.caller.principal, Principal::Container(_)));
+    check_networks(own, own.state, granted, &spec)
+}
+
+/// Refuses a service with host powers, or with data that is not the caller's.
+fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Result<(), Denied> {
+    if let Some(power) = service_host_powers(spec).first() {
+        let (name, setting) = (&spec.annotations.name, &power.setting);
+        let action = format!("{verb} service {name}, which has host access ({setting})");
+        return Err(own.caller.deny(action, ADMIN));
+    }
+    check_data(own, own.state, Some(spec), spec)
+}
+
+/// Checks the volumes, secrets and configs of a spec. `state` has the latter two.
+fn check_data(
+    own: &Ownership<'_>,
+    state: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denied> {
+    for source in volume_sources(&new.task) {
+        let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
+        own.check_mount(source, new.annotations.stack(), is_new)?;
+    }
+    for volume in own.state.volumes_with_prefix(&format!("{}.", new.annotations.name)) {
+        own.check_volume_data(volume.name())?;
+    }
+    let by_id = new.task.payloads().filter_map(|id| match id {
+        ObjectId::Secret(id) => state.secret(&id).cloned().map(Object::Secret),
+        ObjectId::Config(id) => state.config(&id).cloned().map(Object::Config),
+        _ => None,
+    });
+    // A rotation gives the service the object that has the name.
+    let container = new.task.container().into_iter();
+    let secrets = container.clone().flat_map(|it| &it.secrets);
+    let secrets =
+        secrets.filter_map(|it| state.secret_by_name(&it.name).cloned().map(Object::Secret));
+    let configs = container.flat_map(|it| &it.configs);
+    let configs =
+        configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
+    by_id.chain(secrets).chain(configs).try_for_each(|payload| own.check_payload(&payload))
+}
+
+/// The networks of `granted` count as granted.
+fn check_networks(
+    own: &Ownership<'_>,
+    state: &Snapshot,
+    granted: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), Denied> {
+    let known = granted.map_or(&[][..], |it| &it.task.networks);
+    for joined in spec.task.networks.iter().filter(|it| !known.contains(it)) {
+        let NetworkTarget::Network(id) = joined.target else { continue };
+        let Some(network) = state.network(&id).map(|it| &it.spec.annotations) else { continue };
+        let name = &network.name;
+        if !deploys(own.caller, network.stack()) && !own.caller.rights.networks.contains(name) {
+            return Err(own.caller.deny(format!("use network {name}"), Grant::Network(name)));
+        }
+    }
+    Ok(())
+}
+
+/// The ports of `granted` count as granted.
+fn check_ports(
+    own: &Ownership<'_>,
+    granted: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), Denied> {
+    let known = granted.map_or(&[][..], |it| &it.endpoint.ports);
+    let mut ports = spec.endpoint.ports.iter().filter(|it| !known.contains(it));
+    match ports.find(|it| !own.caller.rights.ports.contains(&it.published)).map(|it| it.published) {
+        None => Ok(()),
+        Some(0) => {
+            let advice = Grant::Advice("publish a port that an admin has granted, such as 8080:80");
+            Err(own.caller.deny("publish a port that Swarm chooses", advice))
+        }
+        Some(port) => Err(own.caller.deny(format!("publish port {port}"), Grant::Port(port))),
+    }
+}
+
+/// Whether the specs differ only in the number of replicas, a forced restart, and the registry login.
+fn is_scaled_or_restarted(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut new = new.clone();
+    new.keep_scale(old);
+    new.task.force_update = old.task.force_update;
+    if let (TaskRuntime::Container(new), Some(old)) = (&mut new.task.runtime, old.task.container())
+    {
+        new.pull.clone_from(&old.pull);
+    }
+    new == *old
+}
+
+/// The registry and repository of the image, without tag and digest.
+fn repository(spec: &ServiceSpec) -> Option<(String, String)> {
+    let image: swarm_types::image::ImageRef = spec.image().parse().ok()?;
+    Some((image.domain().to_owned(), image.path().to_owned()))
+}

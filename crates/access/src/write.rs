@@ -1,0 +1,129 @@
+//! Checks a write of a deployer by its effect: each object as it was before, and as it is after.
+//!
+//! The calls and changes that lead there do not matter. So a rollback, a rotation and a deploy have the
+//! same rules as an update.
+
+use std::collections::BTreeMap;
+
+use swarm_state::{Event, Snapshot};
+use swarm_types::object::deployment::DeployAction;
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::{Deployment, Object, Volume};
+
+use crate::denied::{ADMIN, Grant};
+use crate::ownership::{Ownership, check_stack, deploys};
+use crate::{Denied, service};
+
+pub(crate) fn check(own: &Ownership<'_>, after: &Snapshot, events: &[Event]) -> Result<(), Denied> {
+    // One write may change an object several times. Only the result is ever visible.
+    let mut changed = BTreeMap::new();
+    for event in events {
+        changed.entry(event.object()).or_insert((event.before(), None)).1 = event.after();
+    }
+    changed.into_values().try_for_each(|(old, new)| check_object(own, after, old, new))
+}
+
+fn check_object(
+    own: &Ownership<'_>,
+    after: &Snapshot,
+    old: Option<&Object>,
+    new: Option<&Object>,
+) -> Result<(), Denied> {
+    let Some(first) = old.or(new) else { return Ok(()) };
+    let object = format!("{} {}", first.id().kind(), first.name());
+    if old.is_none() && first.stack().is_empty() && !matches!(first, Object::Volume(_)) {
+        let advice =
+            "begin its name with STACK_, or add the label com.docker.stack.namespace=STACK";
+        return Err(own
+            .caller
+            .deny(format!("create {object} without a stack"), Grant::Advice(advice)));
+    }
+    check_stack(own.caller, &object, first.stack())?;
+    if new.is_some_and(|new| new.stack() != first.stack()) {
+        return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
+    }
+    match (old, new) {
+        (None, Some(Object::Service(new))) => service::check_write(own, after, None, &new.spec),
+        (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            service::check_write(own, after, Some(&old.spec), &new.spec)
+        }
+        (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),
+        // A restart of the task, or of the writers of a volume.
+        (Some(Object::Task(_)), Some(Object::Task(_))) => Ok(()),
+        (None, Some(Object::Network(new))) if new.spec.ingress => {
+            Err(own.caller.deny("create the ingress network", ADMIN))
+        }
+        (None, Some(Object::Network(_))) => own.check_name("network", &first.name(), first.stack()),
+        (Some(Object::Network(old)), None) if !old.spec.ingress => Ok(()),
+        _ if matches!(first, Object::Secret(_) | Object::Config(_)) => check_payload(own, old, new),
+        // Managers begin to track a volume that a checked spec names.
+        (None, Some(Object::Volume(new))) if new.operation().is_none() => Ok(()),
+        (Some(Object::Volume(old)), Some(Object::Volume(new))) => check_volume(own, old, new),
+        (Some(Object::Volume(old)), None) => own.check_volume_data(old.name()),
+        (None, Some(Object::Deployment(new))) => check_deployment(own, after, new),
+        (Some(Object::Deployment(_)), _) => Ok(()),
+        _ => Err(own.caller.deny(format!("change {object}"), ADMIN)),
+    }
+}
+
+fn check_payload(
+    own: &Ownership<'_>,
+    old: Option<&Object>,
+    new: Option<&Object>,
+) -> Result<(), Denied> {
+    let Some(new) = new else {
+        // The state refuses to remove a version that is in use. A deploy removes the others.
+        let present = old.filter(|old| old.annotations().version_of().is_none());
+        return present.map_or(Ok(()), |old| own.check_payload(old));
+    };
+    old.into_iter().chain([new]).try_for_each(|it| own.check_payload(it))?;
+    // A version can take the name in its label, and the services that follow that name.
+    let (kind, name) = (new.id().kind(), new.name());
+    let base = new.annotations().version_of().unwrap_or(&name);
+    let holder = match new {
+        Object::Secret(_) => own.state.secret_by_name(base).map(|it| &it.spec.annotations),
+        _ => own.state.config_by_name(base).map(|it| &it.spec.annotations),
+    };
+    match holder {
+        Some(holder) => check_stack(own.caller, &format!("{kind} {base}"), holder.stack())?,
+        None => own.check_name(kind, base, new.stack())?,
+    }
+    let is_version =
+        name.strip_prefix(base).is_some_and(|it| it.is_empty() || it.starts_with(".v"));
+    if is_version && holder.is_some_and(|it| deploys(own.caller, it.stack())) {
+        return Ok(());
+    }
+    own.check_name(kind, &name, new.stack())
+}
+
+fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), Denied> {
+    let name = old.name();
+    own.check_volume_data(name)?;
+    let Some(started) = new.operation().filter(|it| old.operation() != Some(it)) else {
+        return Ok(());
+    };
+    // The node makes the named copy current, whichever volume that is.
+    let is_upload = started.copy.starts_with(&format!("{name}.incoming-"))
+        && own.state.volume_by_name(&started.copy).is_none();
+    match started.kind {
+        OperationKind::Import if !is_upload => {
+            Err(own.caller.deny(format!("import {} into volume {name}", started.copy), ADMIN))
+        }
+        OperationKind::RestoreAs => Err(own.caller.deny("restore into a new volume", ADMIN)),
+        _ => Ok(()),
+    }
+}
+
+/// The leader removes pruned services later, and a rollback writes the stored specs again.
+fn check_deployment(own: &Ownership<'_>, after: &Snapshot, new: &Deployment) -> Result<(), Denied> {
+    for entry in &new.services {
+        let present = own.state.service_by_name(&entry.name).map(|it| &it.spec);
+        if let Some(spec) = &entry.spec {
+            service::check_write(own, after, present, spec)?;
+        }
+        if let Some(spec) = present.filter(|_| entry.action == DeployAction::Remove) {
+            service::check_removal(own, spec)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! The rules of roles, as tables of writes, requests and answers.
+
+#![cfg(test)]
+
+mod calls;
+mod messages;
+mod world;
+mod writes;

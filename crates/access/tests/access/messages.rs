@@ -1,0 +1,397 @@
+//! Which requests pass, and what is left of answers.
+
+use prost::Message;
+use swarm_access::{Caller, Context, Denied, Filter, call};
+use swarm_proto::records::encode_object;
+use swarm_proto::shared::{TemplateReader, TemplateWriter};
+use swarm_proto::{field, v1};
+use swarm_types::object::task::UNHEALTHY;
+use swarm_types::spec::{Driver, NAMESPACE_LABEL};
+use swarm_types::{Object, Role};
+
+use crate::world::*;
+
+fn apply(
+    world: &World,
+    caller: &Caller,
+    filter: Option<Filter>,
+    message: &[u8],
+) -> Result<Option<Vec<u8>>, Denied> {
+    filter.unwrap()(&Context { caller, state: Some(&world.0), local_task: &|_| None }, message)
+}
+
+fn request(
+    world: &World,
+    caller: &Caller,
+    name: &str,
+    message: &[u8],
+) -> Result<Option<Vec<u8>>, Denied> {
+    apply(world, caller, call(&format!("/swarm.v1.{name}")).request, message)
+}
+
+fn answer(
+    world: &World,
+    caller: &Caller,
+    name: &str,
+    message: &[u8],
+) -> Result<Option<Vec<u8>>, Denied> {
+    apply(world, caller, call(&format!("/swarm.v1.{name}")).answer, message)
+}
+
+fn exec(task: Vec<u8>, privileged: bool) -> Vec<u8> {
+    let start = v1::ExecStart { task, privileged, ..Default::default() };
+    v1::ExecRequest { part: Some(v1::exec_request::Part::Start(start)) }.encode_to_vec()
+}
+
+#[test]
+fn a_deployer_enters_only_tasks_that_it_could_write() {
+    let world = World::new();
+    let task = |service| field::put_id(world.task(service).id);
+    for (id, enter, read) in [
+        (task("shop_web"), "", ""),
+        (task("shop_agent"), "host access (privileged)", ""),
+        (task("shop_sibling"), "volume shop_script", ""),
+        (task("bank_db"), "--stack-add bank", "--stack-add bank"),
+        (task("loose"), "outside of its stacks", "without a stack"),
+        (field::put_id(id::<swarm_types::TaskId>()), "no task of its stacks", "without a stack"),
+    ] {
+        let container = || id.clone();
+        let header =
+            v1::write_files_request::Header { container: container(), ..Default::default() };
+        let write =
+            v1::WriteFilesRequest { part: Some(v1::write_files_request::Part::Header(header)) };
+        let tasks = || vec![task("shop_web"), container()];
+        for (name, message, expected) in [
+            ("Tasks/Exec", exec(container(), false), enter),
+            ("Tasks/Exec", exec(container(), true), "privileged command"),
+            (
+                "Tasks/Signal",
+                v1::SignalRequest { task: container(), ..Default::default() }.encode_to_vec(),
+                enter,
+            ),
+            (
+                "Files/Read",
+                v1::ReadFilesRequest { container: container(), path: None }.encode_to_vec(),
+                enter,
+            ),
+            (
+                "Files/Stat",
+                v1::StatFileRequest { container: container(), ..Default::default() }
+                    .encode_to_vec(),
+                enter,
+            ),
+            (
+                "Files/Changes",
+                v1::FileChangesRequest { container: container() }.encode_to_vec(),
+                enter,
+            ),
+            ("Files/Write", write.encode_to_vec(), enter),
+            (
+                "Tasks/Logs",
+                v1::LogsRequest { tasks: tasks(), ..Default::default() }.encode_to_vec(),
+                read,
+            ),
+            (
+                "Tasks/Stats",
+                v1::StatsRequest { tasks: tasks(), follow: false }.encode_to_vec(),
+                read,
+            ),
+            ("Tasks/Usage", v1::UsageRequest { tasks: tasks() }.encode_to_vec(), read),
+            (
+                "Control/ExplainTask",
+                v1::ExplainTaskRequest { id: container(), stale: true }.encode_to_vec(),
+                read,
+            ),
+        ] {
+            assert_verdict(request(&world, &ann(), name, &message), expected, name);
+        }
+    }
+    for name in ["Tasks/Exec", "Files/Write", "Tasks/ImportVolume"] {
+        assert_verdict(request(&world, &ann(), name, &[]), "names no object", name);
+    }
+}
+
+#[test]
+fn a_deployer_reaches_only_the_data_of_its_own_volumes() {
+    let world = World::new();
+    for (volume, expected) in [
+        ("shop_own", ""),
+        ("shop_script", "service shop_agent"),
+        ("shop_agent.1.data", "service shop_agent"),
+        ("bank_data", "bank"),
+        ("shop_manual", "outside"),
+        ("shop_own.stale-1", "outside"),
+    ] {
+        let name = || volume.to_owned();
+        let header = v1::import_volume_request::Header { name: name(), node: Vec::new() };
+        let import =
+            v1::ImportVolumeRequest { part: Some(v1::import_volume_request::Part::Header(header)) };
+        let start = v1::StartVolumeOperationRequest { volume: name(), ..Default::default() };
+        for (call, message) in [
+            (
+                "Tasks/ExportVolume",
+                v1::ExportVolumeRequest { name: name(), ..Default::default() }.encode_to_vec(),
+            ),
+            (
+                "Tasks/RemoveVolume",
+                v1::RemoveNodeVolumeRequest { name: name(), ..Default::default() }.encode_to_vec(),
+            ),
+            (
+                "Volumes/Remove",
+                v1::RemoveLocalVolumeRequest { name: name(), ..Default::default() }.encode_to_vec(),
+            ),
+            (
+                "Tasks/ListSnapshots",
+                v1::ListSnapshotsRequest { volume: name(), ..Default::default() }.encode_to_vec(),
+            ),
+            ("Tasks/ImportVolume", import.encode_to_vec()),
+            ("Control/StartVolumeOperation", start.encode_to_vec()),
+        ] {
+            assert_verdict(request(&world, &ann(), call, &message), expected, call);
+        }
+    }
+}
+
+#[test]
+fn a_new_object_gets_the_stack_that_its_name_begins_with() {
+    let (world, caller) = (World::new(), user(Role::Deployer, &["shop", "shop_eu"]));
+    for (name, label, expected) in [
+        ("shop_key", "", Some("shop")),
+        ("shop_eu_key", "", Some("shop_eu")),
+        ("shop_key", "bank", Some("bank")),
+        ("key", "", None),
+    ] {
+        let spec = v1::SecretSpec {
+            annotations: Some((&named(name, label)).into()),
+            ..Default::default()
+        };
+        let create = v1::CreateSecretRequest { spec: Some(spec), ..Default::default() };
+
+        let passed = request(&world, &caller, "Control/CreateSecret", &create.encode_to_vec());
+
+        let passed = v1::CreateSecretRequest::decode(&passed.unwrap().unwrap()[..]).unwrap();
+        let labels = passed.spec.unwrap().annotations.unwrap().labels;
+        assert_eq!(labels.get(NAMESPACE_LABEL).map(String::as_str), expected, "{name}");
+    }
+}
+
+/// The answers that an admin gets about `stack`. Each one has the name of the stack, and [`PASSWORD`].
+fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let (name, config) =
+        if stack == "shop" { ("shop_web", "shop_own") } else { ("bank_db", "bank_data") };
+    let (stored, config) =
+        (world.0.service_by_name(name).unwrap(), world.0.config_by_name(config).unwrap());
+    let error = format!("{UNHEALTHY}: {PASSWORD}");
+    let mut task = world.task(name).clone();
+    task.status.err.clone_from(&error);
+    let (service, one_task) =
+        (|| Some(v1::Service::from(stored.as_ref())), || v1::Task::from(&task));
+    let listed = || v1::ListedService { service: service(), ..Default::default() };
+    let mut writer = TemplateWriter::new();
+    let tasks = vec![writer.task(&task)];
+    let probe = v1::container_health::Probe { output: PASSWORD.into(), ..Default::default() };
+    let health = v1::ContainerHealth {
+        task: field::put_id(task.id),
+        log: vec![probe],
+        ..Default::default()
+    };
+    let failure = v1::DeploymentFailure { message: error.clone(), ..Default::default() };
+    let view =
+        v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
+    let (kind, attributes) = (v1::ObjectKind::Task.into(), [("error".into(), error)].into());
+    let event = v1::ObjectEvent { kind, attributes, stack: stack.into(), ..Default::default() };
+    let history = |object: Object| {
+        let change = v1::PastChange { before: encode_object(&object), ..Default::default() };
+        let entries =
+            vec![v1::HistoryEntry { change: Some(change), after: encode_object(&object) }];
+        v1::ListHistoryResponse { entries, ..Default::default() }.encode_to_vec()
+    };
+    let (config_message, templates) = (Some(config.as_ref().into()), writer.into_templates());
+    vec![
+        (
+            "Control/ListServices",
+            v1::ListServicesResponse { services: vec![listed()], ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/GetService",
+            v1::GetServiceResponse { service: Some(listed()), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        // A repeated request id makes the manager answer with any service that the request names.
+        (
+            "Control/CreateService",
+            v1::CreateServiceResponse { service: service(), warnings: vec![] }.encode_to_vec(),
+        ),
+        (
+            "Control/UpdateService",
+            v1::UpdateServiceResponse { service: service(), warnings: vec![] }.encode_to_vec(),
+        ),
+        (
+            "Control/ListTasks",
+            v1::ListTasksResponse { tasks, templates, ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Control/GetTask",
+            v1::GetTaskResponse { task: Some(one_task()), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Tasks/List",
+            v1::ListLocalTasksResponse { tasks: vec![one_task()], health: vec![health] }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/GetConfig",
+            v1::GetConfigResponse { config: config_message, ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Control/ListDeployments",
+            v1::ListDeploymentsResponse { deployments: vec![view], ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/Watch",
+            v1::WatchResponse { events: vec![event], ..Default::default() }.encode_to_vec(),
+        ),
+        ("Control/ListHistory", history(Object::Service(stored.clone()))),
+        ("Control/ListHistory", history(Object::Config(config.clone()))),
+    ]
+}
+
+fn contains(message: &[u8], text: &str) -> bool {
+    message.windows(text.len()).any(|part| part == text.as_bytes())
+}
+
+#[test]
+fn answers_show_own_stacks_and_hide_values_from_viewers() {
+    let mut world = World::new();
+    for name in ["shop_web", "bank_db"] {
+        let log =
+            Driver { name: "local".into(), options: [("token".into(), PASSWORD.into())].into() };
+        world.apply(&[world.update(name, |it| it.task.log_driver = Some(log))]);
+    }
+    for (caller, stack, expected) in [
+        (ann(), "shop", (true, true)),
+        (ann(), "bank", (false, false)),
+        (user(Role::Viewer, &["shop"]), "shop", (true, false)),
+        (user(Role::Viewer, &["shop"]), "bank", (false, false)),
+        (user(Role::Viewer, &["*"]), "bank", (true, false)),
+    ] {
+        for (name, message) in answers(&world, stack) {
+            assert!(contains(&message, stack) && contains(&message, PASSWORD), "{name}");
+
+            let passed = answer(&world, &caller, name, &message).ok().flatten().unwrap_or_default();
+
+            let found = (contains(&passed, stack), contains(&passed, PASSWORD));
+            assert_eq!(found, expected, "{name} about {stack} for {:?}", caller.rights);
+        }
+    }
+}
+
+#[test]
+fn lists_of_objects_without_values_show_only_own_stacks() {
+    let world = World::new();
+    let state = &world.0;
+    let volume = |it: &std::sync::Arc<swarm_types::Volume>| v1::ListedVolume {
+        volume: Some(it.as_ref().into()),
+        ..Default::default()
+    };
+    let local = |name: &str| v1::LocalVolume { name: name.into(), ..Default::default() };
+    let networks = || state.networks().map(|it| it.as_ref().into()).collect();
+    let (secrets, configs) = (
+        state.secrets().map(|it| it.as_ref().into()),
+        state.configs().map(|it| it.as_ref().into()),
+    );
+    let mut node = v1::Node::from(state.nodes().next().unwrap().as_ref());
+    node.volumes.push(v1::ReportedVolume { name: "shop_own".into(), ..Default::default() });
+    for (name, message) in [
+        (
+            "Control/ListSecrets",
+            v1::ListSecretsResponse { secrets: secrets.collect(), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/ListConfigs",
+            v1::ListConfigsResponse { configs: configs.collect(), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/ListNetworks",
+            v1::ListNetworksResponse { networks: networks(), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "NodeLocal/Networks",
+            v1::ListLocalNetworksResponse { networks: networks(), local: networks() }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/ListVolumes",
+            v1::ListVolumesResponse {
+                volumes: state.volumes().map(volume).collect(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
+        (
+            "Volumes/List",
+            v1::ListLocalVolumesResponse { volumes: vec![local("shop_own"), local("bank_data")] }
+                .encode_to_vec(),
+        ),
+        (
+            "Control/ListNodes",
+            v1::ListNodesResponse { nodes: vec![node], ..Default::default() }.encode_to_vec(),
+        ),
+    ] {
+        let passed = answer(&world, &ann(), name, &message).unwrap().unwrap();
+
+        assert!(contains(&message, "bank_data") && contains(&passed, "shop_own"), "{name}");
+        assert!(!contains(&passed, "bank_data") && !contains(&passed, "shop_loose"), "{name}");
+    }
+}
+
+#[test]
+fn visible_tasks_keep_their_templates() {
+    let world = World::new();
+    let mut writer = TemplateWriter::new();
+    let tasks =
+        ["bank_db", "shop_web", "loose", "shop_agent"].map(|it| writer.task(world.task(it)));
+    let all = v1::ListTasksResponse {
+        tasks: tasks.into(),
+        templates: writer.into_templates(),
+        ..Default::default()
+    };
+
+    let passed =
+        answer(&world, &ann(), "Control/ListTasks", &all.encode_to_vec()).unwrap().unwrap();
+
+    let passed = v1::ListTasksResponse::decode(&passed[..]).unwrap();
+    let reader = TemplateReader::new(passed.templates).unwrap();
+    let tasks: Vec<_> = passed.tasks.into_iter().map(|it| reader.task(it).unwrap()).collect();
+    assert_eq!(tasks, ["shop_web", "shop_agent"].map(|it| world.task(it).clone()));
+}
+
+#[test]
+fn plain_containers_and_images_lose_their_environment() {
+    let (world, viewer) = (World::new(), user(Role::Viewer, &["*"]));
+    let task = world.task("loose");
+    let request = v1::CreateContainerRequest {
+        spec: Some(task.spec().into()),
+        docker: PASSWORD.into(),
+        ..Default::default()
+    };
+    let container = v1::LocalContainer {
+        task: Some(task.into()),
+        request: Some(request),
+        ..Default::default()
+    };
+    let containers = v1::ListContainersResponse { containers: vec![container] }.encode_to_vec();
+    let document =
+        format!(r#"{{"config":{{"Env":["KEY={PASSWORD}"]}},"history":["ENV {PASSWORD}"]}}"#);
+    let image = v1::InspectImageResponse { document: document.into() }.encode_to_vec();
+
+    for (name, message) in [("Containers/List", &containers), ("Images/Inspect", &image)] {
+        let passed = answer(&world, &viewer, name, message).unwrap().unwrap();
+        assert!(contains(&passed, "KEY=") && !contains(&passed, PASSWORD), "{name}");
+    }
+    assert_eq!(answer(&world, &ann(), "Containers/List", &containers), Ok(Some(Vec::new())));
+}

@@ -1,0 +1,367 @@
+//! What a deployer may write.
+
+use swarm_access::Caller;
+use swarm_types::defaults::SHARED_NAMES_LABEL;
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
+};
+use swarm_types::object::service::UpdateStatus;
+use swarm_types::spec::container::{Device, Seccomp, Ulimit};
+use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
+use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
+use swarm_types::spec::{Driver, VERSION_OF_LABEL};
+use swarm_types::{
+    Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, TaskState, Timestamp,
+};
+
+use crate::world::*;
+
+type Edit = fn(&mut ServiceSpec);
+
+fn publish(spec: &mut ServiceSpec, published: u16, mode: PublishMode) {
+    spec.endpoint.ports.push(PortConfig { target: 80, published, mode, ..PortConfig::default() });
+}
+
+fn bind(spec: &mut ServiceSpec, source: &str) {
+    let (source, target) = (source.to_owned(), "/host".to_owned());
+    container(spec).mounts.push(Mount {
+        kind: MountKind::Bind,
+        source,
+        target,
+        ..Mount::default()
+    });
+}
+
+const HOST_POWERS: [(&str, Edit); 17] = [
+    ("privileged", |it| container(it).privileged = true),
+    ("devices", |it| container(it).devices.push(Device::default())),
+    ("pid host", |it| container(it).pid = "host".into()),
+    ("ipc host", |it| container(it).ipc = "host".into()),
+    ("userns_mode host", |it| container(it).userns_mode = "host".into()),
+    ("cap_add SYS_ADMIN", |it| {
+        container(it).capability_add = vec!["kill".into(), "cap_sys_admin".into()]
+    }),
+    ("security_opt seccomp", |it| container(it).privileges.seccomp = Some(Seccomp::Custom(vec![]))),
+    ("security_opt apparmor", |it| container(it).privileges.apparmor_enabled = Some(false)),
+    ("security_opt label", |it| container(it).privileges.selinux = Some(Default::default())),
+    ("oom_score_adj", |it| container(it).oom_score_adj = -1),
+    ("ulimits rtprio", |it| {
+        container(it).ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 })
+    }),
+    ("volumes /etc", |it| bind(it, "/etc")),
+    ("volumes /var/run/docker.sock", |it| bind(it, "/var/run/docker.sock")),
+    ("volumes shop_new", |it| {
+        mount(it, "shop_new");
+        let driver =
+            Driver { options: [("device".into(), "/".into())].into(), ..Driver::default() };
+        let options = VolumeOptions { driver: Some(driver), ..VolumeOptions::default() };
+        container(it).mounts.last_mut().unwrap().volume = Some(options);
+    }),
+    ("network host", |it| it.task.networks.push(Default::default())),
+    ("ports 80 in mode host", |it| publish(it, 8080, PublishMode::Host)),
+    ("logging syslog", |it| {
+        it.task.log_driver = Some(Driver { name: "syslog".into(), ..Driver::default() })
+    }),
+];
+
+/// Checks the edit as part of a new service, and as an update.
+fn assert_spec(world: &World, edit: impl Fn(&mut ServiceSpec), expected: &str, case: &str) {
+    let mut new = spec("shop_new", "shop");
+    edit(&mut new);
+    for change in [create(new), world.update("shop_web", &edit)] {
+        let changes = [change];
+        assert_verdict(world.write(&ann(), &changes), expected, case);
+        assert_verdict(world.write(&user(Role::Viewer, &["*"]), &changes), "--role deployer", case);
+        assert_verdict(world.write(&Caller::local_admin(), &changes), "", case);
+    }
+}
+
+#[test]
+fn only_an_admin_writes_host_powers() {
+    let world = World::new();
+    for (setting, edit) in HOST_POWERS {
+        assert_spec(&world, edit, &format!("host access ({setting}"), setting);
+    }
+    let harmless: [Edit; 4] = [
+        |it| container(it).capability_add = vec!["CAP_NET_BIND_SERVICE".into()],
+        |it| container(it).privileges.seccomp = Some(Seccomp::Default),
+        |it| container(it).oom_score_adj = 500,
+        |it| it.task.log_driver = Some(Driver { name: "local".into(), ..Driver::default() }),
+    ];
+    harmless.iter().for_each(|edit| assert_spec(&world, edit, "", "harmless"));
+}
+
+#[test]
+fn a_service_with_host_powers_can_only_be_scaled_and_restarted() {
+    for (setting, give) in HOST_POWERS {
+        let mut world = World::new();
+        world.apply(&[world.update("shop_web", give)]);
+        let (service, task) = (world.service("shop_web").id, world.task("shop_web").id);
+        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+        let refused = "which has host access";
+        for (change, expected) in [
+            (world.update("shop_web", |it| it.mode = ServiceMode::Replicated { replicas: 0 }), ""),
+            (world.update("shop_web", |it| it.task.force_update += 1), ""),
+            (Change::SetDesired { task, desired, reason }, ""),
+            (world.update("shop_web", |it| container(it).image = "evil".into()), refused),
+            (world.update("shop_web", |it| it.task.placement.max_replicas = 1), refused),
+            (world.update("shop_web", |it| *it = spec("shop_web", "shop")), refused),
+            (Change::RollbackService(service, Box::new(UpdateStatus::swapped())), refused),
+            (Change::RemoveService(service), refused),
+        ] {
+            assert_verdict(world.write(&ann(), &[change]), expected, setting);
+        }
+    }
+}
+
+#[test]
+fn a_rollback_does_not_bring_host_powers_back() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_agent", |it| *it = spec("shop_agent", "shop"))]);
+    world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
+    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
+
+    let status = Box::new(UpdateStatus::swapped());
+    let rollback = Change::RollbackService(world.service("shop_web").id, status);
+    assert_verdict(world.write(&ann(), &[rollback]), "host access (privileged)", "rollback");
+    // An admin's rollback would run what the volume has by then.
+    assert_spec(&world, |it| mount(it, "shop_script"), "a rollback can restore", "volume");
+}
+
+#[test]
+fn a_spec_names_only_the_deployers_own_data() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
+    for (name, expected) in [
+        ("shop_own", ""),
+        ("shop_script", "service shop_agent"),
+        ("bank_data", "`swarm user update ann --stack-add bank`"),
+        ("shop_loose", "outside of its stacks"),
+    ] {
+        assert_spec(&world, |it| mount(it, name), expected, name);
+        assert_spec(&world, |it| world.add_secret(it, name), expected, name);
+        assert_spec(&world, |it| world.add_config(it, name), expected, name);
+    }
+    for (source, expected) in [
+        ("", ""),
+        ("shop_new", ""),
+        ("shop_cache{{.Task.Slot}}", ""),
+        ("new", "begins with shop_"),
+        ("shopping", "begins with shop_"),
+        ("shop_admin_data", "stack shop_admin"),
+        ("shop_etc", "has options on m1"),
+        ("shop_manual", "belongs to no stack on m1"),
+        ("shop_agent.1.data", "service shop_agent"),
+        ("shop_agent.2.later", "service shop_agent"),
+        ("shop_scr{{.Service.Labels.rest}}", "service shop_agent"),
+        ("shop_e{{.Service.Labels.rest}}", "has options"),
+        ("{{.Service.Labels.name}}", "permission denied"),
+    ] {
+        assert_spec(&world, |it| mount(it, source), expected, source);
+    }
+}
+
+#[test]
+fn a_volume_of_a_service_in_another_stack_is_reserved() {
+    let mut world = World::new();
+    world.apply(&[world.update("bank_db", |it| mount(it, "shop_later{{.Task.Slot}}"))]);
+    for source in ["shop_later1", "shop_later{{.Task.Slot}}", "shop_later1{{.Task.Slot}}"] {
+        assert_spec(&world, |it| mount(it, source), "service bank_db", source);
+    }
+}
+
+#[test]
+fn networks_ports_and_local_registries_need_a_grant() {
+    let world = World::new();
+    for (network, expected) in
+        [("shop_own", ""), ("edge", ""), ("bank_data", "--network-add bank_data")]
+    {
+        assert_spec(&world, |it| world.join(it, network), expected, network);
+    }
+    for (port, expected) in [(8080, ""), (80, "--port-add 80"), (0, "a port that Swarm chooses")] {
+        assert_spec(&world, |it| publish(it, port, PublishMode::Ingress), expected, "port");
+    }
+    for (registry, expected) in [
+        ("registry.example:5000", ""),
+        ("192.0.2.1:5000", ""),
+        ("127.0.0.1:8080", ""),
+        ("127.0.0.1:5000", "--port-add 5000"),
+        ("localhost", "local address"),
+        ("a.localhost:1", "local address"),
+        ("[::1]:1", "local address"),
+        ("127.1:1", "local address"),
+        ("2130706433:1", "local address"),
+        ("0.0.0.0:1", "local address"),
+        ("169.254.169.254", "local address"),
+    ] {
+        assert_spec(&world, |it| container(it).image = format!("{registry}/x"), expected, registry);
+    }
+    let share = |it: &mut ServiceSpec| {
+        it.annotations.labels.insert(SHARED_NAMES_LABEL.into(), "true".into());
+    };
+    assert_spec(&world, share, SHARED_NAMES_LABEL, "shared names");
+}
+
+#[test]
+fn a_container_keeps_the_ports_and_networks_that_an_admin_has_written() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| {
+        publish(it, 80, PublishMode::Ingress);
+        world.join(it, "bank_data");
+    })]);
+    let (name, rights) = ("updater".to_owned(), ann().rights);
+    let principal = Principal::Container(Box::new(ContainerPrincipal { name, rights }));
+    let updater = Caller { principal, ..ann() };
+
+    let release = [world.update("shop_web", |it| container(it).image = "web:2".into())];
+    let other_port = [world.update("shop_web", |it| publish(it, 81, PublishMode::Ingress))];
+
+    assert_verdict(world.write(&updater, &release), "", "container");
+    assert_verdict(world.write(&updater, &other_port), "label swarm.api", "another port");
+    assert_verdict(world.write(&ann(), &release), "--network-add bank_data", "user");
+}
+
+#[test]
+fn new_objects_are_named_after_a_stack_of_the_deployer() {
+    let mut world = World::new();
+    let kinds: [fn(_) -> Change; 4] = [
+        |annotations| create(ServiceSpec { annotations, ..spec("", "") }),
+        create_secret,
+        create_config,
+        |annotations| create_network(annotations, false),
+    ];
+    for (name, stack, of_shop, of_all) in [
+        ("shop_new", "shop", "", ""),
+        ("new", "shop", "begins with shop_", "begins with shop_"),
+        ("shop_new", "", "without a stack", "without a stack"),
+        ("bank_new", "bank", "--stack-add bank", ""),
+        ("shop_admin_new", "shop", "--stack-add shop_admin", ""),
+    ] {
+        for kind in kinds {
+            let changes = [kind(named(name, stack))];
+            assert_verdict(world.write(&ann(), &changes), of_shop, name);
+            assert_verdict(world.write(&user(Role::Deployer, &["*"]), &changes), of_all, name);
+        }
+    }
+    let mesh = Change::RemoveNetwork(world.0.ingress().unwrap().id);
+    assert_verdict(world.write(&ann(), std::slice::from_ref(&mesh)), "network ingress", "removal");
+    world.apply(&[mesh]);
+    let ingress = [create_network(named("shop_mesh", "shop"), true)];
+    assert_verdict(world.write(&ann(), &ingress), "ingress", "ingress");
+}
+
+#[test]
+fn only_unreserved_objects_of_own_stacks_can_be_changed() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
+    for (name, expected) in [
+        ("shop_own", ""),
+        ("shop_script", "shop_agent"),
+        ("bank_data", "bank"),
+        ("shop_loose", "outside"),
+    ] {
+        let (secret, config) =
+            (world.0.secret_by_name(name).unwrap(), world.0.config_by_name(name).unwrap());
+        let volume = world.0.volume_by_name(name).unwrap().id;
+        let mut older = secret.spec.annotations.clone();
+        older.labels.insert(VERSION_OF_LABEL.into(), std::mem::take(&mut older.name));
+        older.name = format!("{name}.v1");
+        // Such a version would get the name, and its services, at an admin's next rotation.
+        let mut impostor = named("shop_impostor", "shop");
+        impostor.labels.insert(VERSION_OF_LABEL.into(), name.into());
+        for change in [
+            Change::RenameSecret(secret.id, older.clone()),
+            Change::RenameConfig(config.id, older),
+            create_secret(impostor.clone()),
+            create_config(impostor),
+            Change::RemoveVolume(volume),
+            Change::ResetVolume(volume),
+            Change::SetVolumeLabels(volume, [("a".into(), "b".into())].into()),
+        ] {
+            assert_verdict(
+                world.write(&ann(), std::slice::from_ref(&change)),
+                expected,
+                &format!("{change:?}"),
+            );
+        }
+    }
+    let node = world.0.nodes().next().unwrap().id;
+    let (task, desired, reason) =
+        (world.task("bank_db").id, TaskState::Shutdown, Reason::Restarted);
+    for (change, expected) in [
+        (Change::RemoveService(world.service("shop_web").id), ""),
+        (Change::RemoveService(world.service("bank_db").id), "bank"),
+        (Change::RemoveService(world.service("loose").id), "outside"),
+        (Change::SetDesired { task, desired, reason }, "bank"),
+        (Change::RemoveNetwork(world.0.network_by_name("shop_own").unwrap().id), ""),
+        (Change::RemoveNetwork(world.0.network_by_name("edge").unwrap().id), "outside"),
+        (Change::SetNodeRole(node, swarm_types::spec::node::NodeRole::Manager), "--role admin"),
+        (world.update("bank_db", |it| it.annotations = named("bank_db", "shop")), "bank"),
+        (
+            world.update("shop_web", |it| it.annotations = named("shop_web", "bank")),
+            "another stack",
+        ),
+        (world.update("shop_sibling", |it| container(it).image = "evil".into()), "shop_agent"),
+    ] {
+        assert_verdict(
+            world.write(&ann(), std::slice::from_ref(&change)),
+            expected,
+            &format!("{change:?}"),
+        );
+    }
+}
+
+#[test]
+fn a_deployment_orders_nothing_that_its_author_may_not_write() {
+    let world = World::new();
+    let deployment = |name: &str, action, spec| {
+        let service = DeployedService {
+            name: name.to_owned(),
+            action,
+            spec,
+            before: None,
+            keeps_scale: false,
+            failure_action: Default::default(),
+            workload: Default::default(),
+        };
+        let status = ServiceStatus {
+            state: RolloutState::InProgress,
+            failed_tasks: 0,
+            counted_until: Timestamp::default(),
+            is_irreversible: false,
+        };
+        Change::CreateDeployment(Box::new(Deployment {
+            id: id(),
+            meta: Meta::default(),
+            annotations: named("shop", ""),
+            revision: 1,
+            principal: ann().principal,
+            caller: String::new(),
+            is_first: true,
+            is_rollback: false,
+            target_revision: 0,
+            progress_deadline: Default::default(),
+            services: vec![service],
+            versions: Vec::new(),
+            status: DeploymentStatus {
+                state: DeploymentState::Running,
+                services: vec![status],
+                progress: 0,
+                progressed_at: Timestamp::default(),
+                failures: Vec::new(),
+            },
+        }))
+    };
+    let agent = world.service("shop_agent").spec.clone();
+    let mut privileged = spec("shop_web", "shop");
+    container(&mut privileged).privileged = true;
+
+    for (change, expected) in [
+        (deployment("shop_agent", DeployAction::Keep, Some(agent)), ""),
+        (deployment("shop_web", DeployAction::Remove, None), ""),
+        (deployment("shop_agent", DeployAction::Remove, None), "remove service shop_agent"),
+        (deployment("shop_web", DeployAction::Keep, Some(privileged)), "host access"),
+    ] {
+        assert_verdict(world.write(&ann(), &[change]), expected, expected);
+    }
+}

@@ -1,0 +1,52 @@
+//! The setting `containers` of the daemon. It also binds admins.
+
+use swarm_proto::v1::change_container_request::Change;
+use swarm_proto::v1::{self, exec_request};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+
+use super::first_message::Opened;
+use crate::api::MAX_REQUEST;
+
+const NO_CONTAINERS: &str = "this node runs no containers without a service";
+
+/// Whether a node runs containers without a service.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ContainerPolicy {
+    /// Admins get all that `docker run` can ask for.
+    #[default]
+    Full,
+    /// They can be neither created nor started, and no command gets all capabilities.
+    Off,
+}
+
+impl ContainerPolicy {
+    /// Returns the request, unless the policy forbids it.
+    pub(super) async fn admit(self, request: Request<Body>) -> Result<Request<Body>, Status> {
+        let refusal = |what| {
+            Err(Status::permission_denied(format!("{what}: containers = \"off\" in daemon.toml")))
+        };
+        match request.uri().path() {
+            _ if self == Self::Full => Ok(request),
+            "/swarm.v1.Containers/Create" => refusal(NO_CONTAINERS),
+            "/swarm.v1.Containers/Change" => {
+                let call = Opened::read(request, MAX_REQUEST).await?;
+                match call.decode::<v1::ChangeContainerRequest>()?.change {
+                    Some(Change::Start(_) | Change::Restart(_)) => refusal(NO_CONTAINERS),
+                    _ => Ok(call.close()),
+                }
+            }
+            "/swarm.v1.Tasks/Exec" => {
+                let call = Opened::read(request, MAX_REQUEST).await?;
+                match call.decode::<v1::ExecRequest>()?.part {
+                    Some(exec_request::Part::Start(start)) if start.privileged => {
+                        refusal("this node runs no privileged commands")
+                    }
+                    _ => Ok(call.close()),
+                }
+            }
+            _ => Ok(request),
+        }
+    }
+}
