@@ -10,7 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::{Role, TaskId, Template};
 
 use crate::denied::Grant;
-use crate::{Action, Caller, Denied, authorize};
+use crate::{Action, Caller, Denied, authorize, ownership};
 pub use table::CALLS;
 
 /// Checks one encoded message. Returns it as it may pass, or `None` if it is left out.
@@ -91,7 +91,7 @@ impl Context<'_> {
 
     /// Empty for a volume that managers do not track.
     pub(crate) fn stack_of_volume(&self, name: &str) -> &str {
-        self.state.and_then(|state| state.volume_by_name(name)).map_or("", |it| &it.stack)
+        self.state.map_or("", |state| ownership::stack_of_volume(state, name))
     }
 }
 

@@ -94,7 +94,7 @@ fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     let ContainerSpec {
         privileged, devices, pid, ipc, userns_mode, capability_add, privileges, oom_score_adj,
         ulimits, mounts,
-        // Validation only accepts parameters of the container's own namespaces.
+        // The runtime only accepts parameters of the container's own namespaces.
         sysctls: _,
         image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,

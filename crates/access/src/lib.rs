@@ -25,7 +25,7 @@ mod service;
 mod write;
 
 use swarm_state::{Event, Snapshot};
-use swarm_types::{Role, Template};
+use swarm_types::{Object, Role, Template};
 
 pub use caller::Caller;
 pub use calls::{CALLS, Call, Context, Filter, call};
@@ -41,8 +41,10 @@ pub enum Action<'a> {
     Call(&'a Call),
     /// To see the objects of a stack. The empty name stands for objects without a stack.
     Read(&'a str),
-    /// To deploy a stack, or to change one of its objects. The write is checked too.
+    /// To deploy a stack or roll it back. The write is checked too.
     Change(&'a str),
+    /// To give a secret or config other data or labels, or to remove it.
+    ChangePayload(&'a Object, &'a Snapshot),
     /// To run commands in a task, send it signals, or copy its files.
     Enter(&'a Template, &'a Snapshot),
     /// To export, replace or remove the data of the volume with this name.
@@ -81,6 +83,9 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
             Err(caller.deny("change or enter anything", Grant::Role(Role::Deployer)))
         }
         Action::Change(stack) => ownership::check_stack(caller, "objects", stack),
+        Action::ChangePayload(payload, state) => {
+            Ownership::new(caller, state).check_payload(payload)
+        }
         Action::Enter(task, state) => service::check_enter(&Ownership::new(caller, state), task),
         Action::UseVolume(name, state) => Ownership::new(caller, state).check_volume_data(name),
         Action::UseImage(image) => registry::check(caller, image),

@@ -2,7 +2,8 @@
 //!
 //! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
 //! if a service with host powers uses it, because new content would run with these powers. A volume is
-//! also reserved if a service of another stack mounts it. Specs that a rollback can restore count too.
+//! also reserved if any other service mounts it that the deployer may not change. Specs that a rollback
+//! can restore count too.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +15,14 @@ use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Object, ObjectId, Role};
 
 use crate::denied::{ADMIN, Grant};
-use crate::{Caller, Denied, service_host_powers};
+use crate::{Caller, Denied, service, service_host_powers};
 
 /// Begins a placeholder in the name of a volume.
 const PLACEHOLDER: &str = "{{";
+/// The only placeholder for a deployer. Others could later stand for a volume that no check has seen.
+const SLOT: &str = "{{.Task.Slot}}";
+/// What follows the name of a volume and a dot in the names of its copies.
+const COPY_ROLES: [&str; 3] = ["stale-", "incoming-", "standby-"];
 
 /// Whether the caller is a deployer of the stack. Objects without a stack are no deployer's.
 pub(crate) fn deploys(caller: &Caller, stack: &str) -> bool {
@@ -50,9 +55,12 @@ pub(crate) fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
     volumes.map(|it| it.source.as_str())
 }
 
-/// A source that stands for the anonymous volumes of a service, whose names are `SERVICE.SLOT.PATH`.
-fn anonymous_volumes(spec: &ServiceSpec) -> String {
-    format!("{}.{PLACEHOLDER}", spec.annotations.name)
+/// The stack of a volume, or of the volume whose copy has this name. Empty if managers track neither.
+pub(crate) fn stack_of_volume<'s>(state: &'s Snapshot, name: &str) -> &'s str {
+    let is_copy = |suffix: &str| COPY_ROLES.iter().any(|role| suffix.starts_with(role));
+    let original = name.rsplit_once('.').filter(|(_, suffix)| is_copy(suffix));
+    let volume = state.volume_by_name(name).or_else(|| state.volume_by_name(original?.0));
+    volume.map_or("", |it| &it.stack)
 }
 
 /// Whether two sources can name the same volume. A placeholder can stand for any text.
@@ -71,8 +79,8 @@ pub(crate) struct Ownership<'a> {
     pub(crate) state: &'a Snapshot,
     /// Present and restorable specs with host powers.
     powerful: Vec<&'a ServiceSpec>,
-    /// Those of other stacks, without host powers.
-    foreign: Vec<&'a ServiceSpec>,
+    /// Those of other stacks, and those with data that is not the deployer's.
+    locked: Vec<&'a ServiceSpec>,
 }
 
 impl<'a> Ownership<'a> {
@@ -81,10 +89,21 @@ impl<'a> Ownership<'a> {
         let previous = state.services().filter_map(|it| Some(&it.previous.as_ref()?.spec));
         let retained = state.deployments().flat_map(|it| it.retained_specs());
         let specs = present.chain(previous).chain(retained);
-        let (powerful, mut foreign): (Vec<_>, Vec<_>) =
+        let (powerful, others): (Vec<_>, Vec<_>) =
             specs.partition(|spec| !service_host_powers(spec).is_empty());
-        foreign.retain(|spec| !deploys(caller, spec.annotations.stack()));
-        Self { caller, state, powerful, foreign }
+        let (mut open, locked): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|spec| deploys(caller, spec.annotations.stack()));
+        let mut own = Self { caller, state, powerful, locked };
+        // A locked service reserves its volumes, which can lock further services.
+        loop {
+            let locked =
+                open.extract_if(.., |spec| service::check_present_data(&own, spec).is_err());
+            let locked: Vec<_> = locked.collect();
+            if locked.is_empty() {
+                return own;
+            }
+            own.locked.extend(locked);
+        }
     }
 
     /// Checks the name of a new object of `stack`.
@@ -94,7 +113,7 @@ impl<'a> Ownership<'a> {
             return Err(self.caller.deny(format!("create {kind} {name}"), Grant::Advice(&advice)));
         }
         // The names of stack `shop_admin` begin with `shop_` too.
-        let stacks = self.powerful.iter().chain(&self.foreign).map(|it| it.annotations.stack());
+        let stacks = self.powerful.iter().chain(&self.locked).map(|it| it.annotations.stack());
         let longer = stacks.filter(|other| other.len() > stack.len() && has_prefix(name, other));
         for other in BTreeSet::from_iter(longer) {
             check_stack(self.caller, &format!("the name {name}"), other)?;
@@ -136,6 +155,10 @@ impl<'a> Ownership<'a> {
         if is_new && self.state.volume_by_name(source).is_none() {
             self.check_name("volume", source, stack)?;
         }
+        if is_new && source.replace(SLOT, "").contains(PLACEHOLDER) {
+            let advice = format!("use no other placeholder than {SLOT}");
+            return Err(self.caller.deny(format!("use volume {source}"), Grant::Advice(&advice)));
+        }
         for node in self.state.nodes() {
             let mut copies = node.volumes.iter().filter(|it| overlap(source, &it.name));
             let is_unknown = |name| is_new && self.state.volume_by_name(name).is_none();
@@ -150,21 +173,27 @@ impl<'a> Ownership<'a> {
         Ok(())
     }
 
-    /// Checks a volume whose data the caller reads, replaces or removes. Managers must track it.
+    /// Checks a volume, or a copy of it, whose data the caller reads, replaces or removes. Managers must
+    /// track the volume.
     pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
-        let stack = self.state.volume_by_name(name).map_or("", |it| &it.stack);
+        let stack = stack_of_volume(self.state, name);
         check_stack(self.caller, &format!("volume {name}"), stack)?;
         self.check_mount(name, stack, false)
     }
 
+    /// Whether a service with host powers has this secret or config.
+    pub(crate) fn is_needed_with_host_powers(&self, payload: ObjectId) -> bool {
+        self.powerful.iter().any(|spec| spec.task.payloads().any(|it| it == payload))
+    }
+
     fn check_unreserved(&self, source: &str) -> Result<(), Denied> {
+        // Copies are named `VOLUME.ROLE-ID`, and anonymous volumes `SERVICE.SLOT.PATH`.
+        let is_below = |name: &str| overlap(&format!("{name}.{PLACEHOLDER}"), source);
         let mounts = |spec: &&&ServiceSpec| {
             let mut named = volume_sources(&spec.task);
-            overlap(&anonymous_volumes(spec), source) || named.any(|it| overlap(it, source))
+            is_below(&spec.annotations.name) || named.any(|it| overlap(it, source) || is_below(it))
         };
-        for (specs, why) in
-            [(&self.powerful, "has host access"), (&self.foreign, "is outside of these stacks")]
-        {
+        for (specs, why) in [(&self.powerful, "has host access"), (&self.locked, "is for admins")] {
             if let Some(user) = specs.iter().find(mounts) {
                 return Err(self.reserved(&format!("volume {source}"), user, why));
             }

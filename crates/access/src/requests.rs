@@ -2,11 +2,11 @@
 //! the manager checks their effect.
 
 use swarm_proto::{field, v1};
-use swarm_types::Stacks;
 use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::{Object, Stacks};
 
 use crate::denied::ADMIN;
-use crate::ownership::has_prefix;
+use crate::ownership::{check_stack, has_prefix};
 use crate::{Action, Context, Denied};
 
 type Checked = Result<(), Denied>;
@@ -58,18 +58,40 @@ fn no_header() -> Denied {
     Denied::unreadable("its first message names no object")
 }
 
-/// The answer to a change would tell whether a guess of the data is right, so the owner is checked first.
+/// A change to the same data writes nothing, and succeeds. That would tell whether a guess is right, so the
+/// secret is checked before the manager compares.
 pub(crate) fn change_secret(cx: &Context<'_>, id: &[u8]) -> Checked {
-    let id = field::id(id, "id").map_err(Denied::unreadable)?;
-    let secret = cx.state()?.secret(&id);
-    secret.map_or(Ok(()), |it| cx.authorize(Action::Change(it.spec.annotations.stack())))
+    let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);
+    let secret = state.secret(&id).cloned().map(Object::Secret);
+    secret.map_or(Ok(()), |it| cx.authorize(Action::ChangePayload(&it, state)))
 }
 
 /// As [`change_secret`].
 pub(crate) fn change_config(cx: &Context<'_>, id: &[u8]) -> Checked {
-    let id = field::id(id, "id").map_err(Denied::unreadable)?;
-    let config = cx.state()?.config(&id);
-    config.map_or(Ok(()), |it| cx.authorize(Action::Change(it.spec.annotations.stack())))
+    let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);
+    let config = state.config(&id).cloned().map(Object::Config);
+    config.map_or(Ok(()), |it| cx.authorize(Action::ChangePayload(&it, state)))
+}
+
+/// A deploy compares data too. It also tries new data for the backups' secret against the repository.
+pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Checked {
+    let (stack, state) = (request.stack.as_ref().ok_or_else(no_header)?, cx.state()?);
+    cx.authorize(Action::Change(&stack.name))?;
+    let backup = state.cluster().and_then(|it| it.spec.backup.as_ref()).map(|it| &it.secret);
+    for name in stack.secrets.iter().filter_map(|it| Some(&it.annotations.as_ref()?.name)) {
+        if backup.is_some_and(|it| it.eq_ignore_ascii_case(name)) {
+            return Err(cx
+                .caller
+                .deny(format!("define secret {name}, which opens the backups"), ADMIN));
+        }
+        let present = state.secret_by_name(name).map(|it| it.spec.annotations.stack());
+        present.map_or(Ok(()), |owner| check_stack(cx.caller, &format!("secret {name}"), owner))?;
+    }
+    for name in stack.configs.iter().filter_map(|it| Some(&it.annotations.as_ref()?.name)) {
+        let present = state.config_by_name(name).map(|it| it.spec.annotations.stack());
+        present.map_or(Ok(()), |owner| check_stack(cx.caller, &format!("config {name}"), owner))?;
+    }
+    Ok(())
 }
 
 /// Gives a new object without a stack the caller's stack with which its name begins.

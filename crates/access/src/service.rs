@@ -4,6 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
+use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Object, ObjectId, Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
@@ -34,6 +35,10 @@ pub(crate) fn check_write(
         return Err(own.caller.deny(action, ADMIN));
     }
     check_data(own, after, old, new)?;
+    let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
+    if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
+        return Err(hook_refusal(own, volume));
+    }
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
     check_networks(own, after, granted, new)?;
@@ -84,7 +89,23 @@ fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Resu
         let action = format!("{verb} service {name}, which has host access ({setting})");
         return Err(own.caller.deny(action, ADMIN));
     }
+    check_present_data(own, spec)
+}
+
+/// Checks the volumes, secrets and configs of a stored spec.
+pub(crate) fn check_present_data(own: &Ownership<'_>, spec: &ServiceSpec) -> Result<(), Denied> {
     check_data(own, own.state, Some(spec), spec)
+}
+
+/// The volumes of a spec that have a command before backups, each with that command.
+fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    mounts.filter_map(|it| Some((&it.source, it.volume.as_ref()?.labels.get(BACKUP_BEFORE_LABEL)?)))
+}
+
+/// The command stays with the volume. It would run in each service that an admin later gives the volume.
+pub(crate) fn hook_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
+    own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), ADMIN)
 }
 
 /// Checks the volumes, secrets and configs of a spec. `state` has the latter two.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use swarm_state::{Event, Snapshot};
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Deployment, Object, Volume};
 
 use crate::denied::{ADMIN, Grant};
@@ -72,8 +73,11 @@ fn check_payload(
     new: Option<&Object>,
 ) -> Result<(), Denied> {
     let Some(new) = new else {
-        // The state refuses to remove a version that is in use. A deploy removes the others.
-        let present = old.filter(|old| old.annotations().version_of().is_none());
+        // A deploy removes the older versions that no spec has.
+        let is_unused = |old: &Object| {
+            old.annotations().version_of().is_some() && !own.is_needed_with_host_powers(old.id())
+        };
+        let present = old.filter(|old| !is_unused(old));
         return present.map_or(Ok(()), |old| own.check_payload(old));
     };
     old.into_iter().chain([new]).try_for_each(|it| own.check_payload(it))?;
@@ -99,6 +103,10 @@ fn check_payload(
 fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), Denied> {
     let name = old.name();
     own.check_volume_data(name)?;
+    let [old_hook, new_hook] = [old, new].map(|it| it.annotations.labels.get(BACKUP_BEFORE_LABEL));
+    if new_hook.is_some() && new_hook != old_hook {
+        return Err(service::hook_refusal(own, name));
+    }
     let Some(started) = new.operation().filter(|it| old.operation() != Some(it)) else {
         return Ok(());
     };

@@ -39,7 +39,7 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Control/DeployStack", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::DeployStackRequest| {
-            cx.authorize(Change(it.stack.as_ref().map_or("", |it| &it.name)))
+            requests::deploy(cx, it)
         }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::DeployStackResponse| {
             one(cx, &mut it.deployment, answers::deployment)
@@ -99,10 +99,7 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::RotateSecretResponse| {
             one(cx, &mut it.secret, answers::secret)
         })),
-    Call::new("Control/RemoveSecret", Deployer)
-        .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveSecretRequest| {
-            requests::change_secret(cx, &it.id)
-        })),
+    Call::new("Control/RemoveSecret", Deployer),
     Call::new("Control/GetSecret", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::GetSecretResponse| {
             one(cx, &mut it.secret, answers::secret)
@@ -132,10 +129,7 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::RotateConfigResponse| {
             one(cx, &mut it.config, answers::config)
         })),
-    Call::new("Control/RemoveConfig", Deployer)
-        .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveConfigRequest| {
-            requests::change_config(cx, &it.id)
-        })),
+    Call::new("Control/RemoveConfig", Deployer),
     Call::new("Control/GetConfig", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::GetConfigResponse| {
             one(cx, &mut it.config, answers::config)
@@ -257,7 +251,7 @@ pub static CALLS: &[Call] = &[
     // Images. Nodes start the image that has a name, so only admins give names.
     Call::new("Images/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListImagesResponse| {
-            it.images.retain(|_| cx.reads(""))
+            it.images.retain(|_| cx.reads("") || cx.caller.rights.role == Deployer)
         })),
     Call::new("Images/Inspect", Viewer)
         .answer(|_, bytes| filter(bytes, |it: &mut v1::InspectImageResponse| {

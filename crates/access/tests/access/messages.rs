@@ -120,7 +120,9 @@ fn a_deployer_reaches_only_the_data_of_its_own_volumes() {
         ("shop_agent.1.data", "service shop_agent"),
         ("bank_data", "bank"),
         ("shop_manual", "outside"),
-        ("shop_own.stale-1", "outside"),
+        ("shop_own.stale-1", ""),
+        ("shop_own.other", "outside"),
+        ("shop_script.stale-1", "service shop_agent"),
     ] {
         let name = || volume.to_owned();
         let header = v1::import_volume_request::Header { name: name(), node: Vec::new() };
@@ -149,6 +151,32 @@ fn a_deployer_reaches_only_the_data_of_its_own_volumes() {
         ] {
             assert_verdict(request(&world, &ann(), call, &message), expected, call);
         }
+    }
+}
+
+#[test]
+fn a_deployer_cannot_try_guesses_of_other_secrets() {
+    let world = World::new();
+    for (name, of_rotation, of_deploy) in [
+        ("shop_own", "", ""),
+        // A deploy of the admin's file has to pass.
+        ("shop_script", "service shop_agent", ""),
+        ("bank_data", "stack bank", "stack bank"),
+        ("shop_loose", "outside", "outside"),
+    ] {
+        let id = field::put_id(world.0.secret_by_name(name).unwrap().id);
+        let rotate = v1::RotateSecretRequest { id, ..Default::default() }.encode_to_vec();
+        let guess = v1::SecretSpec {
+            annotations: Some((&named(name, "shop")).into()),
+            ..Default::default()
+        };
+        let stack =
+            v1::StackSpec { name: "shop".into(), secrets: vec![guess], ..Default::default() };
+        let deploy =
+            v1::DeployStackRequest { stack: Some(stack), ..Default::default() }.encode_to_vec();
+
+        assert_verdict(request(&world, &ann(), "Control/RotateSecret", &rotate), of_rotation, name);
+        assert_verdict(request(&world, &ann(), "Control/DeployStack", &deploy), of_deploy, name);
     }
 }
 

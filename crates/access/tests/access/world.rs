@@ -162,6 +162,7 @@ impl World {
             world.add_config(spec, data);
         }
         mount(&mut sibling, "shop_script");
+        mount(&mut sibling, "shop_second");
         let others =
             [spec("bank_db", "bank"), spec("shop_admin_ui", "shop_admin"), spec("loose", "")];
         for spec in [web, agent, sibling].into_iter().chain(others) {

@@ -10,6 +10,7 @@ use swarm_types::spec::container::{Device, Seccomp, Ulimit};
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::spec::{Driver, VERSION_OF_LABEL};
+use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{
     Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, TaskState, Timestamp,
 };
@@ -153,8 +154,11 @@ fn a_spec_names_only_the_deployers_own_data() {
         ("shop_manual", "belongs to no stack on m1"),
         ("shop_agent.1.data", "service shop_agent"),
         ("shop_agent.2.later", "service shop_agent"),
+        ("shop_script.standby-later", "service shop_agent"),
+        ("shop_second", "service shop_sibling"),
+        ("shop_x{{.Node.ID}}", "no other placeholder"),
         ("shop_scr{{.Service.Labels.rest}}", "service shop_agent"),
-        ("shop_e{{.Service.Labels.rest}}", "has options"),
+        ("shop_e{{.Service.Labels.rest}}", "no other placeholder"),
         ("{{.Service.Labels.name}}", "permission denied"),
     ] {
         assert_spec(&world, |it| mount(it, source), expected, source);
@@ -168,6 +172,26 @@ fn a_volume_of_a_service_in_another_stack_is_reserved() {
     for source in ["shop_later1", "shop_later{{.Task.Slot}}", "shop_later1{{.Task.Slot}}"] {
         assert_spec(&world, |it| mount(it, source), "service bank_db", source);
     }
+}
+
+#[test]
+fn only_an_admin_sets_the_command_before_a_backup() {
+    let mut world = World::new();
+    let hook = |command: &str| [(BACKUP_BEFORE_LABEL.to_owned(), command.to_owned())].into();
+    let set = |spec: &mut ServiceSpec, command| {
+        container(spec).mounts.clear();
+        mount(spec, "shop_own");
+        let options = VolumeOptions { labels: hook(command), ..VolumeOptions::default() };
+        container(spec).mounts[0].volume = Some(options);
+    };
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    let label = |command| Change::SetVolumeLabels(volume, hook(command));
+    world.apply(&[world.update("shop_web", |it| set(it, "dump")), label("dump")]);
+
+    assert_spec(&world, |it| set(it, "evil"), BACKUP_BEFORE_LABEL, "spec");
+    assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
+    let release = world.update("shop_web", |it| container(it).image = "web:2".into());
+    assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
 }
 
 #[test]
