@@ -12,7 +12,6 @@
 
 mod convert;
 mod decode;
-mod demands;
 mod dialect;
 mod dotenv;
 mod error;
@@ -22,6 +21,7 @@ mod interpolate;
 mod keys;
 mod merge;
 mod model;
+mod review;
 mod tags;
 mod tree;
 mod write;

@@ -1,6 +1,6 @@
 //! Sends a stack to the managers, which deploy it as a whole, and asks them to roll one back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -15,7 +15,7 @@ use swarm_types::{IdSource, Sensitive, TaskId};
 
 use crate::retry::call;
 use crate::services::request_id;
-use crate::{Client, ClientError, Consistency, ResolveImage};
+use crate::{Client, ClientError, ResolveImage};
 
 /// Maximum number of parallel requests to registries.
 const LOOKUPS: usize = 16;
@@ -72,11 +72,10 @@ impl Client {
     /// A registry lacks an image, or the cluster does not answer.
     pub fn prepare_stack<'a>(
         &'a self,
-        mut stack: Stack,
+        stack: Stack,
         images: &'a ImageLookup,
     ) -> BoxFuture<'a, Result<(StackSpec, Vec<String>), ClientError>> {
         Box::pin(async move {
-            let mut warnings = Vec::from_iter(self.leave_out_forbidden(&mut stack).await?);
             let mut spec = stack.into_spec(&mut IdSource::system());
             let present = match images.resolve {
                 ResolveImage::Always => Vec::new(),
@@ -94,8 +93,7 @@ impl Client {
             }
             // A registry without an answer costs 3 s.
             let pinned: Vec<_> = stream::iter(lookups).buffered(LOOKUPS).try_collect().await?;
-            warnings.extend(pinned.into_iter().flatten());
-            Ok((spec, warnings))
+            Ok((spec, pinned.into_iter().flatten().collect()))
         })
     }
 
@@ -163,29 +161,6 @@ impl Client {
             self.pin_image(spec, stored, images.resolve, &login).await
         })
     }
-
-    /// Removes settings that no node allows, and returns a warning about them. Docker ignores these
-    /// settings in all stacks.
-    async fn leave_out_forbidden(&self, stack: &mut Stack) -> Result<Option<String>, ClientError> {
-        let containers = stack.services.iter().filter_map(|it| it.spec.task.container());
-        if containers.flat_map(|it| it.restricted_settings()).next().is_none() {
-            return Ok(None);
-        }
-        let nodes = self.nodes(Consistency::Linearizable).await?.value;
-        let allowed: BTreeSet<&str> =
-            nodes.iter().flat_map(|node| &node.spec.allow).map(String::as_str).collect();
-        let dropped = drop_forbidden(stack, &allowed);
-        let first = nodes.iter().max_by_key(|node| node.spec.allow.len());
-        Ok(first.filter(|_| !dropped.is_empty()).map(|node| {
-            format!(
-                "Ignoring unsupported options: {} (no node allows them; to allow them on {}, run \
-                 `{}`)",
-                Vec::from_iter(dropped.iter().copied()).join(", "),
-                node.description.hostname,
-                node.allow_command(dropped)
-            )
-        }))
-    }
 }
 
 fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError> {
@@ -207,59 +182,4 @@ fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError
         blocked_by: Some(answer.blocked_by).filter(|migration| !migration.is_empty()),
         target_revision: answer.target_revision,
     })
-}
-
-/// Resets restricted settings that no node allows. Returns their names.
-fn drop_forbidden(stack: &mut Stack, allowed: &BTreeSet<&str>) -> BTreeSet<&'static str> {
-    let mut dropped = BTreeSet::new();
-    for service in &mut stack.services {
-        let TaskRuntime::Container(container) = &mut service.spec.task.runtime else { continue };
-        dropped.extend(container.drop_restricted(|name| allowed.contains(name)));
-    }
-    dropped
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_compose::StackService;
-    use swarm_types::spec::container::{ContainerSpec, Device};
-
-    use super::*;
-
-    #[test]
-    fn settings_that_no_node_allows_are_left_out() {
-        let container = ContainerSpec {
-            privileged: true,
-            devices: vec![Device::default()],
-            pid: "host".to_owned(),
-            ..Default::default()
-        };
-        let mut spec = ServiceSpec::default();
-        spec.task.runtime = TaskRuntime::Container(Box::new(container));
-        let service = StackService {
-            spec,
-            networks: Vec::new(),
-            secrets: Vec::new(),
-            configs: Vec::new(),
-            uses_local_files: false,
-            keeps_scale: false,
-            names_failure_action: false,
-        };
-        let mut stack = Stack {
-            name: "shop".to_owned(),
-            networks: Vec::new(),
-            secrets: Vec::new(),
-            configs: Vec::new(),
-            services: vec![service],
-            disabled: BTreeSet::new(),
-            warnings: Vec::new(),
-        };
-
-        let dropped = drop_forbidden(&mut stack, &BTreeSet::from(["devices"]));
-
-        assert_eq!(dropped, BTreeSet::from(["pid", "privileged"]));
-        let container = stack.services[0].spec.task.container().unwrap();
-        assert!(!container.privileged && container.pid.is_empty());
-        assert_eq!(container.devices.len(), 1);
-    }
 }

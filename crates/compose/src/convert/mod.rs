@@ -21,12 +21,13 @@ use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntim
 use swarm_types::{ConfigId, IdSource, NetworkId, SecretId};
 
 use crate::fields::Read;
-use crate::model::{Config, Labels};
+use crate::model::{Config, Labels, Service};
 use crate::{ClientHost, NAMESPACE_LABEL};
 
 pub(crate) use objects::DEFAULT_NETWORK;
 pub(crate) use rollout::{CONDITIONS, FAILURE_ACTIONS, UPDATE_ORDERS};
 pub(crate) use service::{ISOLATIONS, PUBLISH_MODES};
+pub(crate) use warnings::applied_unlike_docker;
 
 /// Everything that a stack consists of.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -227,6 +228,15 @@ impl Namespace<'_> {
         labels.insert(NAMESPACE_LABEL.to_owned(), self.0.to_owned());
         labels
     }
+}
+
+/// The spec of one service, without references to objects of the cluster.
+pub(crate) fn settings(key: &str, service: &Service, config: &Config) -> Read<ServiceSpec> {
+    let StackService { mut spec, networks, .. } =
+        service::service(key, service, config, &Namespace("STACK"))?;
+    let predefined = networks.iter().filter_map(|it| it.bind(&Ids::default()).ok().flatten());
+    spec.task.networks.extend(predefined);
+    Ok(spec)
 }
 
 /// Converts merged files. Services keep their order.

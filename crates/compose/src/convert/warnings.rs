@@ -22,6 +22,23 @@ const IGNORED: [(&str, IsSet); 12] = [
     ("userns_mode", |it| !host::is_known_mode(&it.userns_mode)),
 ];
 
+/// Keys that Docker ignores and Swarm applies.
+const APPLIED: [(&str, IsSet); 8] = [
+    ("devices", |it| !it.devices.is_empty()),
+    ("ipc", |it| !host::shared(&it.ipc).is_empty()),
+    ("network_mode", |it| host::network(it).is_some()),
+    ("pid", |it| !host::shared(&it.pid).is_empty()),
+    ("privileged", |it| it.privileged),
+    ("security_opt", |it| it.security_opt.iter().any(|option| host::is_known_option(option))),
+    ("shm_size", |it| !it.shm_size.is_empty()),
+    ("userns_mode", |it| !host::shared(&it.userns_mode).is_empty()),
+];
+
+/// The keys of a service that `docker stack deploy` ignores and Swarm applies.
+pub(crate) fn applied_unlike_docker(service: &Service) -> impl Iterator<Item = &'static str> {
+    APPLIED.into_iter().filter(move |(_, is_set)| is_set(service)).map(|(key, _)| key)
+}
+
 /// Keys of older versions, with Docker's explanations.
 const DEPRECATED: [(&str, IsSet); 2] = [
     ("container_name: Setting the container name is not supported.", |it| {

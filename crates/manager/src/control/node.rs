@@ -296,7 +296,6 @@ mod tests {
         for (spec, code, word) in [
             (spec(|it| it.role = NodeRole::Worker), Code::FailedPrecondition, last),
             (spec(|it| it.membership = Membership::Pending), Code::Unimplemented, "Membership"),
-            (spec(|it| it.allow.push("root".to_owned())), Code::InvalidArgument, "Allow"),
             (spec(|it| "a b".clone_into(&mut it.annotations.name)), Code::InvalidArgument, "Name"),
             (label(" a"), Code::InvalidArgument, "Labels"),
         ] {

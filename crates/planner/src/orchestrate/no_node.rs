@@ -32,7 +32,6 @@ pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: 
 fn suits(spec: &TaskSpec, node: &Node) -> bool {
     constraint::met(&spec.placement.constraints, node)
         && filter::platform(&spec.placement.platforms, &node.description.platform)
-        && filter::forbidden(spec, node).is_none()
 }
 
 /// True if a node runs a task of the global service with its present spec, or can start one.
@@ -107,9 +106,8 @@ fn other_cause(view: &Snapshot, spec: &TaskSpec) -> String {
         true => "no node".to_owned(),
         false => format!("no node with {}", constraints.join(", ")),
     };
-    match nodes().find_map(|node| filter::forbidden(spec, node)) {
-        _ if nodes().any(|node| suits(spec, node)) => format!("{which} is ready and active"),
-        Some(setting) => format!("{which} allows {setting}: see `swarm node update --allow`"),
-        None => format!("{which} has a platform of the image"),
+    match nodes().any(|node| suits(spec, node)) {
+        true => format!("{which} is ready and active"),
+        false => format!("{which} has a platform of the image"),
     }
 }

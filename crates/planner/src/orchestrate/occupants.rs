@@ -10,7 +10,7 @@ use swarm_types::{Expect, Reason, Task, TaskState, Timestamp};
 use super::desired::DesiredService;
 use super::slot::Slot;
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::{constraint, filter};
+use crate::schedule::constraint;
 
 /// Whether a task can stay on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,8 +46,7 @@ impl Tenure {
         // If the service got new constraints, an update replaces its tasks. This check is for
         // changes of a node.
         let own = &task.spec().placement.constraints;
-        let unfit = (!desired.constraints.met_by(node) && !constraint::met(own, node))
-            || filter::forbidden(task.spec(), node).is_some();
+        let unfit = !desired.constraints.met_by(node) && !constraint::met(own, node);
         if unfit { Self::Leaves(Reason::NodeUnfit) } else { Self::Stays }
     }
 
@@ -87,12 +86,10 @@ impl Outgoing<'_> {
     }
 
     /// True if the task must leave, but serves on while its replacements fail on their nodes, as without
-    /// their image. A host that shuts down cannot wait, nor can a node that forbids a setting of the task.
+    /// their image. A host that shuts down cannot wait.
     pub(super) fn outlasts_failures(&self, builder: &PlanBuilder<'_>) -> bool {
         let node = self.task.node.and_then(|node| builder.view.node(&node));
-        let can_wait = node.is_some_and(|node| {
-            !node.status.host_stops && filter::forbidden(self.task.spec(), node).is_none()
-        });
+        let can_wait = node.is_some_and(|node| !node.status.host_stops);
         self.has_to_leave() && self.serves() && can_wait
     }
 

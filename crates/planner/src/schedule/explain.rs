@@ -8,7 +8,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::task::{GenericResource, Platform, Reservations};
 use swarm_types::{Node, NodeId, Task, Timestamp};
 
-use super::filter::{Filter, first_refusal, forbidden, has_plugin, is_free, volume_refusal};
+use super::filter::{Filter, first_refusal, has_plugin, is_free, volume_refusal};
 use super::generic;
 use super::node_info::{NodeInfo, Port, host_ports};
 use super::requirements::Requirements;
@@ -131,11 +131,6 @@ fn lacks(
             )
         }
         Filter::Encryption => format!("the kernel cannot encrypt networks: {ENCRYPTION_REMEDY}"),
-        Filter::Allowed => forbidden(&task.template.spec, node).map_or_else(String::new, |it| {
-            let container = task.template.spec.container();
-            let settings = container.into_iter().flat_map(|it| it.restricted_settings());
-            format!("{it} is not allowed: run `{}`", node.allow_command(settings))
-        }),
     }
 }
 

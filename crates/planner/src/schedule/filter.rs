@@ -7,7 +7,7 @@ use std::fmt;
 
 use swarm_types::Node;
 use swarm_types::host::go_architecture;
-use swarm_types::spec::task::{Platform, TaskSpec};
+use swarm_types::spec::task::Platform;
 
 use super::generic;
 use super::node_info::{NodeInfo, Port};
@@ -33,14 +33,12 @@ pub enum Filter {
     HostPort,
     /// The service has fewer tasks on the node than its limit.
     MaxReplicas,
-    /// The node allows the restricted settings of the container.
-    Allowed,
     /// The node's kernel supports encryption, if a network of the task is encrypted.
     Encryption,
 }
 
 impl Filter {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 9] = [
         Self::Volume,
         Self::Ready,
         Self::Resources,
@@ -49,7 +47,6 @@ impl Filter {
         Self::Platform,
         Self::HostPort,
         Self::MaxReplicas,
-        Self::Allowed,
         Self::Encryption,
     ];
 
@@ -65,7 +62,6 @@ impl Filter {
             Self::Platform => "platform",
             Self::HostPort => "host-port",
             Self::MaxReplicas => "max-replicas",
-            Self::Allowed => "allowed",
             Self::Encryption => "encryption",
         }
     }
@@ -85,7 +81,6 @@ impl Filter {
                 let max = task.template.spec.placement.max_replicas;
                 max == 0 || info.of_service(task.template.service) < max
             }
-            Self::Allowed => forbidden(&task.template.spec, node).is_none(),
             Self::Encryption => !task.encrypted || node.description.host.encrypts,
         }
     }
@@ -102,7 +97,6 @@ impl Filter {
             Self::Platform => format!("unsupported platform on {nodes_text}"),
             Self::HostPort => format!("host-mode port already in use on {nodes_text}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
-            Self::Allowed => format!("container settings not allowed on {nodes_text}"),
             Self::Encryption => format!("the kernel cannot encrypt networks on {nodes_text}"),
         }
     }
@@ -224,13 +218,6 @@ pub(super) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
         return true;
     }
     of_kind.any(|plugin| plugin.name.strip_suffix(":latest").unwrap_or(&plugin.name) == needs.name)
-}
-
-/// The first restricted setting of the container that the node does not allow; `None` if all are
-/// allowed.
-pub(crate) fn forbidden(spec: &TaskSpec, node: &Node) -> Option<&'static str> {
-    let mut settings = spec.container()?.restricted_settings();
-    settings.find(|setting| !node.spec.allow.iter().any(|allowed| allowed == setting))
 }
 
 /// Whether the image supports the node's platform.

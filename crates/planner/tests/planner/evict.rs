@@ -3,7 +3,6 @@
 use swarm_planner::Scope;
 use swarm_types::object::node::NodeDescription;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
-use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, NodeId, OpenSession, ServiceId, TaskState};
 
 use crate::world::World;
@@ -55,34 +54,6 @@ fn a_label_that_goes_takes_the_tasks_along_that_want_it() {
 
     assert_eq!((world.count_on(web, second), world.slots(web)), (2, vec![1, 2]));
     assert!(world.wanted(web).iter().all(|it| it.status.state == TaskState::Running));
-}
-
-#[test]
-fn a_node_that_no_longer_allows_a_setting_gives_up_the_tasks_that_use_it() {
-    let mut world = World::new(2);
-    let nodes: Vec<NodeId> = world.view().nodes().map(|node| node.id).collect();
-    let allow = |world: &mut World, node, settings: &[&str]| {
-        let allow = settings.iter().map(ToString::to_string).collect();
-        world.change(Change::UpdateNode(node, NodeSpec { allow, ..NodeSpec::default() }));
-    };
-    allow(&mut world, nodes[0], &["privileged"]);
-    let web = world.service_of(1, |spec| {
-        let TaskRuntime::Container(container) = &mut spec.task.runtime else { unreachable!() };
-        container.privileged = true;
-    });
-    world.run();
-    assert_eq!(world.count_on(web, nodes[0]), 1);
-
-    allow(&mut world, nodes[1], &["privileged"]);
-    assert_eq!(world.settle(), 0);
-    allow(&mut world, nodes[0], &["devices"]);
-    world.run();
-
-    assert_eq!((world.count_on(web, nodes[0]), world.count_on(web, nodes[1])), (0, 1));
-    let verdicts = swarm_planner::explain(&world.view(), &world.wanted_in(web, 1), world.now);
-    let refused = verdicts.iter().find(|it| it.node == nodes[0]).expect("each node has one");
-    let advice = format!("`swarm node update --allow devices,privileged {}`", nodes[0]);
-    assert!(refused.detail.ends_with(&advice), "{}", refused.detail);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use swarm_planner::Scope;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec, UpdateConfig};
-use swarm_types::spec::task::{Platform, TaskRuntime};
+use swarm_types::spec::task::Platform;
 use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
 
 use crate::update::{SECOND, image};
@@ -76,7 +76,7 @@ fn update_without_a_node_fails_by_its_action_and_the_old_tasks_stay() {
 #[test]
 fn message_names_each_cause_that_leaves_no_node() {
     type Edit = fn(&mut ServiceSpec);
-    let cases: [(Edit, &str); 4] = [
+    let cases: [(Edit, &str); 3] = [
         (
             |spec| constrain(spec, &["node.labels.disk==ssd", "node.labels.disk!=ssd"]),
             "no node satisfies all constraints: node.labels.disk==ssd, node.labels.disk!=ssd",
@@ -91,13 +91,6 @@ fn message_names_each_cause_that_leaves_no_node() {
                 spec.task.placement.platforms = vec![platform];
             },
             "no node has a platform of the image",
-        ),
-        (
-            |spec| {
-                let TaskRuntime::Container(container) = &mut spec.task.runtime else { return };
-                container.privileged = true;
-            },
-            "no node allows privileged: see `swarm node update --allow`",
         ),
     ];
     for (edit, why) in cases {

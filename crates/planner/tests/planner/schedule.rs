@@ -6,9 +6,8 @@ use std::time::Duration;
 use swarm_planner::Scope;
 use swarm_types::object::node::Plugin;
 use swarm_types::spec::Driver;
-use swarm_types::spec::container::{ContainerSpec, Device};
 use swarm_types::spec::mount::{Mount, VolumeOptions};
-use swarm_types::spec::node::{Availability, NodeSpec};
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{Protocol, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::{GenericResource, Platform, TaskRuntime};
 use swarm_types::{Change, NodeId, ServiceId, TaskState};
@@ -41,42 +40,6 @@ fn without_a_node_tasks_wait_and_a_new_one_takes_them() {
 
     assert_eq!(counts(&world, web), [2]);
     assert!(world.wanted(web).iter().all(|task| task.status.state == TaskState::Assigned));
-}
-
-/// These settings give a container the rights of root on its node.
-#[test]
-fn a_restricted_setting_runs_only_where_the_node_allows_it() {
-    type Set = fn(&mut ContainerSpec);
-    let settings: [(&str, Set); 4] = [
-        ("privileged", |it| it.privileged = true),
-        ("devices", |it| it.devices = vec![Device::default()]),
-        ("pid", |it| it.pid = "host".to_owned()),
-        ("ipc", |it| it.ipc = "host".to_owned()),
-    ];
-    for (name, set) in settings {
-        let mut world = World::new(2);
-        let nodes: Vec<NodeId> = world.view().nodes().map(|node| node.id).collect();
-        let restricted = |spec: &mut ServiceSpec| {
-            let TaskRuntime::Container(container) = &mut spec.task.runtime else { return };
-            set(container);
-        };
-        let web = world.service_of(1, restricted);
-        let agent = world.service_of(0, |spec| {
-            restricted(spec);
-            spec.mode = ServiceMode::Global;
-        });
-
-        world.settle();
-        let why = "no suitable node (container settings not allowed on 2 nodes)";
-        assert_eq!(pending_reason(&world, web, 1), why, "{name}");
-        assert!(world.wanted(agent).is_empty(), "{name}");
-        let allow = vec![name.to_owned()];
-        world.change(Change::UpdateNode(nodes[0], NodeSpec { allow, ..NodeSpec::default() }));
-        world.settle();
-
-        let counts = (world.count_on(web, nodes[0]), world.count_on(agent, nodes[0]));
-        assert_eq!(counts, (1, 1), "{name}");
-    }
 }
 
 #[test]

@@ -22,8 +22,7 @@ mirror!(NodeSpec {
     annotations: need,
     role: word,
     membership: word,
-    availability: word,
-    allow: same
+    availability: word
 });
 mirror!(Node {
     id: id,

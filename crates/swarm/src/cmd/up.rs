@@ -13,7 +13,7 @@ use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
 use swarm_types::NodeId;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
+use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::DeployOptions;
 
 use super::service::wait::Wait;
@@ -70,7 +70,9 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         let created = client.init("").await.context("cannot create the swarm")?;
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
     }
-    if let Some(here) = client.info().await?.node {
+    let here = client.info().await?.node;
+    keep_at_devices(&mut stack, here)?;
+    if let Some(here) = here {
         keep_at_files(&mut stack, here);
     }
     if args.build && !builds.is_empty() {
@@ -94,7 +96,38 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
 /// Places services that mount files of this host on this node.
 fn keep_at_files(stack: &mut Stack, here: NodeId) {
     for service in stack.services.iter_mut().filter(|service| service.uses_local_files) {
-        service.spec.task.placement.constraints.push(format!("node.id=={here}"));
+        keep_on(&mut service.spec, here);
+    }
+}
+
+/// Places services with devices on this node, unless the file places them. `here` is `None` on a
+/// machine that is no node.
+fn keep_at_devices(stack: &mut Stack, here: Option<NodeId>) -> anyhow::Result<()> {
+    for spec in stack.services.iter_mut().map(|it| &mut it.spec).filter(|it| needs_node(it)) {
+        let here = here.with_context(|| {
+            format!(
+                "cannot place service {}: it uses devices, and this machine is no node; name the \
+                 node that has them in deploy.placement.constraints, as node.hostname==NAME",
+                spec.annotations.name
+            )
+        })?;
+        keep_on(spec, here);
+    }
+    Ok(())
+}
+
+/// Whether a service uses devices, and nothing says on which nodes.
+fn needs_node(spec: &ServiceSpec) -> bool {
+    let mut constraints = spec.task.placement.constraints.iter();
+    spec.task.container().is_some_and(|it| !it.devices.is_empty())
+        && !matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
+        && constraints.all(|it| it.starts_with("node.platform."))
+}
+
+fn keep_on(spec: &mut ServiceSpec, node: NodeId) {
+    let (constraints, constraint) = (&mut spec.task.placement.constraints, format!("node.id=={node}"));
+    if !constraints.contains(&constraint) {
+        constraints.push(constraint);
     }
 }
 
@@ -140,7 +173,36 @@ fn address(host: IpAddr, port: &PortConfig) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use swarm_compose::{Dialect, Source};
+    use swarm_types::IdSource;
+
     use super::*;
+
+    #[test]
+    fn service_with_devices_stays_on_this_node_or_needs_a_constraint() {
+        let text = "
+services:
+  a: {image: a, devices: [/dev/kvm]}
+  b: {image: a, devices: [/dev/kvm], deploy: {placement: {constraints: [node.hostname==w1]}}}
+  c: {image: a, devices: [/dev/kvm], deploy: {mode: global}}
+  d: {image: a}
+";
+        let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
+        let host = files::Environment::default();
+        let project = swarm_compose::load(sources, Path::new("/"), &host, Dialect::Compose, true);
+        let mut stack = project.unwrap().stack("s", &host).unwrap();
+        let here: NodeId = IdSource::seeded(1).draw();
+
+        let refusal = keep_at_devices(&mut stack, None).unwrap_err().to_string();
+        keep_at_devices(&mut stack, Some(here)).unwrap();
+
+        assert!(refusal.starts_with("cannot place service s_a:"), "{refusal}");
+        let placed = stack.services.iter().map(|it| it.spec.task.placement.constraints.join(","));
+        let expected = [&format!("node.id=={here}"), "node.hostname==w1", "", ""];
+        assert_eq!(placed.collect::<Vec<_>>(), expected);
+    }
 
     #[test]
     fn only_ports_of_web_pages_have_a_url() {

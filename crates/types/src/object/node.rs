@@ -1,6 +1,6 @@
 //! A machine of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnetwork::IpNetwork;
@@ -112,15 +112,6 @@ impl Node {
     pub fn peer_addr(&self) -> Option<SocketAddr> {
         let (ip, port) = (self.status.addr.parse().ok()?, self.description.peer_port);
         (port != 0).then(|| SocketAddr::new(ip, port))
-    }
-
-    /// The command that allows these container settings on the node. It names those that are allowed
-    /// already, too, because `--allow` replaces the list.
-    #[must_use]
-    pub fn allow_command(&self, settings: impl IntoIterator<Item = &'static str>) -> String {
-        let settings = settings.into_iter().map(str::to_owned);
-        let all: BTreeSet<String> = self.spec.allow.iter().cloned().chain(settings).collect();
-        format!("swarm node update --allow {} {}", Vec::from_iter(all).join(","), self.id)
     }
 
     /// True if commands find the node by this name: its own name, or its host name.

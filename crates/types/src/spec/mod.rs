@@ -6,7 +6,6 @@ pub mod container;
 pub mod mount;
 pub mod network;
 pub mod node;
-pub mod restricted;
 pub mod secret;
 pub mod service;
 pub mod stack;

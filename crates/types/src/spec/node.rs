@@ -13,8 +13,6 @@ pub struct NodeSpec {
     pub membership: Membership,
     /// Whether tasks may run there.
     pub availability: Availability,
-    /// Settings of [`RESTRICTED`](super::restricted::RESTRICTED) that tasks may use on this node.
-    pub allow: Vec<String>,
 }
 
 /// A node's part in the cluster.

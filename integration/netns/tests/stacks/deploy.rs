@@ -301,7 +301,7 @@ services:
 }
 
 #[test]
-fn a_privileged_service_runs_where_a_node_allows_it() {
+fn privileged_service_gets_what_its_file_says() {
     let cluster = Cluster::up(1);
     cluster.load_image();
     let folder = Folder::new(&cluster, "m1");
@@ -310,28 +310,13 @@ fn a_privileged_service_runs_where_a_node_allows_it() {
     folder.write("a.yaml", text);
     let deploy = ["stack", "deploy", "-c", "a.yaml", "--detach=false", "s"];
     let warned = folder.swarm(&deploy);
-    let warning = "Ignoring unsupported options: devices, pid, privileged";
-    assert!(warned.code == Some(0) && warned.stderr.contains(warning), "{warned}");
+    assert_eq!(warned.code, Some(0), "{warned}");
+    for setting in ["devices", "pid", "privileged", "shm_size"] {
+        assert!(warned.stderr.contains(&format!("a: {setting} takes effect")), "{warned}");
+    }
     let inside =
         |script: &str| folder.swarm(&["exec", "s_a.1", "sh", "-c", script]).ok().to_owned();
     assert_eq!(inside("df -k /dev/shm | tail -n 1 | awk '{print $2}'"), "8192");
-    // Its own first process, not the host's.
-    assert_eq!(inside("cat /proc/1/comm"), "sleep");
-
-    let _ =
-        cluster.swarm("m1", &["node", "update", "--allow", "privileged,devices,pid", "w1"]).ok();
-    let _ = folder.swarm(&deploy).ok();
-
-    let node = folder.swarm(&[
-        "stack",
-        "ps",
-        "--filter",
-        "desired-state=running",
-        "--format",
-        "{{.Node}}",
-        "s",
-    ]);
-    assert_eq!(node.ok(), "w1");
     let capabilities = inside("grep CapEff /proc/self/status");
     assert!(!capabilities.ends_with("a80425fb"), "only the usual ones: {capabilities}");
     // The node's first process is seen, and its devices are there.

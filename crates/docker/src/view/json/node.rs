@@ -15,8 +15,7 @@ pub fn node(node: &Node, managers: &Managers) -> Value {
         .with_some("Name", node.spec.annotations.name.as_str())
         .with("Labels", json!(node.spec.annotations.labels))
         .with("Role", node.spec.role.as_str())
-        .with("Availability", node.spec.availability.as_str())
-        .with_some("Allow", json!(node.spec.allow));
+        .with("Availability", node.spec.availability.as_str());
     let status = Fields::default()
         .with("State", node.status.state.as_str())
         .with_some("Message", node.message())

@@ -60,7 +60,7 @@ fields! {
     }
     IpamSpec { driver, configs }
     IpamConfig { subnet, range, gateway, reserved }
-    NodeSpec { annotations, role, membership, availability, allow }
+    NodeSpec { annotations, role, membership, availability }
     SecretSpec { annotations, data, templating, driver }
     ConfigSpec { annotations, data, templating }
     SecretReference { id, name, target }

@@ -1,10 +1,8 @@
 //! `swarm node update [--availability ...] [--role ...] [--label-add K=V] [--label-rm K]
-//! [--allow SETTING,...] [--move-volumes] [--detach] NODE`
+//! [--move-volumes] [--detach] NODE`
 //!
 //! Prints the node as it was typed. After a drain, waits until its tasks have ended unless `--detach` is
 //! given.
-
-use std::collections::BTreeSet;
 
 use swarm_client::{Client, Consistency};
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
@@ -34,10 +32,6 @@ pub(crate) struct Update {
     /// Label to remove
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Container settings that tasks may use on this node: privileged, devices, pid, ipc, or
-    /// none
-    #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
-    allow: Option<Vec<String>>,
     /// Node by id, name or unique start of the id; `self` is this one
     node: String,
 }
@@ -76,10 +70,6 @@ fn edited(args: &Update, spec: &NodeSpec) -> anyhow::Result<NodeSpec> {
     if let Some(role) = args.role {
         spec.role = role;
     }
-    if let Some(allow) = &args.allow {
-        let settings: BTreeSet<&String> = allow.iter().filter(|it| *it != "none").collect();
-        spec.allow = settings.into_iter().cloned().collect();
-    }
     Ok(spec)
 }
 
@@ -109,10 +99,6 @@ mod tests {
         assert_eq!(spec.role, NodeRole::Manager);
         assert_eq!(spec.availability, Availability::Drain);
         assert_eq!(spec.annotations.labels.keys().collect::<Vec<_>>(), ["a"]);
-
-        let allow = |settings| update(&["--allow", settings]).unwrap().allow;
-        assert_eq!(allow("privileged,devices"), ["devices", "privileged"]);
-        assert!(allow("none").is_empty());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Prints the merged compose file to stdout, and the requirements for the nodes to stderr. Works
 //! without a daemon.
 
-use swarm_compose::Dialect;
+use swarm_compose::{Dialect, Project};
 
 use super::files::{self, Environment};
 use crate::output::Printer;
@@ -40,12 +40,65 @@ pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
         (Err(refusal), Err(_)) => return Err(refusal.into()),
     };
     project.warnings.iter().for_each(|warning| out.warn(warning));
-    let demands = project.demands();
-    if !demands.is_empty() {
-        let lines = demands.join("\n  ");
+    let powers = host_powers(&project);
+    if !powers.is_empty() {
+        let lines = powers.join("\n  ");
         out.warn(format_args!(
             "These files ask for host access on the nodes that run them:\n  {lines}"
         ));
     }
     Ok(out.line(project.to_yaml()?.trim_end())?)
+}
+
+/// A line for each host power of each service: `SERVICE: SETTING: EFFECT`.
+fn host_powers(project: &Project) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (service, spec) in project.service_settings() {
+        match spec {
+            Ok(spec) => {
+                let powers = swarm_access::service_host_powers(&spec).into_iter();
+                lines.extend(powers.map(|it| format!("{service}: {}: {}", it.setting, it.effect)));
+            }
+            Err(error) => lines.push(format!("{service}: cannot be checked: {error}")),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use swarm_compose::Source;
+
+    use super::*;
+
+    #[test]
+    fn host_powers_are_listed_without_reading_secrets() {
+        let text = "
+services:
+  plain: {image: a, volumes: ['data:/data'], secrets: [key]}
+  agent: {build: ., privileged: true, network_mode: host, ports: [80], volumes: ['/etc:/etc']}
+  listener: {image: a, networks: [outside], volumes: ['root:/root']}
+networks: {outside: {external: true, name: host}}
+secrets: {key: {file: ./missing}}
+volumes: {data: , root: {driver_opts: {type: none, device: /root, o: bind}}}
+";
+        let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
+        let (dir, host) = (Path::new("/"), Environment::default());
+        let project = swarm_compose::load(sources, dir, &host, Dialect::Stack, true).unwrap();
+
+        let lines = host_powers(&project);
+
+        let mut settings: Vec<_> = lines.iter().map(|it| it.rsplit_once(": ").unwrap().0).collect();
+        settings.sort_unstable();
+        let expected = [
+            "agent: network host",
+            "agent: privileged",
+            "agent: volumes /etc",
+            "listener: network host",
+            "listener: volumes STACK_root",
+        ];
+        assert_eq!(settings, expected);
+    }
 }

@@ -58,6 +58,7 @@ impl Files {
         }
         project.warnings.drain(..).for_each(|warning| out.warn(warning));
         project.choose_profiles(&files::profiles(&[], &environment));
+        project.applied_unlike_docker().iter().for_each(|line| out.warn(line));
         Ok(project.stack(&self.stack, &environment)?)
     }
 }

@@ -47,7 +47,13 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         found: |it| {
             let mut capabilities = it.capability_add.iter().map(String::as_str);
             let capability = capabilities.find(|name| ESCAPES.contains(name));
-            let setting = it.restricted_settings().next().or(capability);
+            let settings = [
+                ("privileged", it.privileged),
+                ("devices", !it.devices.is_empty()),
+                ("pid", it.pid == "host"),
+                ("ipc", it.ipc == "host"),
+            ];
+            let setting = settings.iter().find(|it| it.1).map(|it| it.0).or(capability);
             setting.filter(|_| it.read_only_api).map(quote_value)
         },
         breaks: |it| {

@@ -1,9 +1,8 @@
 //! Rules about a node.
 
 use super::Rule;
-use super::form::{bad_file_name, bad_label, first_bad};
+use super::form::{bad_file_name, bad_label};
 use crate::spec::node::NodeSpec;
-use crate::spec::restricted::RESTRICTED;
 
 pub(super) const RULES: &[Rule<NodeSpec>] = &[
     Rule {
@@ -21,14 +20,5 @@ pub(super) const RULES: &[Rule<NodeSpec>] = &[
         says: "a label needs a key without blanks around it",
         found: |spec| bad_label(&spec.annotations.labels),
         breaks: |spec| drop(spec.annotations.labels.insert(" a".to_owned(), String::new())),
-    },
-    Rule {
-        id: "node-allow",
-        field: "Allow",
-        says: "a node can allow privileged, devices, pid and ipc",
-        found: |spec| {
-            first_bad(&spec.allow, |it| RESTRICTED.iter().any(|setting| setting.name == it))
-        },
-        breaks: |spec| spec.allow = vec!["root".to_owned()],
     },
 ];
