@@ -62,6 +62,11 @@ impl Layers {
         self.own.as_ref().map(|(upper, _)| upper.as_path())
     }
 
+    /// The directories of the image, topmost first.
+    pub(crate) fn below(&self) -> &[PathBuf] {
+        &self.below
+    }
+
     /// As containerd describes it.
     pub(crate) fn mounts(&self) -> Vec<Mount> {
         if let (None, [only]) = (&self.own, &self.below[..]) {

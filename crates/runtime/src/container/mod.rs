@@ -10,6 +10,7 @@
 //! - [`list`]: lists the containers with their states.
 //! - [`supply`]: prepares volumes and files on the host.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
+//! - [`top_layer`]: covers `/dev` and other files of the image.
 //! - [`user`]: looks up users in the image.
 //! - [`mount_points`]: removes the mount points that runc leaves.
 //!
@@ -29,6 +30,7 @@ mod restart;
 mod run;
 mod shim;
 mod spec;
+mod top_layer;
 mod update;
 pub(crate) mod user;
 

@@ -9,8 +9,9 @@ use containerd_client::services::v1::{
 use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
 
-use super::{ENDED, Exit, RecordExtension, STARTED, Status, list};
+use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, top_layer};
 use crate::error::{Tolerate, plain_cause};
+use crate::rootfs::Layers;
 use crate::rpc::{PROCESS, QUICK, rpc};
 use crate::{Error, Runtime, Signal};
 
@@ -225,6 +226,9 @@ impl Runtime {
     /// False when there is a task already.
     async fn create_task(&self, id: &str, extension: &RecordExtension) -> Result<bool, Error> {
         let rootfs = self.mounts(id).await?.ok_or_else(|| Error::NotFound { id: id.into() })?;
+        if let Some(layers) = Layers::of(&rootfs) {
+            top_layer::write(&layers).map_err(Error::io("prepare the root file system"))?;
+        }
         let mut streams = self.connect_streams(id)?;
         if streams.stdout.is_empty() && extension.tty {
             // A terminal is read to somewhere, or its programs would stop writing.

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, open, openat, statat};
 use rustix::io::Errno;
 
-use super::super::list;
+use super::super::{list, top_layer};
 use super::pack::names;
 use super::root::Top;
 use crate::{Error, Runtime};
@@ -159,7 +159,9 @@ impl Comparison {
         }
         let is_empty = is_directory(&after) || after.st_size == 0;
         let is_mount_point = self.mount_points.iter().any(|point| point.starts_with(path));
+        let is_link = FileType::from_raw_mode(after.st_mode) == FileType::Symlink;
         Ok(match before {
+            _ if top_layer::has(path) && !differs_below && (is_empty || is_link) => None,
             None if is_mount_point && !differs_below && is_empty => None,
             None => Some(Change::Added),
             Some(before) if differs_below || differ(&before, &after) => Some(Change::Modified),

@@ -1,8 +1,9 @@
 //! Lists all mounts of a container in order.
 //!
 //! Docker's standard mounts come first, unless the configuration replaces them. The mounts and
-//! files of the configuration follow, outer paths before inner ones. Runc resolves symbolic links
-//! within the image's root file system and creates missing mount points.
+//! files of the configuration follow, outer paths before inner ones. All mounts in `/dev` come last.
+//! Runc resolves symbolic links within the image's root file system and creates missing mount
+//! points.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use super::{HostFeatures, Parts, bad, built};
 use crate::Error;
 use crate::container::{BindOptions, ContainerConfig, Network, Propagation, TmpfsOptions};
 
+const DEV: &str = "/dev";
 /// Destination, type, source, options.
 const DEFAULT: [(&str, &str, &str, &[&str]); 7] = [
     ("/proc", "proc", "proc", &["nosuid", "noexec", "nodev"]),
@@ -100,6 +102,8 @@ pub(super) fn mounts(parts: &Parts<'_>) -> Result<Vec<Mount>, Error> {
     }
     wanted.sort_by_key(|(target, _)| target.matches('/').count());
     all.extend(wanted.into_iter().map(|(_, mount)| mount));
+    // A link in the image or in a volume can lead any other mount to `/dev`, so `/dev` comes last.
+    all.sort_by_key(|mount| mount.destination().starts_with(DEV));
     Ok(all)
 }
 
@@ -169,6 +173,11 @@ fn one(planned: &Planned, host: &HostFeatures) -> Result<Mount, Error> {
         Source::Bind(from, options) => {
             check_propagation(from, options.propagation, host)?;
             mount(to, "bind", from, bind(planned, options, host)?)
+        }
+        // runc hides files of `/proc` behind `/dev/null`, which a volume could replace by a link.
+        Source::Volume(_) if Path::new(to).starts_with(DEV) && to != "/dev/shm" => {
+            let why = format!("a volume at {to} could replace devices: mount it outside of {DEV}");
+            Err(bad("mounts", why))
         }
         Source::Volume(from) => {
             mount(to, "bind", from, bind(planned, &BindOptions::default(), host)?)

@@ -40,10 +40,10 @@ fn outer_mounts_come_before_those_within_and_replace_the_usual_ones() {
     let found = all(&ContainerConfig::default(), &[volume("/a/b/c"), tmpfs, volume("/a")]).unwrap();
 
     let targets: Vec<&str> = found.iter().map(|(to, _)| to.as_str()).collect();
-    let usual = ["/proc", "/dev", "/dev/pts", "/sys", "/sys/fs/cgroup", "/dev/mqueue"];
-    assert_eq!(targets[..6], usual);
-    assert_eq!(targets[6..], ["/a", "/etc/hosts", "/dev/shm", "/a/b/c"]);
-    let dev = all(&ContainerConfig::default(), &[volume("/dev")]).unwrap();
+    assert_eq!(targets[..6], ["/proc", "/sys", "/sys/fs/cgroup", "/a", "/etc/hosts", "/a/b/c"]);
+    assert_eq!(targets[6..], ["/dev", "/dev/pts", "/dev/mqueue", "/dev/shm"]);
+    let dev = planned("/dev", Source::Bind("/dev".into(), BindOptions::default()));
+    let dev = all(&ContainerConfig::default(), &[dev]).unwrap();
     assert!(dev.iter().all(|(to, _)| !to.starts_with("/dev/")));
 }
 
