@@ -4,7 +4,7 @@
 //! directory of the container.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
@@ -16,6 +16,8 @@ use crate::network::Connected;
 
 /// Placeholder in the hosts of a spec; the agent replaces it by the address of the node.
 const HOST_GATEWAY: &str = "host-gateway";
+/// Maximum length of a host name in bytes.
+const MAX_HOSTNAME: usize = 255;
 /// Used if neither the task nor the host names a server that a container can reach.
 const PUBLIC: [&str; 2] = ["8.8.8.8", "8.8.4.4"];
 /// Address of the stub of systemd-resolved. Its real servers are in the file below.
@@ -208,7 +210,7 @@ pub(super) fn renew(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
     write(dir, files)?;
     for (name, content) in files {
         let path = dir.join(name);
-        if fs::read(&path)? != content.as_bytes() {
+        if read_start(&path, content.len() + 1)? != content.as_bytes() {
             fs::write(path, content)?;
         }
     }
@@ -224,7 +226,15 @@ pub(super) fn existing(dir: &Path) -> Vec<File> {
 
 /// The host name in such a directory.
 pub(super) fn hostname(dir: &Path) -> Option<String> {
-    Some(fs::read_to_string(dir.join("hostname")).ok()?.trim().to_owned())
+    let text = String::from_utf8(read_start(&dir.join("hostname"), MAX_HOSTNAME).ok()?).ok()?;
+    Some(text.trim().to_owned())
+}
+
+/// The first bytes of a file. The container can make the file as large as it likes.
+fn read_start(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(limit as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Whether a spec asks for the address of the node.
@@ -331,6 +341,20 @@ mod tests {
 
         assert_eq!(io::read_to_string(&mut mounted).unwrap(), "new, and longer");
         assert_eq!(existing(dir.path()).len(), 1);
+    }
+
+    #[test]
+    fn files_that_a_container_has_enlarged_are_not_read_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let wanted = [("hosts", "names".to_owned()), ("hostname", "web".to_owned())];
+        for file in write(dir.path(), &wanted).unwrap() {
+            fs::File::options().write(true).open(file.source).unwrap().set_len(1 << 40).unwrap();
+        }
+
+        assert_eq!(hostname(dir.path()).map(|name| name.len()), Some(MAX_HOSTNAME));
+        renew(dir.path(), &wanted).unwrap();
+
+        assert_eq!(fs::read_to_string(dir.path().join("hosts")).unwrap(), "names");
     }
 
     #[test]
