@@ -3,20 +3,26 @@
 //! The page reads the node's own replica through its socket. So it also answers while there is no
 //! leader, and it shows only what every user of the socket can read.
 
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use swarm_client::{Client, Info, LocalState, NodeMetrics, RaftMetrics};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Answer instead of an incomplete page.
 const CHANGING: &str = "the node is changing its part in a cluster: ask again in some seconds\n";
+/// Maximum number of open connections. Another one closes the oldest.
+const MAX_CONNECTIONS: usize = 256;
 /// Longest request that is read.
 const MAX_REQUEST: usize = 8 << 10;
 
@@ -35,9 +41,12 @@ impl Metrics {
     }
 }
 
-/// Answers requests one by one. Never returns.
+/// Answers requests. Never returns.
 pub(super) async fn serve(metrics: Option<&Metrics>) {
     let Some(metrics) = metrics else { return std::future::pending().await };
+    // One page at a time is enough for a scraper, and limits the work that strangers can cause.
+    let client = Arc::new(Mutex::new(metrics.client.clone()));
+    let mut connections = VecDeque::<AbortOnDropHandle<()>>::new();
     loop {
         let Ok((stream, _)) = metrics.listener.accept().await else {
             // Usually the process has no free file descriptor. Other connections have to close
@@ -45,16 +54,20 @@ pub(super) async fn serve(metrics: Option<&Metrics>) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        // One request at a time is enough for a scraper, and limits the work that strangers can
-        // cause.
-        let answered = tokio::time::timeout(DEADLINE, answer(stream, &metrics.client)).await;
-        if let Ok(Err(error)) = answered {
-            tracing::debug!(%error, "a request for metrics failed");
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.pop_front();
         }
+        let client = client.clone();
+        connections.push_back(AbortOnDropHandle::new(tokio::spawn(async move {
+            if let Ok(Err(error)) = tokio::time::timeout(DEADLINE, answer(stream, &client)).await {
+                tracing::debug!(%error, "a request for metrics failed");
+            }
+        })));
     }
 }
 
-async fn answer(mut stream: TcpStream, client: &Client) -> anyhow::Result<()> {
+async fn answer(mut stream: TcpStream, client: &Mutex<Client>) -> anyhow::Result<()> {
     let mut request = Vec::new();
     let mut chunk = [0; 1024];
     while !request.windows(4).any(|end| end == b"\r\n\r\n") {
@@ -63,7 +76,8 @@ async fn answer(mut stream: TcpStream, client: &Client) -> anyhow::Result<()> {
         request.extend(&chunk[..read]);
     }
     let (status, body) = if request.starts_with(b"GET /metrics ") {
-        match facts(client).await? {
+        let page = facts(&*client.lock().await).await?;
+        match page {
             Some(page) => ("200 OK", page),
             None => ("503 Service Unavailable", CHANGING.to_owned()),
         }
@@ -153,6 +167,32 @@ mod tests {
     use swarm_types::IdSource;
 
     use super::*;
+
+    #[tokio::test]
+    async fn silent_connections_do_not_delay_a_request() {
+        let metrics = Metrics::bind(([127, 0, 0, 1], 0).into(), Path::new("/nonexistent"));
+        let metrics = metrics.await.unwrap();
+        let address = metrics.listener.local_addr().unwrap();
+        let request = async {
+            let mut silent = Vec::new();
+            for _ in 0..=MAX_CONNECTIONS {
+                silent.push(TcpStream::connect(address).await.unwrap());
+            }
+            let (mut stream, mut answer) =
+                (TcpStream::connect(address).await.unwrap(), String::new());
+            stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+            stream.read_to_string(&mut answer).await.unwrap();
+            (answer, silent[0].read(&mut [0]).await.unwrap())
+        };
+
+        let (answer, read_by_oldest) = tokio::select! {
+            () = serve(Some(&metrics)) => unreachable!(),
+            answer = tokio::time::timeout(DEADLINE / 2, request) => answer.unwrap(),
+        };
+
+        assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+        assert_eq!(read_by_oldest, 0);
+    }
 
     #[test]
     fn metrics_page_serves_daemon_metrics() {
