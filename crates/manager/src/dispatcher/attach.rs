@@ -15,7 +15,7 @@ use swarm_types::{
     Change, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task, TaskId,
     TaskState, Timestamp,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::{Dispatcher, check_epoch};
@@ -47,13 +47,9 @@ impl Dispatcher {
             Some(known) if known.node == Some(node) && *known.spec() == spec => {}
             Some(_) => return Err(Status::already_exists(format!("task {id} exists already"))),
             None => {
-                let attached =
-                    snapshot.tasks_on_node(&node).take_while(|it| it.service().is_none());
-                if attached.count() >= MAX_ATTACHMENTS {
-                    let text =
-                        format!("this node has {MAX_ATTACHMENTS} attached containers already");
-                    return Err(Status::resource_exhausted(text));
-                }
+                let busy = |_| Status::unavailable("too many containers attach at once: try again");
+                let _turn = timeout(DEADLINE, self.attaching.lock()).await.map_err(busy)?;
+                check_limits(&self.core.raft.snapshot(), node, &spec)?;
                 // Every attachment adds an entry to the Raft log.
                 if !self.core.sessions.admit_reports(node, 1) {
                     let text = "this node reports too much: try again in some seconds";
@@ -94,6 +90,37 @@ impl Dispatcher {
         let proposed = self.core.raft.propose(Lane::Control, group, deadline).await;
         proposed.map(drop).map_err(|error| errors::not_proposed(&error))
     }
+}
+
+/// Refuses another attachment of a node that has its share of the cluster or of the network.
+fn check_limits(snapshot: &Snapshot, node: NodeId, spec: &TaskSpec) -> Result<(), Status> {
+    let attached = || snapshot.tasks_on_node(&node).take_while(|it| it.service().is_none());
+    if attached().count() >= MAX_ATTACHMENTS {
+        let text = format!("this node has {MAX_ATTACHMENTS} attached containers already");
+        return Err(Status::resource_exhausted(text));
+    }
+    for wanted in &spec.networks {
+        let NetworkTarget::Network(id) = wanted.target else { continue };
+        let Some(network) = snapshot.network(&id) else { continue };
+        let is_on = |task: &Task| task.spec().networks.iter().any(|it| it.target == wanted.target);
+        let count = attached().filter(|task| is_on(task)).count();
+        if count as u64 >= share(network) {
+            return Err(Status::failed_precondition(format!(
+                "cannot attach to network {}: this node's {count} containers use half of its \
+                 addresses; create a network with a larger subnet",
+                network.spec.annotations.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Maximum number of one node's attachments to a network: half of its IPv4 addresses. The rest is left
+/// for services and other nodes. A network that has no subnet yet counts as a /24.
+fn share(network: &Network) -> u64 {
+    let pools = network.ipam.iter().map(|it| it.range.unwrap_or(it.subnet));
+    let sizes = pools.filter(|pool| pool.is_ipv4()).map(|pool| 1_u64 << (32 - pool.prefix()));
+    sizes.reduce(|all, size| all + size).unwrap_or(256).div_ceil(2)
 }
 
 /// Why the managers did not assign the task.
@@ -178,11 +205,36 @@ fn bad(error: &impl std::fmt::Display) -> Status {
 #[cfg(test)]
 mod tests {
     use swarm_types::Meta;
-    use swarm_types::spec::network::NetworkSpec;
+    use swarm_types::spec::network::{IpamConfig, NetworkSpec};
     use tonic::Code;
 
     use super::*;
     use crate::testing::World;
+
+    #[tokio::test]
+    async fn node_gets_half_of_the_addresses_of_a_network() {
+        let mut world = World::new().await;
+        let mut spec = NetworkSpec { attachable: true, ..NetworkSpec::default() };
+        "back".clone_into(&mut spec.annotations.name);
+        let mut network = Network::new(world.ids.draw(), spec);
+        let (subnet, reserved) = ("10.9.0.0/29".parse().unwrap(), Default::default());
+        network.ipam = vec![IpamConfig { subnet, range: None, gateway: None, reserved }];
+        world.change(Change::CreateNetwork(Box::new(network))).await;
+        let (network, container) = ("back".to_owned(), "mine".to_owned());
+        let request = v1::AttachNetworkRequest { network, container, ..Default::default() };
+        let spec = super::spec(&world.core.raft.snapshot(), request).unwrap();
+
+        for _ in 0..4 {
+            check_limits(&world.core.raft.snapshot(), world.node, &spec).unwrap();
+            let task = new_task(world.ids.draw(), world.node, spec.clone());
+            world.change(Change::CreateTask(Box::new(task))).await;
+        }
+
+        let view = world.core.raft.snapshot();
+        let refusal = check_limits(&view, world.node, &spec).unwrap_err();
+        assert!(refusal.message().contains("half of its addresses"), "{refusal}");
+        check_limits(&view, world.ids.draw(), &spec).unwrap();
+    }
 
     #[tokio::test]
     async fn only_attachable_networks_take_containers() {

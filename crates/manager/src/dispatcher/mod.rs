@@ -44,11 +44,13 @@ const IN_FLIGHT: usize = 1;
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     core: Arc<Core>,
+    /// Held while an attachment is counted and written, so that concurrent calls keep the limits.
+    attaching: tokio::sync::Mutex<()>,
 }
 
 impl Dispatcher {
     pub(crate) const fn new(core: Arc<Core>) -> Self {
-        Self { core }
+        Self { core, attaching: tokio::sync::Mutex::const_new(()) }
     }
 
     /// The calling node, and the state for checks.
