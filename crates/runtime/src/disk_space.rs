@@ -74,6 +74,12 @@ impl Runtime {
         dirs.into_iter().filter_map(space).collect()
     }
 
+    /// The reserve of each of these disks.
+    pub(crate) fn reserves(&self) -> Vec<FreeSpace> {
+        let dirs = self.disk_dirs().into_iter();
+        dirs.map(|dir| FreeSpace::of(dir, self.options.disk_reserve)).collect()
+    }
+
     /// One directory on each disk.
     fn disk_dirs(&self) -> Vec<&Path> {
         let state = self.options.log_dir.parent().unwrap_or(&self.options.log_dir);

@@ -146,14 +146,12 @@ impl Store {
         stored
     }
 
-    /// Whether more output would take from the reserve of the disk. A log at its limits does not: it
-    /// removes as much as it adds.
+    /// Whether more output would take from the reserve of the disk. A log that rotates small segments
+    /// does not: it removes as much as it adds. Other writers can take the room of a large segment.
     fn uses_reserve(&self) -> bool {
-        let space = Space::of(&self.dir).ok().flatten();
-        let stored = || dir::segments(&self.dir).map_or(0, |all| all.len());
-        let most = usize::try_from(self.bounds.max_files).unwrap_or(usize::MAX);
-        space.is_some_and(|space| space.free < self.bounds.reserve)
-            && (self.bounds.max_bytes == 0 || stored() < most)
+        let Bounds { max_bytes, max_files, reserve } = self.bounds;
+        let rotates = self.number > max_files.max(1) && (1..=reserve / 8).contains(&max_bytes);
+        !rotates && Space::of(&self.dir).ok().flatten().is_some_and(|space| space.free < reserve)
     }
 
     /// Goes on in a new segment, with the oldest removed first: there may be no room before.

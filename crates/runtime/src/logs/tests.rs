@@ -174,6 +174,15 @@ fn the_oldest_segments_go() {
 
 /// A log at its limits goes on, since it removes as much as it adds.
 #[test]
+fn log_that_fills_its_only_file_leaves_the_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+
+    numbered(dir.path(), Bounds { max_bytes: 2 << 30, max_files: 1, reserve: u64::MAX }, 10);
+
+    assert!(numbers(dir.path(), &LogQuery::default()).is_empty());
+}
+
+#[test]
 fn a_log_leaves_the_reserve_of_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let bounds = Bounds { max_bytes: 10_000, max_files: 3, reserve: 0 };

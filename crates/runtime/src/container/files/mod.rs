@@ -197,12 +197,17 @@ impl Runtime {
             }),
             false => None,
         };
-        let missing = missing(path);
+        let (missing, disks) = (missing(path), self.reserves());
         stream::read(tar, move |pieces| {
             let to = Path::new(&copy_path.path);
             root.top.open(to, OFlags::PATH | OFlags::DIRECTORY).map_err(missing)?;
-            let unpacker =
-                Unpacker { top: &root.top, to: to.into(), owner: user, keep_kinds: how.keep_kinds };
+            let unpacker = Unpacker {
+                top: &root.top,
+                to: to.into(),
+                owner: user,
+                keep_kinds: how.keep_kinds,
+                disks,
+            };
             let unpack = || {
                 let mut tar = decompress::plain(BufReader::with_capacity(PIECE, pieces))?;
                 unpacker.unpack(&mut tar)?;

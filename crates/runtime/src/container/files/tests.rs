@@ -3,6 +3,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink
 use std::path::PathBuf;
 
 use super::*;
+use crate::disk_space::FreeSpace;
 
 /// The root directory of a container, next to a file of the host that the container must not reach.
 struct World {
@@ -35,7 +36,8 @@ impl World {
     }
 
     fn unpack(&self, to: &str, keep_kinds: bool, tar: &[u8]) -> io::Result<()> {
-        Unpacker { top: &self.top(), to: to.into(), owner: None, keep_kinds }.unpack(tar)
+        Unpacker { top: &self.top(), to: to.into(), owner: None, keep_kinds, disks: Vec::new() }
+            .unpack(tar)
     }
 }
 
@@ -162,11 +164,36 @@ fn a_tar_cannot_fill_the_memory_with_names() {
     header.set_size(1 << 40);
     header.set_cksum();
     let endless = io::Read::chain(header.as_bytes().as_slice(), io::repeat(b'a'));
-    let unpacker = Unpacker { top: &world.top(), to: "/".into(), owner: None, keep_kinds: false };
+    let unpacker = Unpacker {
+        top: &world.top(),
+        to: "/".into(),
+        owner: None,
+        keep_kinds: false,
+        disks: Vec::new(),
+    };
 
     let refused = unpacker.unpack(endless).unwrap_err();
 
     assert!(refused.to_string().contains("too long"), "{refused}");
+}
+
+#[test]
+fn copy_stops_at_the_reserve_and_leaves_no_part() {
+    let world = World::new();
+    let mut header = tar::Header::new_gnu();
+    header.set_path("large").unwrap();
+    header.set_size(512 << 20);
+    header.set_cksum();
+    let tar = io::Read::chain(header.as_bytes().as_slice(), io::repeat(1));
+    let free = FreeSpace::of(world.dir.path(), 0).space().unwrap().free;
+    let disks = vec![FreeSpace::of(world.dir.path(), free.saturating_sub(16 << 20))];
+    let unpacker =
+        Unpacker { top: &world.top(), to: "/".into(), owner: None, keep_kinds: false, disks };
+
+    let refused = unpacker.unpack(tar).unwrap_err();
+
+    assert_eq!(refused.kind(), io::ErrorKind::StorageFull, "{refused}");
+    assert!(!world.path("large").exists());
 }
 
 #[test]

@@ -21,6 +21,7 @@ use tar::{Archive, Entry, EntryType, Header};
 
 use super::pack::{ATTRIBUTE, CAPABILITY};
 use super::root::{Top, proc};
+use crate::disk_space::FreeSpace;
 use crate::volumes::clear;
 
 /// Most bytes of names and attributes of a file, which are read into memory.
@@ -28,6 +29,8 @@ const HEADERS: u64 = 1 << 20;
 /// Most bytes of paths of directories that get their time from the tar. Further ones keep that of their last
 /// change.
 const DIRECTORIES: usize = 32 << 20;
+/// Bytes of a file that are written between two checks of the free space.
+const CHECK_INTERVAL: u64 = 8 << 20;
 
 /// Where and how a tar is unpacked.
 pub(super) struct Unpacker<'a> {
@@ -38,6 +41,8 @@ pub(super) struct Unpacker<'a> {
     pub(super) owner: Option<(u32, u32)>,
     /// Refuses to replace a directory by a non-directory, or a non-directory by a directory.
     pub(super) keep_kinds: bool,
+    /// The disks whose reserve stays free.
+    pub(super) disks: Vec<FreeSpace>,
 }
 
 impl Unpacker<'_> {
@@ -80,6 +85,7 @@ impl Unpacker<'_> {
     fn entry(&self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
         let kind = entry.header().entry_type();
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+        self.check_space()?;
         let parent = self.top.directory(parent)?;
         let is_there = self.make_room(&parent, name, kind == EntryType::Directory)?;
         let attributes = attributes(entry)?;
@@ -105,7 +111,7 @@ impl Unpacker<'_> {
                 let mode = Mode::RUSR | Mode::WUSR;
                 let file = openat(&parent, name, flags | OFlags::CLOEXEC, mode)?;
                 let size = entry.size();
-                let copied = match io::copy(entry, &mut File::from(file)) {
+                let copied = match self.copy(entry, File::from(file)) {
                     Ok(copied) if copied < size => Err(io::ErrorKind::UnexpectedEof.into()),
                     copied => copied,
                 };
@@ -118,6 +124,24 @@ impl Unpacker<'_> {
             other => return Err(bad(format!("a tar entry of type {other:?} is not supported"))),
         }
         self.settle(&parent, name, entry.header(), &attributes)
+    }
+
+    /// Returns the number of bytes.
+    fn copy(&self, from: &mut impl Read, mut to: File) -> io::Result<u64> {
+        let mut total = 0;
+        loop {
+            let copied = io::copy(&mut from.by_ref().take(CHECK_INTERVAL), &mut to)?;
+            total += copied;
+            if copied < CHECK_INTERVAL {
+                return Ok(total);
+            }
+            self.check_space()?;
+        }
+    }
+
+    fn check_space(&self) -> io::Result<()> {
+        let checked = self.disks.iter().try_for_each(|disk| disk.check("the copy"));
+        checked.map_err(|full| io::Error::new(io::ErrorKind::StorageFull, full))
     }
 
     /// Removes the existing entry `name`. If the old and the new entry are both directories, keeps it
