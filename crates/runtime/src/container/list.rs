@@ -66,6 +66,11 @@ impl Runtime {
         tokio::time::timeout(QUICK * 3, all).await.unwrap_or(Err(late))
     }
 
+    /// Whether a container has a terminal.
+    pub(crate) async fn has_terminal(&self, id: &str) -> Result<bool, Error> {
+        Ok(extension(&self.container(id).await?).tty)
+    }
+
     /// The record of a container.
     pub(crate) async fn container(&self, id: &str) -> Result<Container, Error> {
         let request = GetContainerRequest { id: id.into() };

@@ -111,7 +111,8 @@ impl Runtime {
         })
     }
 
-    /// Waits until the process has ended. Can be called repeatedly and cancelled.
+    /// Waits until the process has ended. Can be called repeatedly and cancelled. Meanwhile replaces
+    /// the log writer if it is killed.
     ///
     /// # Errors
     ///
@@ -119,20 +120,27 @@ impl Runtime {
     /// containerd stopped in the meantime: call again.
     pub fn wait<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Exit, Error>> {
         Box::pin(async move {
-            loop {
-                let request = WaitRequest { container_id: id.into(), exec_id: String::new() };
-                let ended = rpc("wait", ROUND, self.link.tasks().wait(request)).await;
-                match ended.or_absent() {
-                    Ok(Some(ended)) => return Ok(list::exit(ended.exit_status, ended.exited_at)),
-                    Ok(None) => {
-                        let ended = list::ended(&self.container(id).await?);
-                        return ended.ok_or_else(|| Error::NoProcess { id: id.into() });
-                    }
-                    Err(Error::TimedOut { .. }) => {}
-                    Err(failure) => return Err(failure),
-                }
+            tokio::select! {
+                ended = self.wait_for_exit(id) => ended,
+                never = self.supervise_writer(id) => match never {},
             }
         })
+    }
+
+    async fn wait_for_exit(&self, id: &str) -> Result<Exit, Error> {
+        loop {
+            let request = WaitRequest { container_id: id.into(), exec_id: String::new() };
+            let ended = rpc("wait", ROUND, self.link.tasks().wait(request)).await;
+            match ended.or_absent() {
+                Ok(Some(ended)) => return Ok(list::exit(ended.exit_status, ended.exited_at)),
+                Ok(None) => {
+                    let ended = list::ended(&self.container(id).await?);
+                    return ended.ok_or_else(|| Error::NoProcess { id: id.into() });
+                }
+                Err(Error::TimedOut { .. }) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
     }
 
     /// Sends `signal`, or the container's own stop signal, and SIGKILL after `grace`.

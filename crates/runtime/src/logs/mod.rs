@@ -13,6 +13,7 @@
 //! - [`server`]: also sends the output to a log server if the task has one, as [`messages`].
 //! - [`live`]: sends the output to attached clients.
 //! - [`pipes`]: the FIFOs of containers that read their standard input.
+//! - [`revive`]: replaces a writer that was killed.
 
 mod cursor;
 mod dir;
@@ -25,6 +26,7 @@ mod messages;
 pub(crate) mod pipes;
 mod position;
 mod query;
+mod revive;
 mod segment_reader;
 mod server;
 mod shutdown;

@@ -19,6 +19,7 @@ use super::dir::{self, Bounds};
 use super::frame::Kind;
 use super::lines::Lines;
 use super::live::{Content, Live};
+use super::revive::{self, Pipes};
 use super::server::ServerLink;
 use super::shutdown::ShutdownSignal;
 use super::store::Store;
@@ -50,12 +51,17 @@ pub fn write_logs(dir: &Path) {
     let signals = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGPIPE];
     // The loop does not depend on it succeeding.
     let _ = signals.into_iter().collect::<SigSet>().thread_block();
-    let mut writer = Writer::open(dir);
-    if pipes::output(dir).is_none() {
+    let source = revive::begin(dir);
+    let mut writer = Writer::open(dir, &source);
+    if pipes::output(dir).is_none() && matches!(source, Pipes::Inherited) {
         // Of the shim, which waits for it.
         let _ = nix::unistd::close(5);
     }
     writer.run(&ShutdownSignal::watch());
+    // The writer of a later start has the directory now.
+    if !writer.is_obsolete() {
+        revive::end(dir);
+    }
 }
 
 #[derive(Debug)]
@@ -84,18 +90,22 @@ struct Input {
 }
 
 impl Writer {
-    fn open(dir: &Path) -> Self {
+    fn open(dir: &Path, source: &Pipes) -> Self {
         let flush = File::options()
             .read(true)
             .write(true)
             .custom_flags(NONBLOCK)
             .open(dir::flush_fifo(dir));
         let output = pipes::output(dir);
-        let inputs = match &output {
-            Some([stdout, stderr]) => {
+        let inputs = match (&output, source) {
+            (Some([stdout, stderr]), _) | (None, Pipes::OfShim([stdout, stderr])) => {
                 [Input::open(stdout, Kind::Stdout), Input::open(stderr, Kind::Stderr)]
             }
-            None => [Input::take(3, Kind::Stdout), Input::take(4, Kind::Stderr)],
+            (None, Pipes::Inherited) => {
+                [Input::take(3, Kind::Stdout), Input::take(4, Kind::Stderr)]
+            }
+            (None, Pipes::Missing) => [Kind::Stdout, Kind::Stderr]
+                .map(|kind| Input { pipe: None, lines: Lines::new(kind) }),
         };
         let mut live = Live::default();
         live.find(dir);
@@ -281,7 +291,7 @@ fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock)
 }
 
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }

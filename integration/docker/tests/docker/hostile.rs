@@ -5,7 +5,9 @@ use std::os::unix::fs::symlink;
 
 use docker_test::Docker;
 use mkimage::{Config, Image, Layers, Tree};
-use node_test::Node;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use node_test::{Node, until};
 
 #[test]
 fn hostile_containers_do_not_reach_their_node() {
@@ -33,4 +35,33 @@ fn hostile_containers_do_not_reach_their_node() {
     let refused = run(&["--rm", "-v", "devices:/dev"], "true");
     assert!(refused.code != Some(0) && refused.stderr.contains("a volume at /dev"), "{refused}");
     let _ = run(&["--rm", "-v", "devices:/to-dev"], "test -c /dev/null -a ! -L /dev/null").ok();
+
+    killed_log_writers_are_replaced(&node, &docker);
+}
+
+fn killed_log_writers_are_replaced(node: &Node, docker: &Docker) {
+    let script = "trap '' PIPE; while sleep 0.1; do echo line; done";
+    let containers = [("piped", "-d"), ("input", "-di"), ("terminal", "-dt")];
+    for (name, flags) in containers {
+        let _ = docker.run(&["run", flags, "--name", name, "links:test", "sh", "-c", script]).ok();
+    }
+    let own = format!("log-writer\0{}/", node.dir().display());
+    for process in fs::read_dir("/proc").unwrap().flatten() {
+        if fs::read_to_string(process.path().join("cmdline")).is_ok_and(|it| it.contains(&own)) {
+            let pid = process.file_name().to_str().unwrap().parse().unwrap();
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+    }
+
+    for (name, _) in containers {
+        until("the log tells of the loss, and goes on", || {
+            let logs = docker.run(&["logs", name]);
+            let logs = logs.stdout + &logs.stderr;
+            let tail = docker.run(&["logs", "--tail", "1", name]).stdout;
+            let goes_on = name == "terminal" || tail.trim() == "line";
+            if logs.contains("the log writer was killed") && goes_on { Ok(()) } else { Err(logs) }
+        });
+    }
+    assert_eq!(docker.run(&["wait", "terminal"]).ok(), "137");
+    let _ = docker.run(&["rm", "-f", "piped", "input"]).ok();
 }
