@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use swarm_types::defaults::API_LABEL;
+use swarm_types::container_api::LABEL;
 use swarm_types::{Principal, Role, Stacks};
 
 use crate::Caller;
@@ -60,7 +60,7 @@ impl Caller {
                 format!("an admin grants that with `swarm user update {} {option}`", self.name)
             }
             Principal::Container(_) | Principal::LocalAdmin => {
-                format!("its label {API_LABEL} sets its role, and without the label it is an admin")
+                format!("its label {LABEL} sets its role, and without the label it is an admin")
             }
         }
     }

@@ -99,7 +99,7 @@ fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
         image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,
-        pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, read_only_api: _,
+        pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, api_role: _,
         attached: _,
     } = spec;
     let mut powers = Vec::new();

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::routes::{ReadOnly, Support, endpoints};
+use crate::routes::{Support, endpoints};
 
 const HEAD: &str = "\
 # Docker compatibility
@@ -18,10 +18,10 @@ says how to run these.
   `swarm daemon --docker-socket PATH|none` changes that.
 - `swarm daemon --docker-tcp IP:PORT` also serves it over TCP, to clients with a certificate:
   see [security](../security.md#docker-api-over-tcp).
-- Services that mount `/var/run/docker.sock` get the API of their node, also where a Docker Engine runs.
-  The socket works again after a restart of the daemon; calls in between wait up to 30 s.
-- Services with the label `swarm.api: read` get a socket that only answers reads: the endpoints with a
-  star. Values of environment variables and of driver options are blank there.
+- A container that mounts `/var/run/docker.sock` gets a socket of its own with the API of its node, also where a
+  Docker Engine runs. The socket works again after a restart of the daemon; calls in between wait up to 30 s.
+- That socket has an admin's rights, unless the label `swarm.api` says `read` or `deploy`: see
+  [the rights of a container](../guides/tools.md#the-rights-of-a-container).
 - Services that mount `/var/lib/docker/volumes` get the volumes of their node, in the same layout.
 - A manager serves everything. A worker serves its own containers, images and volumes.
 - Unlike in Docker, a task with a `single` [volume](volumes.md) waits for the node of that volume. Labels for backups and
@@ -35,9 +35,6 @@ says how to run these.
   builds have been checked by hand; the automated tests cover only the connection to BuildKit. `docker build`
   has no builder of its own here, and says how to set one up.
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
-- A client in a container of this node that mounts the socket is refused `--privileged`, and devices, namespaces
-  and paths of the host. That guards against accidents, not against attackers.
-  See [security](../security.md#clients-in-containers).
 - Containers of services are tasks.
   `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is
   `none`. On a manager this counts as no attempt; on a worker the restart policy decides.
@@ -61,8 +58,7 @@ fn the_documentation_has_every_endpoint() {
             Support::Differs(how) => ("differs", how),
             Support::Refused(why) => ("no", why),
         };
-        let star = if endpoint.read_only == ReadOnly::Refused { "" } else { " *" };
-        let name = format!("`{} {}`{star}", endpoint.method, endpoint.path);
+        let name = format!("`{} {}`", endpoint.method, endpoint.path);
         writeln!(expected, "| {name} | {support} | {note} |").unwrap();
     }
     let path =

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::StatusCode;
-use axum::middleware::map_response;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
 use crate::api::{
@@ -15,7 +14,6 @@ use crate::api::{
 };
 use crate::http::ApiError;
 use crate::http::body::Unused;
-use crate::read_only;
 
 /// How far an endpoint does what Docker's does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,17 +26,6 @@ pub enum Support {
     Refused(&'static str),
 }
 
-/// Response of an endpoint on the socket for services with the label `swarm.api: read`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadOnly {
-    /// Nothing: it changes something, or shows secrets or files.
-    Refused,
-    /// The answer without values that are often passwords.
-    WithoutValues,
-    /// The whole answer: a stream, or one that never holds such values.
-    Whole,
-}
-
 /// An endpoint of Docker's API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Endpoint {
@@ -48,8 +35,6 @@ pub struct Endpoint {
     pub path: &'static str,
     /// How far it does what Docker's does.
     pub support: Support,
-    /// Response to services that may only read.
-    pub read_only: ReadOnly,
 }
 
 /// An endpoint and its handler.
@@ -61,18 +46,6 @@ struct Route {
 impl Route {
     fn differs(mut self, how: &'static str) -> Self {
         self.endpoint.support = Support::Differs(how);
-        self
-    }
-
-    /// Serves it also to services that may only read, without passwords.
-    fn readable(mut self) -> Self {
-        self.endpoint.read_only = ReadOnly::WithoutValues;
-        self
-    }
-
-    /// Serves it also to services that may only read, unchanged.
-    fn readable_whole(mut self) -> Self {
-        self.endpoint.read_only = ReadOnly::Whole;
         self
     }
 
@@ -95,8 +68,7 @@ where
         "PUT" => MethodFilter::PUT,
         _ => MethodFilter::GET,
     };
-    let read_only = ReadOnly::Refused;
-    let endpoint = Endpoint { method, path, support: Support::Served, read_only };
+    let endpoint = Endpoint { method, path, support: Support::Served };
     Route { endpoint, answer: on(filter, handler) }
 }
 
@@ -122,17 +94,16 @@ fn refused(method: &'static str, path: &'static str, why: &'static str) -> Route
 
 fn node_routes() -> Vec<Route> {
     vec![
-        get("/_ping", system::ping).readable_whole(),
-        get("/version", system::version).readable(),
-        get("/info", info::info).differs("what only the Docker Engine has is empty").readable(),
+        get("/_ping", system::ping),
+        get("/version", system::version),
+        get("/info", info::info).differs("what only the Docker Engine has is empty"),
         get("/events", events::events)
-            .differs("events of images and volumes only when this API changed them")
-            .readable_whole(),
+            .differs("events of images and volumes only when this API changed them; past events for admins only"),
         post("/auth", registry::login),
         get("/distribution/{name}/json", registry::distribution)
             .differs("without media type and size"),
         get("/system/df", system::disk_usage).differs("containers and build cache are left out"),
-        get("/plugins", system::plugins).differs("there are no plugins to show").readable(),
+        get("/plugins", system::plugins).differs("there are no plugins to show"),
         refused("POST", "/build", build::SETUP),
         post("/build/prune", system::prune_builds).differs("there are no builds to remove"),
         refused("POST", "/session", build::SETUP),
@@ -149,34 +120,32 @@ fn swarm_routes() -> Vec<Route> {
         post("/swarm/update", cluster::update),
         get("/swarm/unlockkey", cluster::unlock_key),
         post("/swarm/unlock", cluster::unlock),
-        get("/nodes", nodes::list).readable(),
-        get("/nodes/{id}", nodes::inspect).readable(),
+        get("/nodes", nodes::list),
+        get("/nodes/{id}", nodes::inspect),
         delete("/nodes/{id}", nodes::remove),
         post("/nodes/{id}/update", nodes::update),
-        get("/services", services::list).readable(),
+        get("/services", services::list),
         post("/services/create", services::create)
             .differs("refuses to publish a port that a process of a node uses"),
-        get("/services/{id}", services::inspect)
-            .differs("defaults are always filled in")
-            .readable(),
+        get("/services/{id}", services::inspect).differs("defaults are always filled in"),
         delete("/services/{id}", services::remove),
         post("/services/{id}/update", services::update).differs("as `POST /services/create`"),
-        get("/services/{id}/logs", logs::of_service).readable_whole(),
+        get("/services/{id}/logs", logs::of_service),
         get("/secrets", secrets::list),
         post("/secrets/create", secrets::create),
         get("/secrets/{id}", secrets::inspect),
         delete("/secrets/{id}", secrets::remove),
         post("/secrets/{id}/update", secrets::update)
             .differs("with other data, it rotates the secret"),
-        get("/configs", configs::list).differs("without the data").readable(),
+        get("/configs", configs::list).differs("without the data"),
         post("/configs/create", configs::create),
         get("/configs/{id}", configs::inspect),
         delete("/configs/{id}", configs::remove),
         post("/configs/{id}/update", configs::update)
             .differs("with other data, it rotates the config"),
-        get("/tasks", tasks::list).readable(),
-        get("/tasks/{id}", tasks::inspect).readable(),
-        get("/tasks/{id}/logs", logs::of_task).readable_whole(),
+        get("/tasks", tasks::list),
+        get("/tasks/{id}", tasks::inspect),
+        get("/tasks/{id}/logs", logs::of_task),
     ]
 }
 
@@ -185,13 +154,14 @@ fn container_routes() -> Vec<Route> {
     const OWN: &str = "not for containers of services";
     const NEAR: &str = "on the container's node only";
     vec![
-        get("/containers/json", containers::list::list).differs("without their sizes").readable(),
+        get("/containers/json", containers::list::list).differs("without their sizes"),
         post("/containers/create", containers::create::create)
             .differs("what is not supported is refused by name"),
-        get("/containers/{id}/json", containers::inspect).differs("without its size").readable(),
-        get("/containers/{id}/logs", containers::logs).readable_whole(),
-        get("/containers/{id}/stats", containers::stats::stats).readable_whole(),
-        get("/containers/{id}/top", containers::top::top).differs(NEAR),
+        get("/containers/{id}/json", containers::inspect).differs("without its size"),
+        get("/containers/{id}/logs", containers::logs),
+        get("/containers/{id}/stats", containers::stats::stats),
+        get("/containers/{id}/top", containers::top::top)
+            .differs("on the container's node only; options of `ps` for admins only"),
         post("/containers/{id}/exec", containers::exec::create),
         post("/exec/{id}/start", containers::exec::start)
             .differs("no detach keys; only a detached command outlives its caller"),
@@ -226,10 +196,10 @@ fn container_routes() -> Vec<Route> {
 fn network_routes() -> Vec<Route> {
     const OWN: &str = "not for containers of services";
     vec![
-        get("/networks", networks::list).readable(),
+        get("/networks", networks::list),
         post("/networks/create", networks::create).differs("drivers bridge and overlay only"),
         post("/networks/prune", networks::prune),
-        get("/networks/{id}", networks::inspect).differs("without services").readable(),
+        get("/networks/{id}", networks::inspect).differs("without services"),
         delete("/networks/{id}", networks::remove),
         post("/networks/{id}/connect", networks::connect).differs(OWN),
         post("/networks/{id}/disconnect", networks::disconnect).differs(OWN),
@@ -238,23 +208,23 @@ fn network_routes() -> Vec<Route> {
 
 fn storage_routes() -> Vec<Route> {
     vec![
-        get("/images/json", images::list).readable(),
+        get("/images/json", images::list),
         post("/images/create", images::pull::create)
             .differs("the node's own platform only, and the tag latest when none is given"),
         post("/images/load", images::archive::load),
         get("/images/get", images::archive::save_all),
         post("/images/prune", images::prune),
-        get("/images/{name}/json", images::inspect).readable(),
+        get("/images/{name}/json", images::inspect),
         get("/images/{name}/get", images::archive::save_one),
         get("/images/{name}/history", images::history).differs("without the size of each layer"),
         post("/images/{name}/tag", images::tag),
         post("/images/{name}/push", images::push::push),
         delete("/images/{name}", images::remove),
         refused("GET", "/images/search", "ask the registry"),
-        get("/volumes", volumes::list).readable(),
+        get("/volumes", volumes::list),
         post("/volumes/create", volumes::create),
         post("/volumes/prune", volumes::prune).differs("does not tell the space that is freed"),
-        get("/volumes/{name}", volumes::inspect).readable(),
+        get("/volumes/{name}", volumes::inspect),
         delete("/volumes/{name}", volumes::remove),
         refused("PUT", "/volumes/{name}", "cluster volumes only"),
     ]
@@ -278,23 +248,6 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
     let router =
         all().fold(Router::new(), |router, route| router.route(route.endpoint.path, route.answer));
     router.fallback(nothing).method_not_allowed_fallback(nothing).with_state(api)
-}
-
-/// Routes of the read-only socket: serves the endpoints that are marked for it, and refuses all
-/// others.
-pub(crate) fn read_only_router(api: Arc<Api>) -> Router {
-    let router = all().fold(Router::new(), |router, route| {
-        let answer = match route.endpoint.read_only {
-            ReadOnly::Refused => return router,
-            ReadOnly::Whole => route.answer,
-            ReadOnly::WithoutValues => route.answer.layer(map_response(read_only::without_values)),
-        };
-        router.route(route.endpoint.path, answer)
-    });
-    router
-        .fallback(read_only::refuse)
-        .method_not_allowed_fallback(read_only::refuse)
-        .with_state(api)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Serves connections of the API.
 
 use std::convert::Infallible;
-use std::io;
+use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -11,127 +10,90 @@ use axum::http::{HeaderValue, Method, Request};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use swarm_client::Client;
+use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{UnixListener, UnixStream};
-use tokio_stream::wrappers::UnixListenerStream;
-use tokio_stream::{Stream, StreamExt};
+use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use crate::api::Api;
-use crate::http::connections::{self, MAX_CONNECTIONS};
+use crate::api::containers::exec_table::ExecTables;
+use crate::api::events::Events;
+use crate::http::connections;
 use crate::http::path::{self, NEWEST};
-use crate::parties::{Parties, Place};
 use crate::routes;
 use crate::tcp::TcpPort;
 
-/// Concurrent connections of one party to the socket: a container, or a session of a user.
-const MAX_CONNECTIONS_PER_CLIENT: usize = 256;
-/// Pause after the system had no file left for a connection.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// Where the API is served.
-#[derive(Default)]
-pub struct Listeners {
-    /// The local socket.
-    pub socket: Option<UnixListener>,
-    /// The socket for containers that may only read.
-    pub read_only: Option<UnixListener>,
-    /// The port for clients with a certificate.
-    pub port: Option<TcpPort>,
-    /// The parent control group of this node's containers.
-    pub containers: String,
+/// The node behind the API. It decides what each principal may do.
+pub trait Node: Debug + Send + Sync + 'static {
+    /// A client whose calls are those of `principal`.
+    fn client(&self, principal: Principal) -> Client;
+    /// Whether `principal` is an admin at this moment.
+    fn is_admin(&self, principal: &Principal) -> bool;
 }
 
-/// Serves Docker's API until the node stops. It calls the node by the first client for processes of the host,
-/// by the second one for those in containers, and by `client_of` in the name of a client over TCP.
-pub async fn serve(
-    listeners: Listeners,
-    [client, contained]: [Client; 2],
-    client_of: impl Fn(&str) -> Client + Send + Sync,
+/// Docker's API of one node. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Server {
+    node: Arc<dyn Node>,
+    execs: Arc<ExecTables>,
+    events: Arc<Events>,
+    running: TaskTracker,
     stopping: CancellationToken,
-) {
-    let running = TaskTracker::new();
-    let api = Arc::new(Api {
-        client,
-        execs: Default::default(),
-        events: Default::default(),
-        running: running.clone(),
-        stopping: stopping.clone(),
-    });
-    let contained = Arc::new(Api { client: contained, ..Api::clone(&api) });
-    let (on_host, read_only) =
-        (routes::router(api.clone()), routes::read_only_router(contained.clone()));
-    let contained = routes::router(contained);
-    let parent = &listeners.containers;
-    let followed = api.clone();
-    running.spawn(async move {
-        let events = followed.events.follow(&followed.client);
-        followed.stopping.run_until_cancelled(events).await;
-    });
-    let local = accept_local(&api, listeners.socket, |place| match place.is_within(parent) {
-        true => contained.clone(),
-        false => on_host.clone(),
-    });
-    let readers = accept_local(&api, listeners.read_only, |_| read_only.clone());
-    let remote = async {
-        if let Some(port) = listeners.port {
-            let named = port.connections(stopping.clone()).map(|it| {
-                let api = Api { client: client_of(&it.name), ..Api::clone(&api) };
-                (routes::router(Arc::new(api)), it.stream, ())
-            });
-            accept(&api, named).await;
-        }
-    };
-    stopping.run_until_cancelled(async { tokio::join!(local, readers, remote) }).await;
-    running.close();
-    running.wait().await;
 }
 
-/// Serves a socket. `router` chooses what a client may do by its place.
-async fn accept_local(
-    api: &Api,
-    socket: Option<UnixListener>,
-    router: impl Fn(&Place) -> Router + Copy,
-) {
-    if let Some(socket) = socket {
-        // One less than are served: each connection is accepted at once, as long as its process is known.
-        let parties = Parties::new(MAX_CONNECTIONS_PER_CLIENT, MAX_CONNECTIONS - 1);
-        let accepted = UnixListenerStream::new(socket).then(opened).filter_map(|it| it);
-        let accepted = accepted.filter_map(|stream| {
-            let place = parties.enter(&stream);
-            if place.is_none() {
-                tracing::debug!("refused a connection: the Docker API has too many");
-            }
-            place.map(|place| (router(&place), stream, place))
+impl Server {
+    /// Starts to record events. All work runs in `running`, and ends with `stopping`.
+    pub fn start(node: impl Node, running: TaskTracker, stopping: CancellationToken) -> Self {
+        let (node, execs, events) = (Arc::new(node), Arc::default(), Arc::default());
+        let server = Self { node, execs, events, running, stopping };
+        let own = server.clone();
+        server.running.spawn(async move {
+            let client = own.node.client(Principal::LocalAdmin);
+            let work = async { tokio::join!(own.events.follow(&client), own.execs.expire()) };
+            own.stopping.run_until_cancelled(work).await;
         });
-        accept(api, accepted).await;
+        server
     }
-}
 
-/// The connection; `None` after a pause when the system had no file left for it.
-async fn opened(accepted: io::Result<UnixStream>) -> Option<UnixStream> {
-    match accepted {
-        Ok(stream) => Some(stream),
-        Err(error) => {
-            tracing::warn!(%error, "the Docker API cannot accept a connection");
-            tokio::time::sleep(PAUSE).await;
-            None
-        }
+    /// Serves one connection of `principal`. A connection that `attach` or `exec` has taken over stays
+    /// open after this returns, until `closed` is cancelled at the latest.
+    pub async fn serve<C>(&self, stream: C, principal: Principal, closed: CancellationToken)
+    where
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let router = self.router(principal, closed.clone());
+        let served = connections::connection(stream, move |it| answer(router.clone(), it));
+        closed.run_until_cancelled(served).await;
     }
-}
 
-/// Serves the connections of one listener, each with what its client may do.
-async fn accept<C, P>(api: &Api, connections: impl Stream<Item = (Router, C, P)>)
-where
-    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    P: Send + 'static,
-{
-    let connections = connections.map(|(router, stream, place)| {
-        (stream, move |request| answer(router.clone(), request), place)
-    });
-    connections::serve(connections, &api.running, &api.stopping).await;
+    /// Serves the clients of a port until the node stops. `principal` maps the name in a certificate.
+    pub async fn serve_port(
+        &self,
+        port: TcpPort,
+        principal: impl Fn(&str) -> Principal + Send + Sync,
+    ) {
+        let connections = port.connections(self.stopping.clone()).map(|it| {
+            let router = self.router(principal(&it.name), self.stopping.clone());
+            (it.stream, move |request| answer(router.clone(), request), ())
+        });
+        let served = connections::serve(connections, &self.running, &self.stopping);
+        self.stopping.run_until_cancelled(served).await;
+    }
+
+    /// Each connection gets a client of its own, because the node limits the calls of a client.
+    fn router(&self, principal: Principal, stopping: CancellationToken) -> Router {
+        routes::router(Arc::new(Api {
+            client: self.node.client(principal.clone()),
+            execs: self.execs.of(&principal),
+            principal,
+            node: self.node.clone(),
+            events: self.events.clone(),
+            running: self.running.clone(),
+            stopping,
+        }))
+    }
 }
 
 async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, Infallible> {

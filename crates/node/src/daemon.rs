@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
+use swarm_runtime::sockets::Sockets;
+use swarm_types::spec_warnings::ENGINE_VOLUMES;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::api::docker;
+use crate::api::mounted;
 use crate::node_config::NodeConfig;
 use crate::state_dir::{LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
@@ -25,6 +27,8 @@ pub(crate) struct Daemon {
     pub(crate) options: Options,
     pub(crate) dir: StateDir,
     pub(crate) runtime: Runtime,
+    /// The sockets of the APIs that outlive the daemon.
+    pub(crate) sockets: Sockets,
     pub(crate) net: NetOnDemand,
     /// Connects containers to it.
     pub(crate) networks: Networks,
@@ -39,7 +43,8 @@ pub(crate) struct Daemon {
 
 impl Daemon {
     pub(crate) async fn start(options: Options) -> Result<Self, NodeError> {
-        let runtime = connect(&options).await?;
+        let sockets = Sockets::resume(&options.run_dir, &program()?);
+        let runtime = connect(&options, Some(sockets.clone())).await?;
         // Containers use the network at once, so it needs the port of `node.toml` from the beginning.
         let mut net = options.net();
         if let Some(config) = NodeConfig::load(&options.state_dir)? {
@@ -69,6 +74,7 @@ impl Daemon {
             containers,
             options,
             runtime,
+            sockets,
             net,
             peer_port_error: watch::Sender::new(None),
             tracker: TaskTracker::new(),
@@ -86,8 +92,11 @@ impl Daemon {
 }
 
 /// Connects to containerd.
-pub(crate) async fn connect(options: &Options) -> Result<Runtime, NodeError> {
-    let options = runtime_options(options)?;
+pub(crate) async fn connect(
+    options: &Options,
+    sockets: Option<Sockets>,
+) -> Result<Runtime, NodeError> {
+    let options = swarm_runtime::Options { sockets, ..runtime_options(options)? };
     fs::create_dir_all(&options.spool_dir).map_err(NodeError::io("make", &options.spool_dir))?;
     clear(&options.spool_dir);
     // A container can bind this directory before the first volume exists.
@@ -117,15 +126,18 @@ pub(crate) fn program() -> Result<PathBuf, NodeError> {
 
 pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Options, NodeError> {
     let volume_dir = options.state_dir.join(VOLUMES);
+    // Portainer's agent shows the files of volumes from there.
+    let engine_volumes =
+        options.docker_socket.as_ref().map(|_| (ENGINE_VOLUMES.into(), volume_dir.clone()));
     Ok(swarm_runtime::Options {
         socket: options.containerd.clone(),
         namespace: options.containerd_namespace.clone(),
         cgroup_parent: options.cgroup_parent.clone(),
         spool_dir: options.state_dir.join(SPOOL),
         log_dir: options.state_dir.join(LOGS),
-        bind_aliases: docker::bind_aliases(options, &volume_dir),
-        read_only_aliases: docker::read_only_aliases(options, &volume_dir),
-        control_sockets: docker::control_sockets(options),
+        bind_aliases: engine_volumes.into_iter().collect(),
+        api_sources: mounted::api_sources(options),
+        control_sockets: mounted::control_sockets(options),
         volume_dir,
         log_writer: program()?,
         exec_dir: options.run_dir.join("exec"),

@@ -15,6 +15,7 @@
 //! - `logs`: the output of containers: a writer process for each, and readers.
 //! - `attach`: the streams of a container's first process.
 //! - `exec`: runs further commands in a container.
+//! - [`sockets`]: the sockets of the node's APIs that containers mount.
 //! - `volumes`: directories that outlive containers.
 //! - `stats`: CPU, memory and I/O of a container.
 //! - `disk_space`: the free space that all writers leave on the disk.
@@ -39,6 +40,7 @@ mod resolve;
 mod rootfs;
 mod rpc;
 mod signal;
+pub mod sockets;
 mod stats;
 mod volumes;
 

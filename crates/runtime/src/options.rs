@@ -16,6 +16,7 @@ use crate::image::Shared;
 use crate::locks::Locks;
 use crate::registry::Settings;
 use crate::rpc::{Link, QUICK, rpc};
+use crate::sockets::{Protocol, Sockets};
 use crate::volumes::activity::Activity;
 
 /// Number of starts that a receiver of [`Runtime::started`] may fall behind.
@@ -46,9 +47,12 @@ pub struct Options {
     pub volume_dir: PathBuf,
     /// Host paths that replace the sources of bind mounts. The keys are the original sources.
     pub bind_aliases: BTreeMap<PathBuf, PathBuf>,
-    /// The same for containers with [`crate::ContainerConfig::read_only_api`].
-    pub read_only_aliases: BTreeMap<PathBuf, PathBuf>,
-    /// Sockets that control this host. Such containers never get them.
+    /// Sources of bind mounts for which a container gets a socket of its own from `sockets`.
+    pub api_sources: BTreeMap<PathBuf, Protocol>,
+    /// `None` if this process serves no API.
+    pub sockets: Option<Sockets>,
+    /// Sockets that control this host, or directories of such sockets. Containers with limited
+    /// [`crate::ContainerConfig::api_access`] never get them.
     pub control_sockets: Vec<PathBuf>,
     /// Static program that runs as process 1 of containers that ask for an init.
     pub init: PathBuf,
@@ -79,7 +83,8 @@ impl Default for Options {
             exec_dir: "/run/swarm/exec".into(),
             volume_dir: "/var/lib/swarm/volumes".into(),
             bind_aliases: BTreeMap::new(),
-            read_only_aliases: BTreeMap::new(),
+            api_sources: BTreeMap::new(),
+            sockets: None,
             control_sockets: Vec::new(),
             init: "/usr/bin/tini-static".into(),
             spool_dir: std::env::temp_dir(),

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs a command that other programs call. Shells call `complete`. Three helpers outlive the daemon:
-/// `log-writer DIR`, which containerd calls for a container's output, `dns RUN_DIR`, and `docker-socket
+/// `log-writer DIR`, which containerd calls for a container's output, `dns RUN_DIR`, and `socket-holder
 /// PATH`. `None` for any other command.
 fn run_helper(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let name = args.next()?;
@@ -59,8 +59,8 @@ fn run_helper(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     // The resolver logs its own errors. The daemon notices when no process holds the socket.
     let ended = if name == swarm_net::dns::COMMAND {
         swarm_net::dns::run(args)
-    } else if name == swarm_docker::socket_holder::COMMAND {
-        swarm_docker::socket_holder::run(args)
+    } else if name == swarm_runtime::sockets::holder::COMMAND {
+        swarm_runtime::sockets::holder::run(args)
     } else {
         return None;
     };

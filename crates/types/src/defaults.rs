@@ -23,11 +23,6 @@ pub const STOP_AFTER_DISCONNECT_LABEL: &str = "swarm.stop-after-disconnect";
 /// Label of a service. With the value `true`, tasks of other stacks resolve its short name and its
 /// aliases too.
 pub const SHARED_NAMES_LABEL: &str = "swarm.dns.shared";
-/// Label of a service or container. Its only value, [`API_READ`], makes mounts of the Docker API's
-/// socket answer only reads.
-pub const API_LABEL: &str = "swarm.api";
-/// Value of [`API_LABEL`].
-pub const API_READ: &str = "read";
 /// Label of volumes that got a random name, as in Docker.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// Pause before a replacement starts.
@@ -126,7 +121,7 @@ impl Default for ContainerSpec {
             pid: String::new(),
             userns_mode: String::new(),
             shm_size_bytes: 0,
-            read_only_api: false,
+            api_role: None,
             attached: false,
         }
     }

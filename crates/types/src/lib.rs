@@ -9,6 +9,7 @@
 
 mod change;
 pub mod constraint;
+pub mod container_api;
 pub mod defaults;
 mod history;
 pub mod host;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::log;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::ServiceSpec;
+use crate::{container_api, log};
 
 /// Where a Docker Engine keeps its files.
 pub const ENGINE_DIR: &str = "/var/lib/docker";
@@ -24,6 +24,7 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
         }
     }
     let Some(container) = spec.task.container() else { return spec_warnings };
+    spec_warnings.extend(container_api::describe(&spec.annotations.name, container));
     for mount in container.mounts.iter().filter(|mount| is_of_engine(mount)) {
         spec_warnings.push(format!(
             "{}: a node without a Docker Engine shows an empty folder there; tools find containers, \

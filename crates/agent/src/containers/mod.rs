@@ -414,7 +414,7 @@ fn check_api_label(spec: &TaskSpec) -> Result<(), ContainerError> {
     let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
     let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
     let mut broken = invalid.violations.into_iter();
-    let broken = broken.find(|it| matches!(it.rule.0, "api-label" | "read-only-api"));
+    let broken = broken.find(|it| it.rule.0.starts_with("api-"));
     broken.map_or(Ok(()), |it| Err(ContainerError::Invalid(it.message)))
 }
 

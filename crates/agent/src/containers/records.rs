@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_proto::v1::{ContainerRecord, CreateContainerRequest};
 use swarm_proto::{DecodeError, field};
-use swarm_types::defaults::API_LABEL;
+use swarm_types::container_api;
 use swarm_types::object::Meta;
 use swarm_types::object::task::{ContainerStatus, Template};
 use swarm_types::spec::Annotations;
@@ -25,7 +25,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         .map(|port| Ok(PortConfig { mode: PublishMode::Host, ..PortConfig::try_from(port)? }));
     let mut spec: TaskSpec = spec.unwrap_or_default().try_into()?;
     if let TaskRuntime::Container(container) = &mut spec.runtime {
-        container.read_only_api = container.labels.contains_key(API_LABEL);
+        container.api_role = container_api::role_of(&[&container.labels]);
     }
     let template = Template {
         service: None,

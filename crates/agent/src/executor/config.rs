@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ipnetwork::IpNetwork;
 use swarm_net::{AttachRequest, Attached, HostPort, Mode, NetworkAttachment};
+use swarm_runtime::sockets::ApiAccess;
 use swarm_runtime::{AppArmor, ContainerConfig, Log, Privileges, Resources, Seccomp};
 use swarm_types::log::{LogDriver, LogFiles};
 use swarm_types::spec::Driver;
@@ -13,7 +14,7 @@ use swarm_types::spec::container::{self, ContainerSpec};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::unsupported::UNSUPPORTED;
-use swarm_types::{Task, log};
+use swarm_types::{Role, Task, log};
 
 use super::template::{NodeFacts, Placeholders};
 use super::{ExecError, mounts};
@@ -99,7 +100,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
-        read_only_api: spec.read_only_api,
+        api_access: api_access(task, spec)?,
         mounts: mounts::of(spec, &task.volumes, &fill)?,
         sysctls: spec.sysctls.clone(),
         ulimits: spec.ulimits.clone(),
@@ -107,6 +108,15 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         log_server,
         ..ContainerConfig::default()
     })
+}
+
+fn api_access(task: &Task, spec: &ContainerSpec) -> Result<ApiAccess, ExecError> {
+    match (spec.api_role, task.template.service_annotations.stack()) {
+        (None | Some(Role::Admin), _) => Ok(ApiAccess::Admin),
+        (Some(Role::Viewer), _) => Ok(ApiAccess::Read),
+        (Some(Role::Deployer), "") => Err(wrong("Labels", &"swarm.api=deploy needs a stack")),
+        (Some(Role::Deployer), stack) => Ok(ApiAccess::Deploy { stack: stack.to_owned() }),
+    }
 }
 
 /// The network that a task asks for.

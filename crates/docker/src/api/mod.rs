@@ -22,24 +22,38 @@ use std::sync::Arc;
 use axum::extract::State;
 use serde_json::Value;
 use swarm_client::Client;
+use swarm_types::Principal;
 use swarm_types::spec::Annotations;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::Node;
 use crate::http::reply::{self, Outcome};
 use crate::view::filter::Filters;
 
-/// State that all calls share. Each client over TCP has a copy with a `client` in its own name.
+/// The state of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
-    /// The node behind the socket.
+    /// The node, in the name of `principal`.
     pub(crate) client: Client,
-    pub(crate) execs: Arc<containers::exec::Execs>,
+    pub(crate) principal: Principal,
+    pub(crate) node: Arc<dyn Node>,
+    /// The commands that `principal` has created.
+    pub(crate) execs: Arc<containers::exec_table::Execs>,
+    /// The events of all objects, which only admins may read. Publish a change only after `client` has
+    /// accepted it.
     pub(crate) events: Arc<events::Events>,
     /// Tasks that outlive their request, such as hijacked connections.
     pub(crate) running: TaskTracker,
-    /// Cancelled when the node stops.
+    /// Cancelled when the node stops, or the caller's socket is removed.
     pub(crate) stopping: CancellationToken,
+}
+
+impl Api {
+    /// For the few things that do not go through [`Self::client`].
+    pub(crate) fn is_admin(&self) -> bool {
+        self.node.is_admin(&self.principal)
+    }
 }
 
 /// The first argument of every call.

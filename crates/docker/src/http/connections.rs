@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Connections at a time for each listener; more wait until one ends.
-pub(crate) const MAX_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 1024;
 /// How long a caller may take to send the head of a request.
 const HEAD_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -48,7 +48,7 @@ pub async fn serve<C, A, F, P>(
     }
 }
 
-async fn connection<C, A, F>(stream: C, answer: A)
+pub(crate) async fn connection<C, A, F>(stream: C, answer: A)
 where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     A: Fn(Request<Incoming>) -> F,

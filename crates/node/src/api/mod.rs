@@ -4,6 +4,7 @@ mod control;
 pub(crate) mod docker;
 mod gate;
 mod metrics;
+pub(crate) mod mounted;
 mod networks;
 mod node_service;
 pub(crate) mod socket;
@@ -47,8 +48,9 @@ pub(crate) async fn serve(
         containers.add_services(Routes::new(node)).add_service(plain).add_service(control);
     let api = Api { services, daemon: daemon.clone(), view: lifecycle.view.clone() };
     // First, so that a daemon whose own socket answers also answers the clients of Docker's API.
-    let docker = docker::open(&daemon.options, docker_port).await?;
+    docker::open(daemon).await?;
     socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
-    docker::serve(docker, &daemon.options, api, &daemon.tracker, &daemon.stopping);
+    let docker = docker::start(&api, docker_port);
+    mounted::serve(api, docker);
     Ok(())
 }

@@ -1,13 +1,12 @@
 //! The node's own socket: `swarm.sock` in the run directory, with mode 0660 and group `swarm`, if that
 //! group exists. Its clients are the local admin.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use nix::unistd::{Group, chown};
+use swarm_runtime::sockets;
 use swarm_types::Principal;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
@@ -19,9 +18,6 @@ use super::Api;
 use crate::{NodeError, Options};
 
 pub(crate) const SOCKET: &str = "swarm.sock";
-const GROUP: &str = "swarm";
-/// Owner and group may connect.
-const MODE: u32 = 0o660;
 /// Pause after the system had no file left for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -33,7 +29,9 @@ pub(super) fn serve(
     stopping: &CancellationToken,
 ) -> Result<(), NodeError> {
     let path = path(options);
-    let listener = listen(&path).map_err(NodeError::io("open", &path))?;
+    // Only one daemon runs on this host, so a file at this path is left from a crash.
+    let listener = sockets::listen(&path).and_then(UnixListener::from_std);
+    let listener = listener.map_err(NodeError::io("open", &path))?;
     let connections = futures::stream::unfold(listener, |listener| async {
         Some((Ok::<_, io::Error>(accept(&listener).await), listener))
     });
@@ -53,11 +51,11 @@ pub(super) fn serve(
     Ok(())
 }
 
-async fn accept(listener: &UnixListener) -> UnixStream {
+pub(super) async fn accept(listener: &UnixListener) -> UnixStream {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => return stream,
-            Err(error) => tracing::warn!(%error, "the node's socket cannot accept a connection"),
+            Err(error) => tracing::warn!(%error, "a socket of the API cannot accept a connection"),
         }
         sleep(PAUSE).await;
     }
@@ -70,22 +68,4 @@ pub(crate) fn remove(options: &Options) {
 
 pub(crate) fn path(options: &Options) -> PathBuf {
     options.run_dir.join(SOCKET)
-}
-
-/// Opens a socket with the rights of [`MODE`] and [`GROUP`].
-pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
-    if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir)?;
-    }
-    // Only one daemon runs on this host, so a daemon that crashed left this socket.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(path)?;
-    fs::set_permissions(path, Permissions::from_mode(MODE))?;
-    if let Some(group) = Group::from_name(GROUP)? {
-        chown(path, None, Some(group.gid))?;
-    }
-    Ok(listener)
 }

@@ -12,7 +12,7 @@ use nix::net::if_::if_nametoindex;
 use swarm_agent::release_payloads;
 use swarm_disk::mountinfo;
 use swarm_net::Net;
-use swarm_runtime::{Purged, Runtime};
+use swarm_runtime::{Purged, Runtime, sockets};
 
 use super::instance_lock::InstanceLock;
 use crate::api::{docker, socket};
@@ -71,7 +71,7 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     let payloads = options.run_dir.join("payloads");
     release_payloads(&options.run_dir).map_err(NodeError::io("unmount", &payloads))?;
     let mut run = RUN.to_vec();
-    run.extend([socket::SOCKET, swarm_agent::LEASE_FILE]);
+    run.extend([socket::SOCKET, sockets::DIR, sockets::HOLDER, swarm_agent::LEASE_FILE]);
     clear(&options.run_dir, &run, &mut report)?;
     cgroups(&options.cgroup_parent, &mut report);
     Ok(())

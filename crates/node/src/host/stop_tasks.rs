@@ -44,7 +44,7 @@ pub async fn stop_tasks(options: &Options) -> Result<usize, NodeError> {
         }
         sleep(LOOK).await;
     };
-    let runtime = connect(options).await?;
+    let runtime = connect(options, None).await?;
     let stopped = swarm_agent::stop_containers(&runtime).await;
     stopped.map_err(|source| NodeError::Containerd { socket: options.containerd.clone(), source })
 }

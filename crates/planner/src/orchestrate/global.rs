@@ -102,8 +102,8 @@ pub(crate) fn slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeI
 pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
     let platforms = &desired.template.spec.placement.platforms;
-    let suits = desired.constraints.met_by(node)
-        && filter::platform(platforms, &node.description.platform);
+    let suits =
+        desired.constraints.met_by(node) && filter::platform(platforms, &node.description.platform);
     let is_down = node.status.state == NodeState::Down;
     match node.spec.availability {
         Availability::Active | Availability::Pause if is_down => Eligibility::Paused,

@@ -49,7 +49,7 @@ mirror!(ContainerSpec {
     pid: same,
     userns_mode: same,
     shm_size_bytes: same,
-    read_only_api: same,
+    api_role: maybe_word,
     attached: same,
 } as {
     stop_grace_period_ns = stop_grace_period: span,

@@ -18,12 +18,7 @@ words! {
     StopNotice { Daemon, Host }
 }
 
-mirror!(NodeSpec {
-    annotations: need,
-    role: word,
-    membership: word,
-    availability: word
-});
+mirror!(NodeSpec { annotations: need, role: word, membership: word, availability: word });
 mirror!(Node {
     id: id,
     meta: need,

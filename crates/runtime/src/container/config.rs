@@ -8,6 +8,7 @@ pub use swarm_types::spec::container::{Device, SeLinuxContext, Ulimit};
 pub use swarm_types::spec::mount::{BindOptions, Propagation, TmpfsOptions};
 
 use crate::Signal;
+use crate::sockets::ApiAccess;
 
 /// Configuration of a container. An empty field means the image's value.
 ///
@@ -72,9 +73,9 @@ pub struct ContainerConfig {
     pub open_stdin: bool,
     /// Mounts the root file system read-only.
     pub read_only: bool,
-    /// Mounts of the Docker API's socket only answer reads. What would reach this node's sockets
-    /// otherwise is refused.
-    pub read_only_api: bool,
+    /// Its rights at the sockets of the node's APIs that it mounts. With limited rights, mounts that lead
+    /// to other sockets of the node are refused.
+    pub api_access: ApiAccess,
     /// Mounts; each path at most once.
     pub mounts: Vec<Mount>,
     /// Files of the host that appear in it.

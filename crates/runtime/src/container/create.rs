@@ -144,6 +144,7 @@ impl Runtime {
             tty: config.tty,
             volumes: plan.stored_volumes(),
             mount_points: plan.mount_points.clone(),
+            sockets: plan.sockets.clone(),
         };
         let any = |type_url: &str, value| prost_types::Any { type_url: type_url.into(), value };
         let encoded =

@@ -9,6 +9,7 @@
 //! - [`files`]: reads and writes the files of a container.
 //! - [`list`]: lists the containers with their states.
 //! - [`supply`]: prepares volumes and files on the host.
+//! - [`api_sockets`]: gives it sockets of its own for the node's APIs.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
 //! - [`top_layer`]: covers `/dev` and other files of the image.
 //! - [`user`]: looks up users in the image.
@@ -18,6 +19,7 @@
 //! container that lost its process, by a reboot or a killed shim, is never started again. The exit
 //! status is also written to the record, before containerd forgets the process.
 
+mod api_sockets;
 mod config;
 mod control;
 mod create;
@@ -40,6 +42,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use crate::sockets::Binding;
 pub use config::{
     AppArmor, BindOptions, ContainerConfig, Device, File, Log, Mount, Network, Privileges,
     Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
@@ -106,6 +109,9 @@ struct RecordExtension {
     /// Files and folders that runc makes on the host.
     #[serde(default)]
     mount_points: Vec<PathBuf>,
+    /// Its sockets of the node's APIs.
+    #[serde(default)]
+    sockets: Vec<Binding>,
 }
 
 /// A volume that a container uses, running or not.

@@ -12,9 +12,10 @@ use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::spec_warnings::ENGINE_DIR;
 
 use super::spec::{Planned, Source};
-use super::{ContainerConfig, Mount, StoredVolume};
+use super::{BindOptions, ContainerConfig, Mount, StoredVolume, api_sockets};
 use crate::archive::digest;
 use crate::image::ImageConfig;
+use crate::sockets::{ApiAccess, Binding};
 use crate::volumes::{NewVolume, store, subpath};
 use crate::{Error, Options};
 
@@ -26,6 +27,8 @@ pub(super) struct Plan {
     binds: Vec<BindSource>,
     /// Files and folders that runc will make on the host.
     pub(super) mount_points: Vec<PathBuf>,
+    /// Its own sockets of the node's APIs.
+    pub(super) sockets: Vec<Binding>,
     /// Sockets of the host that no mount may lead to.
     forbidden: Vec<PathBuf>,
 }
@@ -111,12 +114,12 @@ pub(super) fn plan(
     image: &ImageConfig,
     options: &Options,
 ) -> Result<Plan, Error> {
-    let (aliases, forbidden) = if config.read_only_api {
-        (&options.read_only_aliases, options.control_sockets.clone())
-    } else {
-        (&options.bind_aliases, Vec::new())
+    let forbidden = match config.api_access {
+        ApiAccess::Admin => Vec::new(),
+        ApiAccess::Read | ApiAccess::Deploy { .. } => options.control_sockets.clone(),
     };
-    let volumes = Volumes { dir: &options.volume_dir, id: &config.id, aliases };
+    let volumes =
+        Volumes { dir: &options.volume_dir, id: &config.id, aliases: &options.bind_aliases };
     let mut plan = Plan { forbidden, ..Plan::default() };
     let mut targets = HashSet::new();
     for mount in &config.mounts {
@@ -124,7 +127,16 @@ pub(super) fn plan(
         if !targets.insert(target.clone()) {
             return Err(bad(format!("{target} is mounted twice")));
         }
-        add(&mut plan, &volumes, mount, &target)?;
+        if let Mount::Bind { source, read_only, .. } = mount
+            && let Some(socket) = api_sockets::binding(config, source, options)
+        {
+            // Always private: a shared mount would let the container cover the file on the host.
+            let source = Source::Bind(socket.path.clone(), BindOptions::default());
+            plan.mounts.push(Planned { target, source, read_only: *read_only });
+            plan.sockets.push(socket);
+        } else {
+            add(&mut plan, &volumes, mount, &target)?;
+        }
     }
     for target in unmounted(image, targets) {
         let volume = volumes.own(&target);

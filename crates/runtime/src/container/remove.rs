@@ -39,6 +39,9 @@ impl Runtime {
             }
             let extension = record.as_ref().map(list::extension);
             // While the record names them.
+            if extension.as_ref().is_none_or(|it| !it.sockets.is_empty()) {
+                self.close_sockets(id).await?;
+            }
             self.release_volumes(id, extension.as_ref()).await?;
             self.remove_mount_points(id, extension.unwrap_or_default().mount_points).await?;
             let request = DeleteContainerRequest { id: id.into() };

@@ -125,7 +125,8 @@ fn needs_node(spec: &ServiceSpec) -> bool {
 }
 
 fn keep_on(spec: &mut ServiceSpec, node: NodeId) {
-    let (constraints, constraint) = (&mut spec.task.placement.constraints, format!("node.id=={node}"));
+    let (constraints, constraint) =
+        (&mut spec.task.placement.constraints, format!("node.id=={node}"));
     if !constraints.contains(&constraint) {
         constraints.push(constraint);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::mount::Mount;
 use super::secret::{ConfigReference, SecretReference};
+use crate::Role;
 
 /// Settings of a container task. An empty field takes the image's value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,9 +86,9 @@ pub struct ContainerSpec {
     pub userns_mode: String,
     /// Size of `/dev/shm` in bytes; 0 means the default.
     pub shm_size_bytes: i64,
-    /// Mounts of the Docker API's socket only answer reads. Validation derives it from the label
-    /// [`API_LABEL`](crate::defaults::API_LABEL) of service or container.
-    pub read_only_api: bool,
+    /// The role at the API's sockets that it mounts; `None` means admin. Validation derives it from the
+    /// [label](crate::container_api::LABEL) of service or container.
+    pub api_role: Option<Role>,
     /// Starts the task when a client is attached to it, and ends it when none is left.
     pub attached: bool,
 }

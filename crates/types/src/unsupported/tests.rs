@@ -203,7 +203,7 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         pid,
         userns_mode,
         shm_size_bytes,
-        read_only_api,
+        api_role,
         attached,
     } = it;
     let PullOptions { registry_auth } = pull;
@@ -259,7 +259,7 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         served(|| *pid = "host".to_owned()),
         served(|| *userns_mode = "host".to_owned()),
         served(|| *shm_size_bytes = 1),
-        served(|| *read_only_api = true),
+        served(|| *api_role = Some(crate::Role::Viewer)),
         served(|| *attached = true),
     ];
     leaves.extend(privilege_leaves(privileges));

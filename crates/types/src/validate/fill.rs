@@ -3,6 +3,7 @@
 //! Values come from [`crate::defaults`]. The image keeps the text the user typed.
 
 use crate::IdSource;
+use crate::container_api;
 use crate::defaults;
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::container::ContainerSpec;
@@ -28,10 +29,9 @@ pub(super) fn service(spec: &mut ServiceSpec, ids: &mut IdSource) {
     let duration = |label| parse_duration(spec.annotations.labels.get(label)?).ok();
     let delay = duration(defaults::SHUTDOWN_DELAY_LABEL);
     let stop_after = duration(defaults::STOP_AFTER_DISCONNECT_LABEL);
-    let has_api_label = spec.annotations.labels.contains_key(defaults::API_LABEL);
     if let TaskRuntime::Container(it) = &mut spec.task.runtime {
         container(it);
-        it.read_only_api = has_api_label || it.labels.contains_key(defaults::API_LABEL);
+        it.api_role = container_api::role_of(&[&spec.annotations.labels, &it.labels]);
         it.shutdown_delay = delay.unwrap_or(it.shutdown_delay);
         it.stop_after_disconnect = stop_after.unwrap_or(it.stop_after_disconnect);
     }

@@ -1,173 +1,230 @@
-//! The socket file, which containers mount.
+//! The sockets of containers that mount the API.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::process::{Command, Stdio};
+use std::io::{Read, Write};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
 use docker_test::Docker;
-use node_test::{Node, Ran, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use node_test::{Node, Ran, Stream, until};
+
+const STACK: &str = "
+x-tool: &tool
+  image: busybox:test
+  command: sleep 100000
+  stop_grace_period: 0s
+  volumes: ['/var/run/docker.sock:/d:ro', '/run/swarm/swarm.sock:/s']
+services:
+  admin: *tool
+  viewer: {<<: *tool, labels: {swarm.api: read}}
+  deployer: {<<: *tool, deploy: {labels: {swarm.api: deploy}}}
+  web: {image: 'busybox:test', command: sleep 100000, stop_grace_period: 0s}
+";
+
+/// A container, and the sockets as its processes see them.
+struct Tool {
+    id: String,
+    root: PathBuf,
+}
+
+impl Tool {
+    fn find(host: &Docker, name: &str) -> Self {
+        let id = until("the container runs", || {
+            let found = host.run(&["ps", "-q", "--filter", &format!("name={name}")]);
+            Some(found.ok().to_owned()).filter(|id| !id.is_empty()).ok_or_else(|| name.to_owned())
+        });
+        let pid = host.run(&["inspect", "--format", "{{.State.Pid}}", &id]);
+        Self { root: format!("/proc/{}/root", pid.ok()).into(), id }
+    }
+
+    fn docker(&self) -> Docker {
+        Docker::at(&self.root.join("d"))
+    }
+
+    fn swarm(&self, arguments: &[&str]) -> Ran {
+        let mut command = Command::new(node_test::program());
+        command.env("SWARM_SOCKET", self.root.join("s")).args(arguments);
+        Ran::new(format!("{command:?}"), &command.output().unwrap())
+    }
+}
 
 #[test]
-fn a_mounted_socket_works_after_the_daemon_has_restarted() {
-    let node = Node::founded();
-    let mounted = node.dir().join("mounted.sock");
-    fs::hard_link(node.dir().join("run/docker.sock"), &mounted).unwrap();
-    let docker = Docker::at(&mounted);
-    assert_eq!(docker.ask("GET", "/_ping", "").status, 200);
-
-    node.stop_daemon();
-    node.start_daemon();
-    assert_eq!(docker.ask("GET", "/_ping", "").status, 200);
-
-    node.kill_daemon();
-    node.start_daemon();
-    assert_eq!(docker.ask("GET", "/_ping", "").status, 200);
-
-    // One restart brings a deleted file back.
-    let socket = node.dir().join("run/docker.sock");
-    fs::remove_file(&socket).unwrap();
-    node.kill_daemon();
-    node.start_daemon();
-    assert_eq!(Docker::at(&socket).ask("GET", "/_ping", "").status, 200);
-}
-
-/// Runs a command in the control group of a container: the daemon takes it for a client in there.
-fn from_inside(docker: &Docker, container: &str, request: &Command) -> Ran {
-    const ENTER: &str = r#"for dir in /sys/fs/cgroup /sys/fs/cgroup/*; do
-        [ -e "$dir$0/cgroup.procs" ] && echo $$ > "$dir$0/cgroup.procs" && exec "$@"
-    done; echo "no control group $0" >&2; exit 99"#;
-    let pid = docker.run(&["inspect", container, "--format", "{{.State.Pid}}"]);
-    let groups = fs::read_to_string(format!("/proc/{}/cgroup", pid.ok())).unwrap();
-    let group = groups.lines().next().and_then(|line| line.rsplit(':').next()).unwrap();
-    let mut command = Command::new("sh");
-    command.args(["-c", ENTER, group]).arg(request.get_program()).args(request.get_args());
-    command.envs(request.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    Ran::new(format!("{request:?} in {container}"), &output)
-}
-
-/// An attacker who takes over a container with the socket is not root on the host, and cannot read the
-/// data of other containers.
-fn have_no_power_over_the_host(node: &Node) {
-    const IMAGE: &str = "busybox:test";
-    let docker = Docker::at(&node.dir().join("run/docker.sock"));
-    let sleep = ["busybox:test", "sleep", "100000"];
-    let _ = docker.run(&[&["run", "-d", "--name", "tool"], &sleep[..]].concat()).ok();
-    let options = ["-o", "type=none", "-o", "o=bind", "-o", "device=/etc"];
-    let _ = docker.run(&[&["volume", "create"], &options[..], &["etc"]].concat()).ok();
-    let _ = docker.run(&["volume", "create", "data"]).ok();
-    let _ = docker.run(&["secret", "create", "key", "/etc/hostname"]).ok();
-    let ask = |arguments: &[&str]| from_inside(&docker, "tool", &docker.command(arguments));
-
-    let service = ["service", "create", "--detach", "--mount", "type=bind,source=/etc,target=/x"];
-    for refused in [
-        &["run", "--rm", "--privileged", IMAGE, "true"][..],
-        &["run", "--rm", "-v", "/etc:/x", IMAGE, "true"],
-        &["run", "--rm", "--network", "host", IMAGE, "true"],
-        &["run", "--rm", "--network", "container:tool", IMAGE, "true"],
-        &[&service[..], &[IMAGE]].concat(),
-        &["service", "create", "--detach", "--secret", "key", IMAGE],
-        &[&["volume", "create"], &options[..], &["other"]].concat(),
-        // It was made on the host.
-        &["exec", "tool", "true"],
-        &["export", "tool"],
-        &["commit", "tool"],
-        &["cp", "tool:/etc/passwd", "-"],
-        &["cp", "/etc/hostname", "tool:/etc/passwd"],
-        &["tag", IMAGE, "other:1"],
-        &["swarm", "update", "--cert-expiry", "100h"],
-    ] {
-        let refused = ask(refused);
-        let is_refused = refused.code != Some(0);
-        assert!(is_refused && refused.stderr.contains("swarm node update --allow"), "{refused}");
+fn container_gets_a_socket_of_its_own_with_the_rights_of_its_spec() {
+    let node = Node::ready();
+    let host = Docker::at(&node.dir().join("run/docker.sock"));
+    let file = node.dir().join("stack.yaml");
+    fs::write(&file, STACK).unwrap();
+    let deployed = node.swarm(&["stack", "deploy", "-d", "-c", file.to_str().unwrap(), "s"]);
+    for rights in ["s_admin an admin", "s_viewer a viewer", "s_deployer a deployer"] {
+        let says = |line: &str| line.contains(rights) && line.ends_with("`:ro` limits nothing");
+        assert!(deployed.stderr.lines().any(says), "{deployed}");
     }
-    assert_eq!(ask(&["swarm", "join-token", "-q", "manager"]).ok(), "");
-    for (volume, why) in [("etc", "volume etc has options"), ("data", "volume data was made on")] {
-        let ran = ask(&["run", "--rm", "-v", &format!("{volume}:/x"), IMAGE, "true"]);
-        assert!(ran.code != Some(0) && ran.stderr.contains(why), "{ran}");
-    }
+    let [admin, viewer, deployer, web] =
+        ["s_admin", "s_viewer", "s_deployer", "s_web"].map(|name| Tool::find(&host, name));
 
-    // It can use what it made itself.
-    let _ = ask(&["secret", "create", "own", "/etc/hostname"]).ok();
-    let _ = ask(&["network", "create", "own"]).ok();
-    let own = ["run", "-d", "--name", "own", "--network", "own", "-v", "own:/x"];
-    let _ = ask(&[&own[..], &sleep[..]].concat()).ok();
-    assert_eq!(ask(&["exec", "own", "echo", "inside"]).ok(), "inside");
-    let _ = ask(&["diff", "own"]).ok();
-    let secret = ["service", "create", "--detach", "--name", "own", "--secret", "own"];
-    let _ = ask(&[&secret[..], &sleep[..]].concat()).ok();
-    assert!(ask(&["cp", "own:/etc/passwd", "-"]).ok().contains("root:"));
-    assert_eq!(docker.run(&["exec", "tool", "echo", "outside"]).ok(), "outside");
+    attacks_on_the_file_stay_in_the_container(&node, &host, &admin);
+    invalid_labels_and_other_ways_to_the_node_are_refused(&node, &host);
+    connections_are_bounded_for_each_socket(&viewer, &admin);
+    sockets_survive_the_daemon_and_the_holder(&node, &[&admin, &viewer]);
+    let _ = admin.swarm(&["network", "create", "by-admin"]).ok();
+    limited_roles_do_not_act_as_admin(&host, [&viewer, &deployer], &admin, &web);
+    limited_roles_read_and_deploy(&node, &host, [&viewer, &deployer], &web);
 
-    // The label opens a secret: a client can change it for services that it cannot change otherwise.
-    let label = ["--label", "swarm.containers=contained"];
-    let _ =
-        docker.run(&[&["secret", "create"], &label[..], &["open", "/etc/hostname"]].concat()).ok();
-    let mounts = ["--secret", "open", "--secret", "key", "--mount", "source=data,target=/x"];
-    let service = ["service", "create", "--detach", "--name", "host"];
-    let _ = docker.run(&[&service[..], &mounts, &sleep].concat()).ok();
-    let swarm = |arguments: &[&str]| from_inside(&docker, "tool", &node.command(arguments));
-    assert_eq!(swarm(&["secret", "rotate", "--detach", "open", "/etc/passwd"]).ok(), "host");
-    for refused in [
-        &["secret", "rotate", "--detach", "key", "/etc/passwd"][..],
-        &["node", "update", "--label-add", "disk=ssd", "self"],
-    ] {
-        let refused = swarm(refused);
-        let is_refused = refused.code != Some(0);
-        assert!(is_refused && refused.stderr.contains("swarm node update --allow"), "{refused}");
-    }
-
-    let _ = node.swarm(&["node", "update", "--allow", "privileged", "self"]).ok();
-    until("the node allows it", || {
-        let ran = ask(&["run", "--rm", "--privileged", IMAGE, "true"]);
-        if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
+    let _ = node.swarm(&["stack", "rm", "s"]).ok();
+    until("the sockets are removed with their containers", || {
+        let left = fs::read_dir(node.dir().join("run/api")).unwrap().count();
+        if left == 0 { Ok(()) } else { Err(format!("{left} are left")) }
     });
 }
 
-/// A service with the label `swarm.api: read` cannot reach the whole API by another name.
-#[test]
-fn a_service_that_may_only_read_gets_no_other_socket() {
-    let node = Node::ready();
-    let run = node.dir().join("run");
-    let name = |file: &str| run.join(file).display().to_string();
-    let serve = |service: &str, place: &str, source: &str, restart: &str| {
-        let bind = format!("type=bind,source={source},target=/s");
-        let flags = [place, "swarm.api=read", "--mount", &bind, "--restart-condition", restart];
-        node.serve(service, &flags, &["sleep", "100000"]);
-    };
-    let read = |file: &str| run.join(file).metadata().unwrap().ino().to_string();
+/// Also shows that a container without a service gets its socket again at each start.
+fn attacks_on_the_file_stay_in_the_container(node: &Node, host: &Docker, other: &Tool) {
+    let (run, grpc) = (node.dir().join("run"), node.socket().display().to_string());
+    let [docker, grpc] = [("/var/run/docker.sock", "/d"), (&grpc, "/s")].map(|(from, to)| {
+        format!("--mount=type=bind,src={from},dst={to},bind-propagation=rshared")
+    });
+    let start = ["run", "-d", "--name", "attacker", "--privileged", &docker, &grpc];
+    let _ = host.run(&[&start[..], &["busybox:test", "sleep", "100000"]].concat()).ok();
+    let attacker = Tool::find(host, "attacker");
+    let inode = attacker.root.join("d").metadata().unwrap().ino();
+    let mut dirs = fs::read_dir(run.join("api")).unwrap().map(|it| it.unwrap().path());
+    let own = dirs.find(|dir| dir.join("docker.sock").metadata().unwrap().ino() == inode).unwrap();
 
-    // The label works on the service and on its containers: `docker compose` knows only the latter.
-    for (service, place) in [("one", "--label"), ("two", "--container-label")] {
-        serve(service, place, "/var/run/docker.sock", "any");
-        let _ = node.running(service, 1);
-        let given = node.inside(&format!("{service}.1"), "stat -c %i /s");
-        assert_eq!(given.ok(), read("docker.sock.read"));
+    let attack = "chmod 666 /d /s && cp /bin/busybox /root-shell && chmod 4755 /root-shell && \
+                  mount --bind /root-shell /d && mount --bind /root-shell /s";
+    let _ = host.run(&["exec", "attacker", "sh", "-c", attack]).ok();
+
+    for socket in [run.join("docker.sock"), node.socket(), other.root.join("d")] {
+        assert_eq!(socket.metadata().unwrap().mode(), 0o140_660, "{socket:?}");
     }
-    // It also works on containers without a service.
-    let docker = Docker::at(&run.join("docker.sock"));
-    let plain = |flags: &[&str]| {
-        let start = ["run", "--rm", "--label", "swarm.api=read"];
-        docker.run(&[&start[..], flags, &["busybox:test", "stat", "-c", "%i", "/s"]].concat())
-    };
-    assert_eq!(plain(&["-v", "/var/run/docker.sock:/s"]).ok(), read("docker.sock.read"));
+    assert!(own.join("docker.sock").metadata().unwrap().file_type().is_socket());
+    assert_eq!(run.join("api").metadata().unwrap().mode() & 0o777, 0o700);
+
+    // As after a reboot.
+    let _ = host.run(&["stop", "-t", "0", "attacker"]).ok();
+    fs::remove_dir_all(&own).unwrap();
+    let _ = host.run(&["start", "attacker"]).ok();
+    assert_eq!(Tool::find(host, "attacker").docker().ask("GET", "/info", "").status, 200);
+    let _ = host.run(&["rm", "-f", "attacker"]).ok();
+    assert!(!own.exists());
+}
+
+fn invalid_labels_and_other_ways_to_the_node_are_refused(node: &Node, host: &Docker) {
+    let [run, api] = ["run", "run/api"].map(|dir| format!("{}:/s", node.dir().join(dir).display()));
     for (flags, why) in [
-        (["-v", "/run:/s"], "swarm.api: read forbids"),
+        (["-v", &run], "swarm.api forbids"),
+        (["-v", &api], "swarm.api forbids"),
+        (["-v", "/proc:/s"], "swarm.api forbids"),
         (["--pid", "host"], "must not reach its node"),
         (["--cap-add", "sys_admin"], "must not reach its node"),
-        (["--label", "swarm.api=write"], "must be read"),
+        (["--label", "swarm.api=admin"], "must be read or deploy"),
+        (["--label", "swarm.api=deploy"], "needs a stack"),
     ] {
-        let refused = plain(&flags);
+        let start = ["run", "--rm", "--label", "swarm.api=read"];
+        let refused = host.run(&[&start[..], &flags, &["busybox:test", "true"]].concat());
         assert!(refused.code != Some(0) && refused.stderr.contains(why), "{refused}");
     }
-    have_no_power_over_the_host(&node);
-    let sources = [name("swarm.sock"), run.display().to_string(), "/run".into(), "/proc".into()];
-    for (index, source) in sources.iter().enumerate() {
-        let service = format!("refused-{index}");
-        serve(&service, "--label", source, "none");
-        let rows = node.history_when("the task is rejected", &service, |rows| {
-            rows.first().is_some_and(|row| row.current == "Rejected")
-        });
-        assert!(rows[0].error.contains("swarm.api: read forbids"), "{source}: {}", rows[0].error);
+}
+
+fn connections_are_bounded_for_each_socket(greedy: &Tool, other: &Tool) {
+    let connect = || UnixStream::connect(greedy.root.join("d")).unwrap();
+    let held: Vec<UnixStream> = (0..128).map(|_| connect()).collect();
+    let mut waiting = connect();
+    waiting.write_all(b"GET /_ping HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
+
+    assert_eq!(other.docker().ask("GET", "/_ping", "").status, 200);
+    waiting.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    assert!(waiting.read(&mut [0]).is_err());
+    drop(held);
+    waiting.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    waiting.read_exact(&mut [0]).unwrap();
+}
+
+fn sockets_survive_the_daemon_and_the_holder(node: &Node, tools: &[&Tool; 2]) {
+    let socket = node.dir().join("run/docker.sock");
+    let answer = || {
+        assert_eq!(Docker::at(&socket).ask("GET", "/_ping", "").status, 200);
+        let create = |tool: &Tool| tool.docker().ask("POST", "/volumes/create", "{}").status;
+        assert_eq!(tools.map(create), [201, 403]);
+    };
+    let line = format!("socket-holder\0{}/", node.dir().display());
+    let holders = || -> Vec<i32> {
+        let is_holder = |pid: &i32| {
+            fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.contains(&line))
+        };
+        let names = fs::read_dir("/proc").unwrap().map(|it| it.unwrap().file_name());
+        names.filter_map(|name| name.to_str()?.parse().ok()).filter(is_holder).collect()
+    };
+    let [first] = holders()[..] else { panic!("{:?}", holders()) };
+
+    node.stop_daemon();
+    node.start_daemon();
+    answer();
+    assert_eq!(holders(), [first]);
+
+    kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
+    until("another holder has the sockets", || {
+        let held = |pid| fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
+        // Three standard streams, the daemon, the host's socket, and two for each of three tools.
+        let is_filled = holders().into_iter().any(|pid| pid != first && held(pid) >= 11);
+        if is_filled { Ok(()) } else { Err(format!("{:?}", holders())) }
+    });
+    // A restart also brings back the host's socket if it was deleted.
+    fs::remove_file(&socket).unwrap();
+    node.kill_daemon();
+    node.start_daemon();
+    answer();
+}
+
+fn limited_roles_do_not_act_as_admin(host: &Docker, tools: [&Tool; 2], admin: &Tool, web: &Tool) {
+    let command = r#"{"Cmd": ["echo", "hunter2"]}"#;
+    let exec = |id: &str| format!("/containers/{id}/exec");
+    let created = host.ask("POST", &exec(&web.id), command).json();
+    let inspect = format!("/exec/{}/json", created["Id"].as_str().unwrap());
+    assert_eq!(host.ask("GET", &inspect, "").status, 200);
+    assert!(host.run(&["top", &web.id, "axeww"]).ok().contains("PATH="));
+
+    for tool in tools {
+        let status = |method, path: &str, body| tool.docker().ask(method, path, body).status;
+        assert_eq!(status("GET", &inspect, ""), 404);
+        assert_eq!(status("GET", &format!("/containers/{}/top?ps_args=axeww", web.id), ""), 403);
+        assert_eq!(status("GET", &format!("/containers/{}/top", admin.id), ""), 403);
+        assert_eq!(status("POST", &exec(&admin.id), command), 403);
+        let past = tool.docker().run(&["events", "--since", "0", "--until", "0s"]);
+        assert_eq!(past.stdout, "", "{past}");
+        assert_ne!(tool.swarm(&["node", "update", "--label-add", "a=b", "self"]).code, Some(0));
     }
+}
+
+fn limited_roles_read_and_deploy(
+    node: &Node,
+    host: &Docker,
+    [viewer, deployer]: [&Tool; 2],
+    web: &Tool,
+) {
+    assert_eq!(deployer.docker().run(&["exec", &web.id, "echo", "in"]).ok(), "in");
+    assert!(deployer.docker().run(&["top", &web.id]).ok().contains("sleep"));
+    let format = "{{.Type}} {{.Action}} {{.Actor.Attributes.name}}";
+    let events = Stream::start(deployer.docker().command(&["events", "--format", format]));
+
+    // The stream may begin after the first changes.
+    node.serve("foreign", &["--replicas", "0"], &["true"]);
+    for round in 0..5 {
+        node.update("foreign", &["--label-add", &format!("round={round}")]);
+        let _ = host.run(&["exec", &web.id, "true"]).ok();
+        node.update("s_web", &["--label-add", &format!("round={round}")]);
+    }
+    let _ = deployer.swarm(&["service", "rm", "s_web"]).ok();
+
+    let seen = std::iter::from_fn(|| events.next());
+    let seen: Vec<String> = seen.take_while(|line| line != "service remove s_web").collect();
+    assert!(seen.iter().any(|line| line == "service update s_web"), "{seen:?}");
+    assert!(!seen.iter().any(|it| it.contains("foreign") || it.contains("exec_")), "{seen:?}");
+    let names = |tool: &Tool| tool.docker().run(&["service", "ls", "--format", "{{.Name}}"]);
+    assert!(names(viewer).ok().contains("foreign") && !names(deployer).ok().contains("foreign"));
 }

@@ -2,7 +2,6 @@
 //! Busybox stands for their programs.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 
 use docker_test::Docker;
 use mkimage::{Config, Format, Layers};
@@ -28,7 +27,7 @@ fn traefik_and_portainer_find_the_services_of_a_swarm() {
         load(&cluster, name, script);
     }
 
-    traefik(&manager, &cluster);
+    traefik(&manager);
     deploy(&manager, "tests/docker/portainer.yml", "portainer", &["1/1", "2/2"]);
     let agents = [agent(&manager), agent(&worker)];
     for (docker, name) in [(&manager, "tasks.agent"), (&worker, "tasks.portainer_agent")] {
@@ -89,7 +88,7 @@ fn container(docker: &Docker, service: &str) -> String {
     docker.run(&["ps", "--quiet", "--filter", &label]).ok().to_owned()
 }
 
-fn traefik(docker: &Docker, cluster: &Cluster) {
+fn traefik(docker: &Docker) {
     deploy(docker, "../../docs/examples/traefik/compose.yaml", "edge", &["1/1", "2/2"]);
     let create = ["service", "create", "--quiet", "--name", "each", "--network", "edge"];
     let rest = ["--endpoint-mode", "dnsrr", "--replicas", "2", "--label", "traefik.enable=true"];
@@ -99,11 +98,9 @@ fn traefik(docker: &Docker, cluster: &Cluster) {
     let peers = docker.run(&["network", "inspect", "edge", "--format", "{{len .Peers}}"]);
     assert_eq!(peers.ok(), "2", "both nodes have tasks on the network");
     let proxy = container(docker, "edge_traefik");
-    // The label swarm.api: read of the example gives Traefik another socket.
-    let given = docker.run(&["exec", &proxy, "stat", "-c", "%i", "/var/run/docker.sock"]);
-    let socket = cluster.dir().join("m1/run/docker.sock.read");
-    assert_eq!(given.ok(), socket.metadata().unwrap().ino().to_string());
-    let readers = Docker::at(&socket);
+    // The label swarm.api: read of the example makes Traefik a viewer.
+    let pid = docker.run(&["inspect", "--format", "{{.State.Pid}}", &proxy]);
+    let readers = Docker::at(format!("/proc/{}/root/var/run/docker.sock", pid.ok()).as_ref());
     only_reads(&readers, &proxy);
     // Old releases of Traefik speak 1.24; the present ones take the newest version.
     for version in ["v1.24", "v1.47"] {
@@ -121,17 +118,16 @@ fn traefik(docker: &Docker, cluster: &Cluster) {
 /// A taken-over Traefik changes nothing and learns no secret.
 fn only_reads(docker: &Docker, container: &str) {
     for (method, path) in [
-        ("POST", "/services/create".to_owned()),
+        ("POST", "/volumes/create".to_owned()),
         ("POST", format!("/containers/{container}/exec")),
         ("DELETE", "/services/edge_whoami".to_owned()),
-        ("GET", "/secrets".to_owned()),
-        ("GET", "/swarm".to_owned()),
         ("GET", "/v1.47/swarm/unlockkey".to_owned()),
         ("GET", format!("/containers/{container}/archive?path=/")),
         ("GET", "/images/traefik:v3.7/get".to_owned()),
     ] {
-        assert_eq!(docker.ask(method, &path, "{}").status, 403, "{method} {path}");
+        assert_eq!(docker.ask(method, &path, r#"{"Cmd": ["id"]}"#).status, 403, "{method} {path}");
     }
+    assert!(!String::from_utf8_lossy(&docker.ask("GET", "/swarm", "").body).contains("SWMTKN"));
 }
 
 /// The addresses on the network `edge` to which Traefik forwards the requests for each service.

@@ -1,18 +1,19 @@
 //! `docker exec`: clients create a command, start it, and read its exit code, in three calls.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequest, Path, Request, State};
 use axum::http::StatusCode;
 use serde_json::json as object;
 use swarm_client::{Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, TerminalSize};
-use swarm_types::{IdSource, StartFailure, Task, TaskId};
+use swarm_types::{IdSource, StartFailure, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
+use super::super::events::Subject;
 use super::super::{Api, Shared};
+use super::exec_table::{Command, Stage};
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::hijack::{self, Connection};
@@ -22,70 +23,33 @@ use crate::http::reply::{self, Outcome};
 use crate::http::stream::{self, Channel, Sender};
 use crate::read::Object;
 
-/// Commands that are remembered; the oldest are forgotten first.
-const MAX_EXECS: usize = 1024;
-/// Exit code of a command that SIGKILL ended.
-const KILLED: u32 = 137;
+/// Characters of a program's name that events show.
+const MAX_PROGRAM: usize = 256;
 /// Bytes of input that are read at a time.
 pub(super) const CHUNK: usize = 16 << 10;
 /// How long a client may take to close its connection after the command has ended.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
-/// A command that was created.
-#[derive(Clone, Debug)]
-struct Command {
-    id: String,
-    /// Its container, for events.
-    container: Arc<Task>,
-    command: ExecCommand,
-    stdout: bool,
-    stderr: bool,
-    stage: Stage,
-    /// To a command with a terminal, for its size.
-    input: Option<Arc<ExecSender>>,
+/// Fails unless the caller may run commands in the container.
+pub(super) async fn authorize(api: &Api, task: TaskId) -> Result<(), ApiError> {
+    if !api.is_admin() {
+        // The node authorizes the call first, and then finds nothing to start.
+        api.client.exec(without_program(task)).await?;
+    }
+    Ok(())
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    Created,
-    Running,
-    Exited(u32),
-}
-
-/// The commands that were created, oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct Execs(Mutex<VecDeque<Command>>);
-
-impl Execs {
-    fn with<T>(&self, id: &str, change: impl FnOnce(&mut Command) -> T) -> Result<T, ApiError> {
-        let mut commands = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = commands.iter_mut().find(|it| it.id == id).map(change);
-        let missing =
-            || ApiError::new(StatusCode::NOT_FOUND, format!("No such exec instance: {id}"));
-        found.ok_or_else(missing)
-    }
-
-    fn add(&self, command: Command) {
-        let mut commands = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if commands.len() >= MAX_EXECS {
-            commands.pop_front();
-        }
-        commands.push_back(command);
-    }
-
-    /// A command that has not ended is killed once its caller is gone.
-    fn left(&self, id: &str) {
-        if self.with(id, |it| it.stage) == Ok(Stage::Running) {
-            self.ended(id, KILLED);
-        }
-    }
-
-    fn ended(&self, id: &str, code: u32) {
-        // It may be forgotten already.
-        let _ = self.with(id, |it| {
-            it.stage = Stage::Exited(code);
-            it.input = None;
-        });
+pub(super) const fn without_program(task: TaskId) -> ExecCommand {
+    ExecCommand {
+        task,
+        args: Vec::new(),
+        env: Vec::new(),
+        dir: String::new(),
+        user: String::new(),
+        tty: false,
+        size: None,
+        stdin: false,
+        privileged: false,
     }
 }
 
@@ -95,8 +59,8 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
     if args.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
     }
-    let container = Arc::new(super::running(&api, &name).await?);
-    let task = &*container;
+    let task = super::running(&api, &name).await?;
+    authorize(&api, task.id).await?;
     let command = ExecCommand {
         task: task.id,
         args,
@@ -109,22 +73,24 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         privileged: body.flag("Privileged")?,
     };
     let id = IdSource::system().draw::<TaskId>().to_hex();
-    api.events.exec(task, &step("exec_create", &command), &id, None);
+    let (container, step) = (Subject::of(&task), step("exec_create", &command));
     api.execs.add(Command {
         id: id.clone(),
-        container,
+        container: container.clone(),
         command,
         stdout: body.flag("AttachStdout")?,
         stderr: body.flag("AttachStderr")?,
         stage: Stage::Created,
         input: None,
-    });
+    })?;
+    api.events.exec(&container, &step, &id, None);
     reply::created(&object!({ "Id": id }))
 }
 
 /// `exec_start: sh`. Docker adds the arguments, but they may be passwords, and many read events.
 fn step(step: &str, command: &ExecCommand) -> String {
-    format!("{step}: {}", command.args.first().map_or("", String::as_str))
+    let program = command.args.first().map_or("", String::as_str);
+    format!("{step}: {program:.MAX_PROGRAM$}")
 }
 
 pub(crate) async fn start(
@@ -171,8 +137,9 @@ pub(crate) async fn start(
     // after that.
     let session = api.clone();
     spawn(&api, async move {
-        if let Ok(upgraded) = upgrade.await {
-            converse(&session, &command, Connection::new(upgraded)).await;
+        match upgrade.await {
+            Ok(upgraded) => converse(&session, &command, Connection::new(upgraded)).await,
+            Err(_) => session.execs.left(&command.id),
         }
     });
     Ok(hijack::switching(kind))
@@ -181,7 +148,6 @@ pub(crate) async fn start(
 /// Starts the command, and lets the size of its terminal be changed.
 async fn begin(api: &Api, command: &Command) -> Result<(Exec, Arc<ExecSender>), ApiError> {
     let id = &command.id;
-    api.events.exec(&command.container, &step("exec_start", &command.command), id, None);
     let (output, input) = match api.client.exec(command.command.clone()).await {
         Ok(started) => started,
         Err(error) => {
@@ -189,6 +155,7 @@ async fn begin(api: &Api, command: &Command) -> Result<(Exec, Arc<ExecSender>), 
             return Err(error.into());
         }
     };
+    api.events.exec(&command.container, &step("exec_start", &command.command), id, None);
     let input = Arc::new(input);
     if command.command.tty {
         let shared = input.clone();

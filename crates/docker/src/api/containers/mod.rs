@@ -8,6 +8,7 @@ pub(crate) mod change;
 pub(crate) mod commit;
 pub(crate) mod create;
 pub(crate) mod exec;
+pub(crate) mod exec_table;
 pub(crate) mod list;
 pub(crate) mod replace;
 pub(crate) mod stats;

@@ -50,7 +50,8 @@ async fn change_own(
     };
     // A container that runs is not removed without force.
     let kills = !matches!(change, ContainerChange::Remove { force: false, .. });
-    if kills && matches!(json::container_state(&local), "running" | "paused") {
+    // The event must precede the container's end, so the node has not authorized the call yet.
+    if kills && api.is_admin() && matches!(json::container_state(&local), "running" | "paused") {
         api.events.container(&local.task, "kill");
     }
     let changed = apply(api, local.task.id, change).await?;

@@ -21,11 +21,18 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn top(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let task = super::running(&api, &name).await?;
-    let pids = pids(&api, &task).await?;
+    // The list shows the arguments of all commands in the container, as `ps` in there would.
+    super::exec::authorize(&api, task.id).await?;
     let options = match query.text("ps_args") {
-        "" => "-ef",
-        options => options,
+        "" | "-ef" => "-ef",
+        // `ps` runs as root on the host, and options such as `eww` show environments.
+        options if api.is_admin() => options,
+        _ => {
+            let text = "options of ps need the role admin: run docker top without them";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+        }
     };
+    let pids = pids(&api, &task).await?;
     let mut command = Command::new("ps");
     command.args(options.split_whitespace()).stdin(Stdio::null()).kill_on_drop(true);
     let failed = |why: String| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, why);
@@ -49,8 +56,9 @@ async fn pids(api: &Api, task: &Task) -> Result<BTreeSet<String>, ApiError> {
     }
     let first = task.status.container.as_ref().map_or(0, |it| it.pid);
     let groups = std::fs::read_to_string(format!("/proc/{first}/cgroup")).unwrap_or_default();
-    let pids = groups.lines().find_map(|line| members(line, FilePath::new("/sys/fs/cgroup")));
-    Ok(pids.unwrap_or_else(|| [first.to_string()].into()))
+    // If the container has just ended, its process id may be that of another process.
+    let mut own = groups.lines().filter(|line| line.contains(task.id.as_str()));
+    Ok(own.find_map(|line| members(line, FilePath::new("/sys/fs/cgroup"))).unwrap_or_default())
 }
 
 /// Members of the cgroup that a line of `/proc/PID/cgroup` names: of version 2, or of the

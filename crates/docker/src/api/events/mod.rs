@@ -1,28 +1,27 @@
 //! `/events`: changes of the cluster's objects, and of the containers, images and volumes of this
 //! node.
 //!
-//! One task follows the node for all callers. The last 256 events are kept for `since`.
+//! One task follows the node for all admins. The last 256 events are kept for `since`. Any other
+//! caller follows the node with its own client, so it gets only events of objects that it may see.
 
 mod containers;
 mod plain;
+mod subscription;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::extract::State;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClientError, LocalTask, LocalTasks, ObjectEvent};
 use swarm_types::{Task, TaskId, Timestamp};
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast;
+use tonic::Code;
 
-use super::Shared;
-use crate::http::query::Query;
-use crate::http::reply::Outcome;
-use crate::http::stream::{self, Sender};
 use crate::view::filter::Filters;
 use containers::Containers;
 use plain::Plain;
+pub(crate) use subscription::events;
 
 /// Events that are kept for `since`.
 const MAX_HISTORY: usize = 256;
@@ -34,23 +33,6 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(2);
 /// Objects of the cluster that Docker has events for.
 const KINDS: &[&str] = &["config", "network", "node", "secret", "service"];
-/// Keys of the filters.
-const KEYS: &[&str] = &[
-    "config",
-    "container",
-    "daemon",
-    "event",
-    "image",
-    "label",
-    "network",
-    "node",
-    "plugin",
-    "scope",
-    "secret",
-    "service",
-    "type",
-    "volume",
-];
 
 /// An event in Docker's words.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,7 +59,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Follows the cluster's objects and this node's containers. Never returns.
+    /// Follows the cluster's objects and this node's containers, as long as `client` may.
     pub(crate) async fn follow(&self, client: &Client) {
         let (mut containers, mut plain) = (Containers::default(), Plain::default());
         tokio::join!(
@@ -93,10 +75,14 @@ impl Events {
     /// A worker has no such events; it may become a manager.
     async fn follow_cluster(&self, client: &Client) {
         loop {
-            if let Ok(mut events) = client.events(KINDS).await {
-                while let Ok(Some(batch)) = events.next().await {
-                    batch.into_iter().for_each(|event| self.publish(event.into()));
+            match client.events(KINDS).await {
+                Ok(mut events) => {
+                    while let Ok(Some(batch)) = events.next().await {
+                        batch.into_iter().for_each(|event| self.publish(event.into()));
+                    }
                 }
+                Err(error) if is_denied(&error) => return,
+                Err(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -111,10 +97,14 @@ impl Events {
         F: Future<Output = Result<LocalTasks, ClientError>>,
     {
         loop {
-            if let Ok(mut changes) = open().await {
-                while let Ok(Some(all)) = changes.next().await {
-                    events(all, Timestamp::now()).into_iter().for_each(|event| self.publish(event));
+            match open().await {
+                Ok(mut changes) => {
+                    while let Ok(Some(all)) = changes.next().await {
+                        events(all, Timestamp::now()).into_iter().for_each(|it| self.publish(it));
+                    }
                 }
+                Err(error) if is_denied(&error) => return,
+                Err(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -138,8 +128,8 @@ impl Events {
     }
 
     /// Publishes a step of a command in a container, such as `exec_start`.
-    pub(crate) fn exec(&self, task: &Task, step: &str, exec: &str, exit_code: Option<u32>) {
-        let mut event = containers::event(task, step, Timestamp::now());
+    pub(crate) fn exec(&self, of: &Subject, step: &str, exec: &str, exit_code: Option<u32>) {
+        let mut event = Event { action: step.to_owned(), at: Timestamp::now(), ..of.0.clone() };
         event.attributes.insert("execID".to_owned(), exec.to_owned());
         event.attributes.extend(exit_code.map(|code| ("exitCode".to_owned(), code.to_string())));
         self.publish(event);
@@ -160,6 +150,26 @@ impl Events {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let past = history.iter().filter(|event| since.is_some_and(|since| event.at >= since));
         (past.cloned().collect(), self.sender.subscribe())
+    }
+}
+
+fn is_denied(error: &ClientError) -> bool {
+    let codes = [Code::PermissionDenied, Code::Unauthenticated];
+    matches!(error, ClientError::Refused(status) if codes.contains(&status.code()))
+}
+
+/// What the events of a container say about it.
+#[derive(Clone, Debug)]
+pub(crate) struct Subject(Event);
+
+impl Subject {
+    pub(crate) fn of(task: &Task) -> Self {
+        Self(containers::event(task, "", Timestamp::default()))
+    }
+
+    /// The keys and values of its attributes.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &String> {
+        self.0.attributes.iter().flat_map(|(key, value)| [key, value])
     }
 }
 
@@ -227,52 +237,6 @@ impl Event {
                 self.attributes.get("image").map(String::as_str).unwrap_or_default().into();
         }
         to_json
-    }
-}
-
-pub(crate) async fn events(State(api): Shared, query: Query) -> Outcome {
-    let filters = query.filters(KEYS)?;
-    // Elsewhere 0 means that there is no such limit; here it asks for all that is kept.
-    let since = match query.text("since") {
-        "0" => Some(Timestamp(0)),
-        _ => query.moment("since")?,
-    };
-    let until = query.moment("until")?;
-    let (past, live) = api.events.subscribe(since);
-    Ok(stream::answer("application/json", |sender| async move {
-        let is_meant =
-            |event: &Event| event.matches(&filters) && until.is_none_or(|it| event.at <= it);
-        for event in past.iter().filter(|event| is_meant(event)) {
-            if !sender.send_json(&event.to_json()).await {
-                return;
-            }
-        }
-        let forwarding = forward_events(live, is_meant, &sender);
-        match until {
-            Some(until) => {
-                // The answer ends at that time even without a further event.
-                let _ = tokio::time::timeout(until.since(Timestamp::now()), forwarding).await;
-            }
-            None => forwarding.await,
-        }
-    }))
-}
-
-async fn forward_events(
-    mut live: broadcast::Receiver<Event>,
-    is_meant: impl Fn(&Event) -> bool,
-    sender: &Sender,
-) {
-    loop {
-        match live.recv().await {
-            Ok(event) if is_meant(&event) => {
-                if !sender.send_json(&event.to_json()).await {
-                    return;
-                }
-            }
-            Ok(_) | Err(RecvError::Lagged(_)) => {}
-            Err(RecvError::Closed) => return,
-        }
     }
 }
 

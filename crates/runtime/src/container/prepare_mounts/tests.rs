@@ -1,4 +1,5 @@
 use super::*;
+use crate::sockets::{Protocol, Sockets};
 
 fn volume(name: &str, target: &str, subpath: &str) -> Mount {
     Mount::Volume {
@@ -23,8 +24,9 @@ fn planned_as(config: &ContainerConfig, declared: &[&str]) -> Result<Plan, Error
     let image = ImageConfig { volumes, ..ImageConfig::default() };
     let options = Options {
         volume_dir: "/v".into(),
-        bind_aliases: [("/var/run/docker.sock".into(), "/run/own.sock".into())].into(),
-        read_only_aliases: [("/var/run/docker.sock".into(), "/run/read.sock".into())].into(),
+        bind_aliases: [("/var/lib/docker/volumes".into(), "/v".into())].into(),
+        api_sources: [("/var/run/docker.sock".into(), Protocol::Docker)].into(),
+        sockets: Some(Sockets::resume(Path::new("/nonexistent"), Path::new("swarm"))),
         control_sockets: vec!["/run/own.sock".into()],
         ..Options::default()
     };
@@ -78,10 +80,9 @@ fn places_and_parts_stay_where_they_belong() {
 
 #[test]
 fn alias_replaces_bind_source() {
-    for (source, expected) in [
-        ("/var/run/docker.sock", "/run/own.sock"),
-        ("/var/run/docker.sock/x", "/var/run/docker.sock/x"),
-    ] {
+    for (source, expected) in
+        [("/var/lib/docker/volumes", "/v"), ("/var/run/docker.sock/x", "/var/run/docker.sock/x")]
+    {
         let plan = planned(vec![bind(source)], &[]).unwrap();
 
         assert_eq!(plan.binds[0].path, Path::new(expected));
@@ -90,17 +91,19 @@ fn alias_replaces_bind_source() {
 }
 
 #[test]
-fn a_container_that_may_only_read_the_api_gets_the_socket_for_that() {
+fn mount_of_the_api_becomes_a_socket_of_the_container() {
     let config = ContainerConfig {
         id: "c1".into(),
-        mounts: vec![bind("/var/run/docker.sock")],
-        read_only_api: true,
+        mounts: vec![bind("//var/run/docker.sock")],
+        api_access: ApiAccess::Read,
         ..ContainerConfig::default()
     };
 
     let plan = planned_as(&config, &[]).unwrap();
 
-    assert_eq!(plan.binds[0].path, Path::new("/run/read.sock"));
+    let own = PathBuf::from("/nonexistent/api/c1/docker.sock");
+    assert_eq!(plan.sockets[0].path, own);
+    assert_eq!(plan.mounts[0].source, Source::Bind(own, BindOptions::default()));
     assert_eq!(plan.forbidden, [Path::new("/run/own.sock")]);
     assert!(planned(config.mounts, &[]).unwrap().forbidden.is_empty());
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Rule;
 use super::form::{bad_label, first_bad, quote_value, too_long, twice};
-use crate::defaults;
+use crate::container_api;
 use crate::image::ImageRef;
 use crate::signal;
 use crate::spec::container::{ContainerSpec, Device, HealthConfig, Ulimit};
@@ -40,9 +40,9 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         breaks: |it| it.labels = pair("", ""),
     },
     Rule {
-        id: "read-only-api",
+        id: "api-role-escape",
         field: "TaskTemplate.ContainerSpec.Labels",
-        says: "a container with the label swarm.api: read must not reach its node by other means: \
+        says: "a container with the label swarm.api must not reach its node by other means: \
                remove the label, or this setting",
         found: |it| {
             let mut capabilities = it.capability_add.iter().map(String::as_str);
@@ -54,10 +54,10 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
                 ("ipc", it.ipc == "host"),
             ];
             let setting = settings.iter().find(|it| it.1).map(|it| it.0).or(capability);
-            setting.filter(|_| it.read_only_api).map(quote_value)
+            setting.filter(|_| it.api_role.is_some()).map(quote_value)
         },
         breaks: |it| {
-            it.labels = pair(defaults::API_LABEL, defaults::API_READ);
+            it.labels = pair(container_api::LABEL, "read");
             it.pid = "host".to_owned();
         },
     },

@@ -14,6 +14,7 @@ use crate::spec::service::{
     UpdateConfig,
 };
 use crate::text::parse_duration;
+use crate::{Role, container_api};
 
 pub(super) const RULES: &[Rule<ServiceSpec>] = &[
     Rule {
@@ -82,15 +83,30 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
     Rule {
         id: "api-label",
         field: "Labels",
-        says: "label swarm.api must be read",
+        says: "label swarm.api must be read or deploy",
         found: |spec| {
             let container = spec.task.container().map(|it| &it.labels);
             let labels = [Some(&spec.annotations.labels), container].into_iter().flatten();
-            let mut values = labels.filter_map(|labels| labels.get(defaults::API_LABEL));
-            values.find(|value| *value != defaults::API_READ).map(|value| quote_value(value))
+            let mut values = labels.filter_map(|labels| labels.get(container_api::LABEL));
+            values
+                .find(|value| container_api::role(value).is_none())
+                .map(|value| quote_value(value))
         },
         breaks: |spec| {
-            spec.annotations.labels.insert(defaults::API_LABEL.to_owned(), "write".to_owned());
+            spec.annotations.labels.insert(container_api::LABEL.to_owned(), "write".to_owned());
+        },
+    },
+    Rule {
+        id: "api-deploy-stack",
+        field: "Labels",
+        says: "label swarm.api=deploy needs a stack to deploy to: use it in a stack file, or use \
+               swarm.api=read",
+        found: |spec| {
+            let is_deployer = spec.task.container()?.api_role == Some(Role::Deployer);
+            (is_deployer && spec.annotations.stack().is_empty()).then(|| quote_value("deploy"))
+        },
+        breaks: |spec| {
+            spec.annotations.labels.insert(container_api::LABEL.to_owned(), "deploy".to_owned());
         },
     },
     Rule {

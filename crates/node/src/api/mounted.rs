@@ -1,0 +1,156 @@
+//! Serves the sockets of [`swarm_runtime::sockets`]: those that containers mount, and the host's socket
+//! of Docker's API. The socket that a client connects to settles its principal.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_docker::Server;
+use swarm_runtime::sockets::{self, ApiAccess, Owner, Protocol, Socket, SocketTable, Sockets};
+use swarm_types::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
+use swarm_types::{ContainerPrincipal, Principal, Rights, Role, Stacks};
+use tokio::net::UnixListener;
+use tokio::sync::Semaphore;
+use tokio_util::io::InspectReader;
+use tokio_util::sync::CancellationToken;
+
+use super::{Api, docker, socket};
+use crate::Options;
+
+/// Maximum number of connections to a container's socket. Further ones wait in its backlog.
+const MAX_CONTAINER_CONNECTIONS: usize = 128;
+/// The same for the host's socket.
+const MAX_HOST_CONNECTIONS: usize = 4096;
+/// Interval at which a holder that was killed is replaced.
+const HOLDER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Sources of bind mounts for which a container gets a socket of its own. A tool in a container, such as
+/// Traefik, is about the node that runs it, also where a Docker Engine has the usual path.
+pub(crate) fn api_sources(options: &Options) -> BTreeMap<PathBuf, Protocol> {
+    let grpc = SWARM_SOCKETS.map(PathBuf::from).into_iter().chain([socket::path(options)]);
+    let mut sources: BTreeMap<_, _> = grpc.map(|path| (path, Protocol::Grpc)).collect();
+    if let Some(own) = &options.docker_socket {
+        let paths = DOCKER_SOCKETS.map(PathBuf::from).into_iter().chain([own.clone()]);
+        sources.extend(paths.map(|path| (path, Protocol::Docker)));
+    }
+    sources
+}
+
+/// Sockets through which a container would control this host.
+pub(crate) fn control_sockets(options: &Options) -> Vec<PathBuf> {
+    let held = [sockets::DIR, sockets::HOLDER].map(|name| options.run_dir.join(name));
+    let own = [socket::path(options), options.containerd.clone(), docker::USUAL.into()];
+    own.into_iter().chain(held).chain(options.docker_socket.clone()).collect()
+}
+
+/// Serves each socket from its creation to its removal, until the daemon stops.
+pub(super) fn serve(api: Api, docker: Option<Server>) {
+    let daemon = api.daemon.clone();
+    let (sockets, stopping) = (daemon.sockets.clone(), daemon.stopping.clone());
+    daemon.tracker.spawn(async move {
+        let work = async { tokio::join!(follow(Servers { api, docker }), supervise(sockets)) };
+        stopping.run_until_cancelled(work).await;
+    });
+}
+
+#[derive(Clone)]
+struct Servers {
+    api: Api,
+    docker: Option<Server>,
+}
+
+async fn supervise(sockets: Sockets) {
+    loop {
+        tokio::time::sleep(HOLDER_INTERVAL).await;
+        let sockets = sockets.clone();
+        // A panic is in the log.
+        let _ = tokio::task::spawn_blocking(move || sockets.supervise()).await;
+    }
+}
+
+async fn follow(servers: Servers) {
+    let daemon = &servers.api.daemon;
+    let (mut changes, mut served) = (daemon.sockets.subscribe(), SocketTable::new());
+    loop {
+        let table = changes.borrow_and_update().clone();
+        for (path, socket) in &table {
+            if served.get(path).is_some_and(|known| Arc::ptr_eq(known, socket)) {
+                continue;
+            }
+            if is_obsolete(socket, &daemon.options) {
+                remove(path);
+                continue;
+            }
+            let (servers, socket) = (servers.clone(), socket.clone());
+            let closed = daemon.stopping.child_token();
+            daemon.tracker.spawn(async move {
+                let accepting = accept(&servers, &socket, &closed);
+                closed.run_until_cancelled(socket.closed.run_until_cancelled(accepting)).await;
+                closed.cancel();
+            });
+        }
+        served = table;
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Whether only an earlier daemon's options asked for this socket of the host.
+fn is_obsolete(socket: &Socket, options: &Options) -> bool {
+    socket.binding.owner == Owner::Host
+        && options.docker_socket.as_ref() != Some(&socket.binding.path)
+}
+
+fn remove(path: &Path) {
+    if let Err(error) = std::fs::remove_file(path) {
+        tracing::warn!(%error, path = %path.display(), "cannot remove a former socket");
+    }
+}
+
+/// Serves connections. They end when `closed` is cancelled.
+async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) {
+    let listener = match socket.listener.try_clone().and_then(UnixListener::from_std) {
+        Ok(listener) => listener,
+        Err(error) => {
+            let path = socket.binding.path.display();
+            return tracing::error!(%error, %path, "cannot serve a socket of the API");
+        }
+    };
+    let (protocol, principal) = (socket.binding.protocol, principal(&socket.binding.owner));
+    let slots = Arc::new(Semaphore::new(match socket.binding.owner {
+        Owner::Host => MAX_HOST_CONNECTIONS,
+        Owner::Container { .. } => MAX_CONTAINER_CONNECTIONS,
+    }));
+    while let Ok(slot) = slots.clone().acquire_owned().await {
+        // The stream owns its slot, because `exec` and `attach` keep it after HTTP has ended.
+        let stream = InspectReader::new(socket::accept(&listener).await, move |_| {
+            let _held = &slot;
+        });
+        let (Servers { api, docker }, principal) = (servers.clone(), principal.clone());
+        let closed = closed.clone();
+        servers.api.daemon.tracker.spawn(async move {
+            match (protocol, docker) {
+                (Protocol::Grpc, _) => {
+                    _ = closed.run_until_cancelled(api.serve(stream, principal)).await
+                }
+                (Protocol::Docker, Some(docker)) => docker.serve(stream, principal, closed).await,
+                // The API was turned off after the container had started.
+                (Protocol::Docker, None) => {}
+            }
+        });
+    }
+}
+
+fn principal(owner: &Owner) -> Principal {
+    let Owner::Container { name, access } = owner else { return Principal::LocalAdmin };
+    let rights = match access {
+        ApiAccess::Admin => Rights::admin(),
+        ApiAccess::Read => Rights::new(Role::Viewer, Stacks::All),
+        ApiAccess::Deploy { stack } => {
+            Rights::new(Role::Deployer, Stacks::Only([stack.clone()].into()))
+        }
+    };
+    Principal::Container(Box::new(ContainerPrincipal { name: name.clone(), rights }))
+}
