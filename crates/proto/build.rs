@@ -18,7 +18,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 27] = [
+const BOXED: [&str; 29] = [
     "Change.change.assign_task",
     "Change.change.create_cluster",
     "Change.change.create_config",
@@ -28,11 +28,13 @@ const BOXED: [&str; 27] = [
     "Change.change.create_secret",
     "Change.change.create_service",
     "Change.change.create_task",
+    "Change.change.create_user",
     "Change.change.create_volume",
     "Change.change.observe_task",
     "Change.change.open_session",
     "Change.change.origin",
     "Change.change.set_cluster",
+    "Change.change.set_user",
     "Change.change.update_cluster",
     "CreateTask.template.attachment",
     "OpenSession.description",

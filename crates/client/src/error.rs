@@ -6,6 +6,8 @@ use strsim::damerau_levenshtein;
 use swarm_proto::{DecodeError, RefusalCode};
 use tonic::{Code, Status};
 
+use crate::RemoteError;
+
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -145,6 +147,11 @@ impl ClientError {
     }
 
     pub(crate) fn of(target: &str, status: Status) -> Self {
+        // The error of a remote connection has its own advice.
+        let remote = io_source(&status).and_then(|it| it.get_ref()?.downcast_ref::<RemoteError>());
+        if let Some(error) = remote {
+            return Self::Refused(Box::new(Status::unavailable(error.to_string())));
+        }
         let target = target.to_owned();
         match broken(&status) {
             Some(Broken { .. }) if io_error(&status) == Some(ErrorKind::PermissionDenied) => {
@@ -191,10 +198,14 @@ fn could_not_connect(status: &Status) -> bool {
 
 /// The error of the socket that caused the status.
 fn io_error(status: &Status) -> Option<ErrorKind> {
+    io_source(status).map(std::io::Error::kind)
+}
+
+fn io_source(status: &Status) -> Option<&std::io::Error> {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
         if let Some(error) = error.downcast_ref::<std::io::Error>() {
-            return Some(error.kind());
+            return Some(error);
         }
         source = error.source();
     }

@@ -26,6 +26,7 @@ mod networks;
 mod nodes;
 mod payload;
 mod pin;
+mod remote;
 mod resolve;
 mod retry;
 mod secrets;
@@ -36,6 +37,7 @@ mod task_lookup;
 mod tasks;
 mod ui;
 mod usage;
+mod users;
 mod volume_data;
 mod volume_operations;
 mod volumes;
@@ -73,6 +75,7 @@ pub use metrics::{NodeMetrics, RaftMetrics};
 pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
+pub use remote::{InvalidSshHost, RemoteError, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
     DeployOutcome, ImageLookup, PlannedObject, SpecChange, StackChange, StackError, StackRemoval,
@@ -92,6 +95,7 @@ pub use tasks::{
 };
 pub use ui::OpenPage;
 pub use usage::{Usage, UsagePoint};
+pub use users::{NewUser, SavedUser};
 pub use volume_data::VolumeSnapshot;
 pub use volume_operations::{EndedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};
@@ -133,6 +137,8 @@ pub struct Client {
     allow_port_conflict: bool,
     /// The command that all changes are part of, for the history.
     command: Option<AsciiMetadataValue>,
+    /// Whether the node is on another host.
+    is_remote: bool,
 }
 
 impl Client {
@@ -157,14 +163,20 @@ impl Client {
         // This authority is only used as a header. The connection uses the socket.
         let channel =
             Endpoint::from_static("http://swarm.sock").connect_with_connector_lazy(connector);
-        Self { channel, target, allow_port_conflict: false, command: None }
+        Self { channel, target, allow_port_conflict: false, command: None, is_remote: false }
     }
 
     /// A client for a manager, over a channel from `swarm-crypto`.
     #[must_use]
     pub fn remote(channel: Channel, address: &str) -> Self {
         let target = format!("the manager at {address}");
-        Self { channel, target, allow_port_conflict: false, command: None }
+        Self { channel, target, allow_port_conflict: false, command: None, is_remote: true }
+    }
+
+    /// Whether the node is on another host, and so does not see the files of this process.
+    #[must_use]
+    pub const fn is_remote(&self) -> bool {
+        self.is_remote
     }
 
     /// The same client, but it publishes ports even if processes of nodes listen on them. These

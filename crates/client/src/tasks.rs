@@ -217,6 +217,7 @@ impl Client {
                 privileged: command.privileged,
                 size: command.size.map(size),
                 attach: false,
+                port: 0,
             })
             .await
         })
@@ -241,6 +242,21 @@ impl Client {
             self.begin(v1::ExecStart { task, stdin, tty, size, attach, ..v1::ExecStart::default() })
                 .await
         })
+    }
+
+    /// Connects to a TCP port on the loopback of a running task. Input and output are the two
+    /// directions of the connection. Works on other nodes as [`Self::exec`] does.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::exec`].
+    pub fn connect_to_port(
+        &self,
+        task: TaskId,
+        port: u16,
+    ) -> BoxFuture<'_, Result<(Exec, ExecSender), ClientError>> {
+        let (task, port) = (field::put_id(task), port.into());
+        Box::pin(self.begin(v1::ExecStart { task, port, ..v1::ExecStart::default() }))
     }
 
     async fn begin(&self, start: v1::ExecStart) -> Result<(Exec, ExecSender), ClientError> {

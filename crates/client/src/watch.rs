@@ -10,7 +10,7 @@ use tonic::Streaming;
 use crate::{Client, ClientError};
 
 /// Kinds of objects with events, and their names.
-const KINDS: [(v1::ObjectKind, &str); 7] = [
+const KINDS: [(v1::ObjectKind, &str); 8] = [
     (v1::ObjectKind::Cluster, "cluster"),
     (v1::ObjectKind::Node, "node"),
     (v1::ObjectKind::Service, "service"),
@@ -18,6 +18,7 @@ const KINDS: [(v1::ObjectKind, &str); 7] = [
     (v1::ObjectKind::Network, "network"),
     (v1::ObjectKind::Secret, "secret"),
     (v1::ObjectKind::Config, "config"),
+    (v1::ObjectKind::User, "user"),
 ];
 
 /// An event of one object.

@@ -6,6 +6,7 @@
 //! - [`Certificate`]: reads a certificate strictly. Both sides of a connection use it.
 //! - [`JoinToken`]: lets a new node recognise the cluster, and lets the cluster admit the node.
 //! - [`CertificateFiles`]: stores a node's certificate and key on disk.
+//! - [`UserCertificate`] and [`UserSecret`]: the certificate and the token of a user.
 
 mod base36;
 mod certificate;
@@ -17,6 +18,7 @@ mod rotation;
 mod sealed;
 mod store;
 mod token;
+mod user;
 mod voucher;
 
 pub(crate) use certificate::MANAGER_NAME;
@@ -30,6 +32,7 @@ pub use rotation::{own_tls_info, wanted_tls_info};
 pub use sealed::{SealedCertificates, Unsealed};
 pub use store::{CertificateFiles, FilesError, NodeCertificate};
 pub use token::{InvalidToken, JoinToken};
+pub use user::{InvalidUserToken, UserCertificate, UserSecret, token_hash};
 pub use voucher::{Voucher, Vouchers};
 
 /// Writes a certificate as PEM. There must be only this one form, because the root's digest depends

@@ -4,12 +4,14 @@
 //!   connections are open.
 //! - [`serve`]: accepts connections of the cluster's nodes, and of clients without a certificate.
 //!   Each RPC decides whether such a client may call it.
+//!   It also accepts users; [`Connection::user`] tells them apart.
+//! - [`serve_with_docker`]: also accepts the `docker` command of users.
 //! - [`serve_peers`]: the same for a node that runs no manager. It accepts only peer connections.
 //! - [`channel`]: connects to managers of the cluster and to no other servers.
 //! - [`channel_to_node`]: opens a peer connection to one node, worker or manager.
 //! - [`peer`]: tells a handler which node calls.
 //!
-//! Both kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
+//! All kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
 //!
 //! An open connection keeps the certificate with which it began. Handlers therefore check
 //! [`Certificate::not_after`] and the Node object at each call.
@@ -23,10 +25,12 @@ mod peer;
 mod server;
 mod verify;
 
-pub use client::{InvalidAddress, Unconnected, channel, channel_to, channel_to_node, connected};
+pub use client::{
+    InvalidAddress, ManagerStream, Unconnected, channel, channel_to, channel_to_node, connected,
+};
 pub use credentials::{Credentials, CredentialsError, once_valid};
 pub use peer::{Connection, Peer, peer};
-pub use server::{handshakes, serve, serve_peers};
+pub use server::{DockerCertificate, handshakes, serve, serve_peers, serve_with_docker};
 
 use std::time::Duration;
 
@@ -37,6 +41,10 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 const STRANGERS: usize = 256;
 /// Connections of one worker at once. It needs two, and has more only until broken ones are closed.
 const OF_WORKER: usize = 8;
+/// Maximum number of connections of all users.
+const MAX_USER_CONNECTIONS: usize = 1024;
+/// Maximum number of connections with one key of a user. One more closes the oldest.
+const MAX_CONNECTIONS_PER_USER_KEY: usize = 128;
 
 /// The server name that a client requests for a peer connection.
 const PEER_NAME: &str = "swarm-peer";

@@ -30,6 +30,7 @@ mod refusals;
 mod relay;
 #[cfg(test)]
 mod testing;
+mod users;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -66,6 +67,7 @@ use control::Control;
 pub use leader::control_loop::{Driver, Outcome};
 pub use manager_channel::{any_manager_channel, manager_channel};
 pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS};
+pub use users::UserConnection;
 
 /// The decisions of managers, without clock and I/O, for the simulator.
 pub mod pure {
@@ -96,6 +98,8 @@ pub struct Options {
     pub listener: TcpListener,
     /// Receives the peer connections of that port. The manager closes them when it stops.
     pub peers: mpsc::Sender<Connection>,
+    /// Receives the connections of authenticated users. The manager closes them when it stops.
+    pub users: mpsc::Sender<UserConnection>,
 }
 
 /// The control service for the node's own API. Each request needs an `Arc<swarm_access::Caller>` in its
@@ -194,6 +198,7 @@ impl Manager {
             options.listener,
             options.credentials.clone(),
             options.peers,
+            options.users,
         ));
         let (tell, failed) = watch::channel(false);
         core.tracker.spawn(supervise(core.clone(), loops, tell));

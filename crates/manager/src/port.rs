@@ -6,9 +6,10 @@
 //! manager's memory. `swarm-crypto` limits the number of connections.
 //!
 //! Peer connections go to the node, which serves them in the same way on workers and managers.
+//! Connections of users go to the node too, by way of [`crate::users`].
 
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,12 +34,12 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
 use crate::access::{self, Access};
-use crate::ca::Ca;
+use crate::ca::{Ca, docker_certificate};
 use crate::call_limits::CallLimits;
 use crate::dispatcher::Dispatcher;
 use crate::managers::Managers;
 use crate::relay::{Forward, Relay};
-use crate::{Core, control_server};
+use crate::{Core, UserConnection, control_server};
 
 /// Largest request of a manager outside of Raft: the heartbeats of all nodes.
 const MAX_HEARTBEATS: usize = 1 << 20;
@@ -115,9 +116,16 @@ pub(crate) async fn serve(
     listener: TcpListener,
     credentials: Credentials,
     peers: mpsc::Sender<Connection>,
+    users: mpsc::Sender<UserConnection>,
 ) {
     let stopping = core.stopping.clone();
-    let incoming = tls::serve(listener, credentials.clone(), stopping.clone());
+    let docker = docker_certificate(core.clone());
+    let incoming = tls::serve_with_docker(listener, credentials.clone(), docker, stopping.clone());
+    let incoming = incoming.filter_map(|Ok(connection)| {
+        let Some(user) = connection.user() else { return ready(Some(connection)) };
+        crate::users::accept(&core, connection, user, &users);
+        ready(None)
+    });
     let routes = routes(&core, &credentials);
     let server = |limits: CallerLimits| {
         let (sender, connections) = mpsc::channel(1);
@@ -147,14 +155,14 @@ pub(crate) async fn serve(
 
 /// Passes each connection to the server for its kind of caller.
 async fn sort(
-    incoming: impl Stream<Item = Result<Connection, Infallible>>,
+    incoming: impl Stream<Item = Connection>,
     strangers: &mpsc::Sender<Connection>,
     workers: &mpsc::Sender<Connection>,
     managers: &mpsc::Sender<Connection>,
     peers: &mpsc::Sender<Connection>,
 ) {
     let mut incoming = pin!(incoming);
-    while let Some(Ok(connection)) = incoming.next().await {
+    while let Some(connection) = incoming.next().await {
         if connection.is_peer() {
             // Drop the connection if the queue is full: peers must not delay managers and agents.
             let _ = peers.try_send(connection);

@@ -8,11 +8,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
+use swarm_manager::UserConnection;
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
 use swarm_runtime::sockets::Sockets;
 use swarm_types::spec_warnings::ENGINE_VOLUMES;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -36,13 +37,18 @@ pub(crate) struct Daemon {
     pub(crate) containers: Containers,
     /// Why the port for other nodes is closed, while the node is in a cluster.
     pub(crate) peer_port_error: watch::Sender<Option<String>>,
+    /// Takes the connections of users from this node's manager to the API.
+    pub(crate) users: mpsc::Sender<UserConnection>,
     pub(crate) tracker: TaskTracker,
     /// Cancelled when the daemon stops.
     pub(crate) stopping: CancellationToken,
 }
 
 impl Daemon {
-    pub(crate) async fn start(options: Options) -> Result<Self, NodeError> {
+    pub(crate) async fn start(
+        options: Options,
+        users: mpsc::Sender<UserConnection>,
+    ) -> Result<Self, NodeError> {
         let sockets = Sockets::resume(&options.run_dir, &program()?);
         let runtime = connect(&options, Some(sockets.clone())).await?;
         // Containers use the network at once, so it needs the port of `node.toml` from the beginning.
@@ -77,6 +83,7 @@ impl Daemon {
             sockets,
             net,
             peer_port_error: watch::Sender::new(None),
+            users,
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),
         })

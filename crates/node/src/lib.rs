@@ -45,7 +45,7 @@ pub use crate::error::NodeError;
 pub use crate::host::check::{Finding, check};
 pub use crate::host::purge::{Purge, purge};
 pub use crate::host::stop_tasks::{HOST_STOPS, stop_tasks};
-pub use crate::options::Options;
+pub use crate::options::{DOCKER_SOCKET, Options};
 use api::{docker, socket};
 use command::Handle;
 use daemon::Daemon;
@@ -84,9 +84,10 @@ impl Node {
         if let Err(error) = nix::sys::prctl::set_dumpable(false) {
             tracing::warn!(%error, "core dumps of this daemon may hold secrets");
         }
-        let daemon = Arc::new(Daemon::start(options).await?);
+        let (accepted, users) = tokio::sync::mpsc::channel(api::users::BACKLOG);
+        let daemon = Arc::new(Daemon::start(options, accepted).await?);
         let (lifecycle, containers, owner) = Lifecycle::resume(daemon.clone()).await?;
-        api::serve(&daemon, &lifecycle, &containers, docker_port).await?;
+        api::serve(&daemon, &lifecycle, &containers, docker_port, users).await?;
         Ok(Self { daemon, lifecycle, owner, _only: only })
     }
 

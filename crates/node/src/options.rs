@@ -13,7 +13,7 @@ use crate::api::ContainerPolicy;
 /// Default port for other nodes.
 pub(crate) const PORT: u16 = 2377;
 /// Default path of the socket of Docker's API.
-pub(crate) const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";
+pub const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";
 /// Subnet of the gateway bridge, unless a route of the host is in the way.
 const GATEWAY_SUBNET: Ipv4Network = match Ipv4Network::new_checked(Ipv4Addr::new(172, 29, 0, 0), 16)
 {

@@ -162,6 +162,7 @@ pub(crate) fn write_object(object: &Object) -> Wire {
         Object::Config(it) => Wire::Config(it.as_ref().into()),
         Object::Volume(it) => Wire::Volume(it.as_ref().into()),
         Object::Deployment(it) => Wire::Deployment(it.as_ref().into()),
+        Object::User(it) => Wire::User(it.as_ref().into()),
     }
 }
 
@@ -259,6 +260,7 @@ impl RecordDecoder {
             Wire::Config(it) => Object::Config(shared(it, "config")?),
             Wire::Volume(it) => Object::Volume(shared(it, "volume")?),
             Wire::Deployment(it) => Object::Deployment(shared(it, "deployment")?),
+            Wire::User(it) => Object::User(shared(it, "user")?),
         };
         Ok(Some(Record::Object(object)))
     }

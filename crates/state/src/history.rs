@@ -20,7 +20,7 @@ use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{
     Change, Cluster, Config, Group, Network, Node, Object, ObjectId, Origin, PastChange, Secret,
-    Sensitive, Service, Timestamp,
+    Sensitive, Service, Timestamp, User,
 };
 
 use crate::event::Event;
@@ -146,6 +146,7 @@ fn present(tables: &Tables, object: ObjectId) -> Option<Vec<u8>> {
         ObjectId::Network(id) => find::<Network>(tables, id),
         ObjectId::Secret(id) => find::<Secret>(tables, id),
         ObjectId::Config(id) => find::<Config>(tables, id),
+        ObjectId::User(id) => find::<User>(tables, id),
         ObjectId::Task(_) | ObjectId::Volume(_) | ObjectId::Deployment(_) => None,
     }?)
 }
@@ -177,13 +178,15 @@ fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
             old.spec != new.spec && !new.internal
         }
         (Some(Object::Config(old)), Some(Object::Config(new))) => old.spec != new.spec,
+        (Some(Object::User(old)), Some(Object::User(new))) => !new.has_settings_of(old),
         (Some(object), None) | (None, Some(object)) => match object {
             Object::Secret(secret) => !secret.internal,
             Object::Cluster(_)
             | Object::Node(_)
             | Object::Service(_)
             | Object::Network(_)
-            | Object::Config(_) => true,
+            | Object::Config(_)
+            | Object::User(_) => true,
             Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => false,
         },
         _ => false,
@@ -241,6 +244,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
             config.spec.data = Vec::new();
             Object::Config(config.into())
         }
+        Object::User(it) => Object::User(User { keys: Vec::new(), ..it.redacted() }.into()),
         Object::Network(_) => object.clone(),
         Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return None,
     };

@@ -16,7 +16,7 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::{
     Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node,
     NodeId, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task, TaskId, TaskState,
-    Template, Volume, VolumeId,
+    Template, User, UserId, Volume, VolumeId,
 };
 
 use crate::event::Event;
@@ -44,6 +44,7 @@ pub(crate) struct Tables {
     pub(crate) configs: Table<ConfigId, Config>,
     pub(crate) volumes: Table<VolumeId, Volume>,
     pub(crate) deployments: Table<DeploymentId, Deployment>,
+    pub(crate) users: Table<UserId, User>,
     /// Templates in use, by service and spec version.
     pub(crate) templates: Map<TemplateKey, SharedTemplate, CHUNK>,
     /// Values that only one object may hold, each with its holder.
@@ -99,6 +100,7 @@ pub(crate) enum NameOf {
     Secret,
     Config,
     Volume,
+    User,
 }
 
 impl NameOf {
@@ -110,6 +112,7 @@ impl NameOf {
             Self::Secret => "secret",
             Self::Config => "config",
             Self::Volume => "volume",
+            Self::User => "user",
         }
     }
 }

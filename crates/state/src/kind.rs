@@ -6,7 +6,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::{
     Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Meta, Network, NetworkId, Node,
-    NodeId, Object, ObjectId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    NodeId, Object, ObjectId, Secret, SecretId, Service, ServiceId, Task, TaskId, User, UserId,
+    Volume, VolumeId,
 };
 
 use crate::index::{Claim, NameOf, PortKey, Tables};
@@ -129,6 +130,11 @@ stored! {
             links.dedup();
             let claims = vec![Claim::Revision(self.stack().to_owned(), self.revision)];
             Holdings { claims, links, ports: Vec::new() }
+        }
+    }
+    User UserId users {
+        fn holdings(&self) -> Holdings {
+            Holdings::named(NameOf::User, self.name())
         }
     }
     Config ConfigId configs {

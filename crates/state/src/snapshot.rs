@@ -11,8 +11,8 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec}
 use swarm_types::{
     Change, Cluster, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node, NodeId,
     Object, ObjectId, Origin, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId,
-    Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, Volume, VolumeId,
-    known_level,
+    Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, User, UserId, Volume,
+    VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -110,6 +110,7 @@ impl Snapshot {
         config, configs, Config, ConfigId, "config";
         volume, volumes, Volume, VolumeId, "volume";
         deployment, deployments, Deployment, DeploymentId, "deployment";
+        user, users, User, UserId, "user";
     }
 
     names! {
@@ -117,6 +118,7 @@ impl Snapshot {
         network_by_name, network, Network, "network";
         secret_by_name, secret, Secret, "secret";
         config_by_name, config, Config, "config";
+        user_by_name, user, User, "user";
     }
 
     /// The deployments of a stack that are kept, oldest first.
@@ -340,7 +342,8 @@ impl Snapshot {
         let few = cluster.into_iter().chain(nodes).chain(networks).chain(secrets).chain(configs);
         let volumes = self.volumes().map(|it| Object::Volume(Arc::clone(it)));
         let deployments = self.deployments().map(|it| Object::Deployment(Arc::clone(it)));
-        few.chain(volumes).chain(services).chain(deployments).chain(tasks)
+        let users = self.users().map(|it| Object::User(Arc::clone(it)));
+        few.chain(users).chain(volumes).chain(services).chain(deployments).chain(tasks)
     }
 }
 

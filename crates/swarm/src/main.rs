@@ -8,6 +8,7 @@ mod flags;
 mod options;
 mod output;
 mod prompt;
+mod remote;
 mod terminal;
 mod usage;
 mod view;
@@ -27,6 +28,9 @@ fn main() -> ExitCode {
     let program = args.next().unwrap_or_default();
     if Path::new(&program).ends_with(swarm_cni::PROGRAM) {
         return swarm_cni::main();
+    }
+    if Path::new(&program).ends_with("docker") {
+        return remote::dial_stdio::of_docker(args);
     }
     if let Some(code) = run_helper(args) {
         return code;
@@ -51,6 +55,9 @@ fn run_helper(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if name == "log-writer" {
         swarm_runtime::write_logs(Path::new(&args.next()?));
         return Some(ExitCode::SUCCESS);
+    }
+    if name == remote::dial_stdio::COMMAND {
+        return Some(remote::dial_stdio::of_swarm(args.next()));
     }
     if name == complete::COMMAND {
         let written = std::io::stdout().write_all(complete::answer(args).as_bytes());

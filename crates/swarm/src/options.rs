@@ -39,6 +39,12 @@ pub(crate) struct Global {
     /// Socket of the node's daemon [default: /run/swarm/swarm.sock]
     #[arg(long, global = true, env = "SWARM_SOCKET", value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
+    /// Node to call, as ssh://[USER@]HOST[:PORT]; put it before the command
+    #[arg(long, short = 'H', env = "SWARM_HOST", hide_env_values = true, value_name = "URL")]
+    pub(crate) host: Option<String>,
+    /// Context to use, or the output of `swarm context export`; put it before the command
+    #[arg(long, env = "SWARM_CONTEXT", hide_env_values = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
     /// Output format: table, `table TEMPLATE`, json, raw, or a Go template
     #[arg(long, global = true, value_name = "FORMAT", value_parser = parse_format)]
     pub(crate) format: Option<Format>,
@@ -48,11 +54,16 @@ pub(crate) struct Global {
 }
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 85] = [
+const UNUSED: [(&str, &[&str]); 94] = [
     ("backup", &["format", "quiet"]),
     ("backup-key", &["format", "quiet"]),
     ("config rotate", &["format"]),
     ("completion", &["format", "quiet", "socket"]),
+    ("context create", &["format", "socket"]),
+    ("context export", &["format", "socket"]),
+    ("context ls", &["socket"]),
+    ("context rm", &["format", "quiet", "socket"]),
+    ("context use", &["format", "quiet", "socket"]),
     ("daemon", &["format", "quiet"]),
     ("dev down", &["format", "socket"]),
     ("dev exec", &["format", "quiet", "socket"]),
@@ -95,6 +106,7 @@ const UNUSED: [(&str, &[&str]); 85] = [
     ("node promote", &["format", "quiet"]),
     ("node rm", &["format", "quiet"]),
     ("node update", &["format", "quiet"]),
+    ("port-forward", &["format", "quiet"]),
     ("restore", &["format"]),
     ("run", &["format"]),
     ("secret rotate", &["format"]),
@@ -119,6 +131,9 @@ const UNUSED: [(&str, &[&str]); 85] = [
     ("unlock-key", &["format"]),
     ("up", &["format"]),
     ("update", &["format", "quiet"]),
+    ("user create", &["format"]),
+    ("user rm", &["format", "quiet"]),
+    ("user update", &["format"]),
     ("version", &["quiet"]),
     ("volume adopt", &["format", "quiet"]),
     ("volume backup", &["format"]),
@@ -164,12 +179,14 @@ impl Cli {
         let mut command = Self::whole();
         let matches = command.try_get_matches_from_mut(words)?;
         let (path, leaf) = innermost(&matches);
-        if let Some(flag) = useless(&path, leaf) {
+        if let Some(flag) = useless(&path, leaf).or_else(|| useless_target(&path, &matches)) {
             let mut unknown = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&command);
             unknown.insert(ContextKind::InvalidArg, ContextValue::String(format!("--{flag}")));
             return Err(unknown);
         }
-        Ok(Self { path, ..Self::from_arg_matches(&matches)? })
+        let mut cli = Self { path, ..Self::from_arg_matches(&matches)? };
+        cli.global.prefer_typed(&matches);
+        Ok(cli)
     }
 
     /// Returns the command line definition, in which each command has only the shared options that
@@ -217,10 +234,36 @@ fn useless(path: &str, leaf: &ArgMatches) -> Option<&'static str> {
     unused.iter().find(typed).copied()
 }
 
+/// Whether a command calls a daemon.
+pub(crate) fn calls_daemon(path: &str) -> bool {
+    let is_unused = UNUSED.iter().any(|(of, unused)| *of == path && unused.contains(&"socket"));
+    !is_unused && path != "daemon" && !path.starts_with("dev ")
+}
+
+fn is_typed(matches: &ArgMatches, option: &str) -> bool {
+    matches.value_source(option) == Some(ValueSource::CommandLine)
+}
+
+/// Returns `host` or `context` if it was given to a command that calls no daemon.
+fn useless_target(path: &str, matches: &ArgMatches) -> Option<&'static str> {
+    ["host", "context"].into_iter().find(|option| !calls_daemon(path) && is_typed(matches, option))
+}
+
 impl Global {
+    /// An option that names the node overrides all variables that name one.
+    fn prefer_typed(&mut self, matches: &ArgMatches) {
+        let [socket, host, context] = ["socket", "host", "context"].map(|it| is_typed(matches, it));
+        if socket || host || context {
+            self.socket.take_if(|_| !socket);
+            self.host.take_if(|_| !host);
+            self.context.take_if(|_| !context);
+        }
+    }
+
     /// Returns the path of the node's socket.
     pub(crate) fn socket(&self) -> PathBuf {
-        self.socket.clone().unwrap_or_else(|| DEFAULT_SOCKET.into())
+        let of_host = || Some(self.host.as_deref()?.strip_prefix("unix://")?.into());
+        self.socket.clone().or_else(of_host).unwrap_or_else(|| DEFAULT_SOCKET.into())
     }
 }
 

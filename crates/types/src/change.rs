@@ -19,6 +19,7 @@ use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, JobStatus, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, Task, TaskStatus};
+use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
 use crate::object::volume_operation::{OperationProgress, VolumeActivity};
 use crate::spec::Annotations;
@@ -30,7 +31,7 @@ use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
     ClusterId, ConfigId, DeploymentId, ID_LEN, NetworkId, NodeId, OperationId, Origin, Reason,
-    RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, VolumeId,
+    RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId, VolumeId,
 };
 
 /// One entry of the log.
@@ -157,6 +158,8 @@ pub enum ObjectId {
     Volume(VolumeId),
     /// A deployment.
     Deployment(DeploymentId),
+    /// A user.
+    User(UserId),
 }
 
 /// One change. `Create*` carry whole objects whose `meta` is ignored; `apply` stamps it.
@@ -344,6 +347,13 @@ pub enum Change {
     SetDeploymentStatus(DeploymentId, Box<DeploymentStatus>),
     /// The managers forget a deployment.
     RemoveDeployment(DeploymentId),
+
+    /// An admin creates a user.
+    CreateUser(Box<User>),
+    /// An admin changes a user, or a user registers a key.
+    SetUser(Box<User>),
+    /// An admin removes a user.
+    RemoveUser(UserId),
 }
 
 /// Part of [`Change::OpenSession`].
@@ -453,6 +463,8 @@ pub enum Object {
     Volume(Arc<Volume>),
     /// A deployment.
     Deployment(Arc<Deployment>),
+    /// A user.
+    User(Arc<User>),
 }
 
 impl Object {
@@ -469,6 +481,7 @@ impl Object {
             Self::Config(it) => ObjectId::Config(it.id),
             Self::Volume(it) => ObjectId::Volume(it.id),
             Self::Deployment(it) => ObjectId::Deployment(it.id),
+            Self::User(it) => ObjectId::User(it.id),
         }
     }
 
@@ -512,6 +525,7 @@ impl Object {
             Self::Config(it) => &it.spec.annotations,
             Self::Volume(it) => &it.annotations,
             Self::Deployment(it) => &it.annotations,
+            Self::User(it) => &it.annotations,
         }
     }
 }
@@ -586,6 +600,7 @@ impl ObjectId {
             Self::Config(id) => ("config", id.bytes()),
             Self::Volume(id) => ("volume", id.bytes()),
             Self::Deployment(id) => ("deployment", id.bytes()),
+            Self::User(id) => ("user", id.bytes()),
         }
     }
 }

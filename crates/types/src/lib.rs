@@ -53,6 +53,7 @@ pub use object::node::{Node, StopNotice};
 pub use object::secret::{Config, Secret};
 pub use object::service::Service;
 pub use object::task::{ContainerRef, Task, TaskStatus, Template};
+pub use object::user::User;
 pub use object::volume::Volume;
 pub use principal::{ContainerPrincipal, Principal, Rights, Role, Stacks};
 pub use reason::Reason;

@@ -11,6 +11,7 @@ mod list;
 mod load;
 mod logs;
 mod metrics;
+mod port;
 mod remote;
 mod remote_logs;
 mod samples;
@@ -259,6 +260,12 @@ impl tasks_server::Tasks for Tasks {
             })));
         }
         let (local, callers) = (self.local.clone(), self.callers);
+        if start.port != 0 {
+            return Ok(Response::new(self.local.answer(|sender| async move {
+                let _permit = permit;
+                port::run(&local.runtime, task, start.port, requests, sender, callers).await
+            })));
+        }
         if start.attach {
             return Ok(Response::new(self.local.answer(|sender| async move {
                 let _permit = permit;

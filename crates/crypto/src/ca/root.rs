@@ -174,11 +174,8 @@ impl RootCa {
         now: Timestamp,
     ) -> Result<String, CaError> {
         let request = read_request(csr)?;
-        if self.not_after <= now {
-            return Err(CaError::BadRoot("it has expired"));
-        }
         let life = if valid_for < SHORTEST_LIFE { defaults::NODE_CERT_EXPIRY } else { valid_for };
-        let mut params = params(now, now.after(life).min(self.not_after))?;
+        let mut params = self.leaf(now, now.after(life))?;
         params.subject_alt_names = CertificateParams::new(identity.alternative_names())
             .map_err(CaError::Sign)?
             .subject_alt_names;
@@ -186,14 +183,37 @@ impl RootCa {
         subject.push(DnType::OrganizationName, identity.cluster.as_str());
         subject.push(DnType::OrganizationalUnitName, identity.unit());
         subject.push(DnType::CommonName, identity.node.as_str());
-        params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages =
             vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.sign(&params, &request.public_key)
+    }
+
+    /// Settings of a certificate that signs no others. It does not outlive the root.
+    pub(super) fn leaf(
+        &self,
+        now: Timestamp,
+        until: Timestamp,
+    ) -> Result<CertificateParams, CaError> {
+        if self.not_after <= now {
+            return Err(CaError::BadRoot("it has expired"));
+        }
+        let mut params = params(now, until.min(self.not_after))?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
+        Ok(params)
+    }
+
+    /// The certificate in PEM.
+    pub(super) fn sign(
+        &self,
+        params: &CertificateParams,
+        key: &impl PublicKeyData,
+    ) -> Result<String, CaError> {
         let issuer = Issuer::from_ca_cert_der(&self.der.as_slice().into(), self.key.pair());
-        let signed = params.signed_by(&request.public_key, &issuer.map_err(CaError::Sign)?);
+        let signed = params.signed_by(key, &issuer.map_err(CaError::Sign)?);
         Ok(to_pem(signed.map_err(CaError::Sign)?.der()))
     }
 }
@@ -245,7 +265,7 @@ pub fn requested_name(csr: &[u8]) -> Result<Option<String>, CaError> {
 }
 
 /// A request whose signature shows that its sender has the key.
-fn read_request(csr: &[u8]) -> Result<CertificateSigningRequestParams, CaError> {
+pub(super) fn read_request(csr: &[u8]) -> Result<CertificateSigningRequestParams, CaError> {
     if csr.len() > CSR_LIMIT {
         return Err(CaError::BadRequest("it is too long"));
     }

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::base36::{DIGEST_LEN, base36};
 use super::{CaError, root};
 
-const SECRET_LEN: usize = 25;
+pub(super) const SECRET_LEN: usize = 25;
 const PREFIX: &str = "SWMTKN-1-";
 
 /// The text is not a join token. The error does not repeat the text, because it may be a secret.
@@ -40,10 +40,8 @@ impl JoinToken {
     ///
     /// [`InvalidToken`] when `digest` is not one of [`super::digest_of`].
     pub fn generate(digest: &str) -> Result<Self, InvalidToken> {
-        let bytes: Zeroizing<[u8; 16]> = Zeroizing::new(UnwrapErr(SysRng).random());
-        let secret = base36(&*bytes, SECRET_LEN).into_bytes();
         match is_base36(digest, DIGEST_LEN) {
-            true => Ok(Self { digest: digest.to_owned(), secret: Sensitive::new(secret) }),
+            true => Ok(Self { digest: digest.to_owned(), secret: draw_secret() }),
             false => Err(InvalidToken),
         }
     }
@@ -100,6 +98,12 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-fn is_base36(text: &str, len: usize) -> bool {
+/// 128 random bits in base 36.
+pub(super) fn draw_secret() -> Sensitive {
+    let bytes: Zeroizing<[u8; 16]> = Zeroizing::new(UnwrapErr(SysRng).random());
+    Sensitive::new(base36(&*bytes, SECRET_LEN).into_bytes())
+}
+
+pub(super) fn is_base36(text: &str, len: usize) -> bool {
     text.len() == len && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'))
 }

@@ -20,7 +20,7 @@ use super::{
     Credentials, HANDSHAKE_DEADLINE, MAX_PEER_CALLS, PEER_CALL_WINDOW, PEER_NAME,
     PEER_PING_TIMEOUT, Peer,
 };
-use crate::ca::MANAGER_NAME;
+use crate::ca::{MANAGER_NAME, from_pem};
 
 /// How often a connection is asked whether it still lives.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -132,6 +132,29 @@ pub fn channel_to_node(
 pub async fn connected(addr: &str, credentials: &Credentials) -> Result<Channel, Unconnected> {
     let (endpoint, connector) = prepared(addr, credentials, MANAGER_NAME, None)?;
     Ok(endpoint.connect_with_connector(connector).await?)
+}
+
+/// A connection to a manager whose handshake is done.
+#[derive(Debug)]
+pub struct ManagerStream(pub TlsStream<TcpStream>);
+
+impl ManagerStream {
+    /// Connects to the manager at `addr` (`host:port`).
+    ///
+    /// # Errors
+    ///
+    /// The server does not answer within 5 s, or is no manager that `credentials` trust.
+    pub async fn connect(addr: &str, credentials: &Credentials) -> io::Result<Self> {
+        timeout(HANDSHAKE_DEADLINE, connect(addr, credentials, MANAGER_NAME)).await?.map(Self)
+    }
+
+    /// Whether the manager's present root is this one. After a rotation it is not.
+    #[must_use]
+    pub fn has_root(&self, root_pem: &str) -> bool {
+        let presented = self.0.get_ref().1.peer_certificates().unwrap_or_default();
+        let roots = from_pem(root_pem).unwrap_or_default();
+        presented.iter().any(|it| roots.iter().any(|root| root.as_slice() == it.as_ref()))
+    }
 }
 
 fn prepared(

@@ -13,16 +13,22 @@ use std::task::{Context, Poll};
 use swarm_types::NodeId;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::{MAX_PEER_CONNECTIONS, MAX_PEER_CONNECTIONS_PER_NODE, OF_WORKER, STRANGERS};
+use super::{
+    MAX_CONNECTIONS_PER_USER_KEY, MAX_PEER_CONNECTIONS, MAX_PEER_CONNECTIONS_PER_NODE,
+    MAX_USER_CONNECTIONS, OF_WORKER, STRANGERS,
+};
+use crate::ca::Fingerprint;
 
 /// Bits of an IPv6 address that a host chooses freely.
 const HOST_BITS: u32 = 64;
 
-/// A node, or the host of a stranger.
+/// A node, the key of a user, or the host of a stranger.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum ClientKey {
     Address(IpAddr),
     Node(NodeId),
+    /// By key, so that a revoked key cannot close the connections of the user's present key.
+    User(Fingerprint),
 }
 
 impl ClientKey {
@@ -44,15 +50,21 @@ pub(super) struct Limiters {
     pub(super) workers: Arc<ConnectionLimiter>,
     /// Separate from `workers`, so that transfers cannot close the session of a worker.
     pub(super) peers: Arc<ConnectionLimiter>,
+    pub(super) users: Arc<ConnectionLimiter>,
 }
 
 impl Limiters {
-    /// `shutdown` closes the peer connections. Their calls can run for hours, so a graceful shutdown
+    /// `shutdown` closes the connections of peers and users. Their calls can run for hours, so a graceful shutdown
     /// would not end.
     pub(super) fn new(shutdown: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             strangers: ConnectionLimiter::new(STRANGERS, STRANGERS),
             workers: ConnectionLimiter::new(usize::MAX, OF_WORKER),
+            users: ConnectionLimiter::until(
+                shutdown.clone(),
+                MAX_USER_CONNECTIONS,
+                MAX_CONNECTIONS_PER_USER_KEY,
+            ),
             peers: ConnectionLimiter::until(
                 shutdown,
                 MAX_PEER_CONNECTIONS,
@@ -133,6 +145,7 @@ impl ConnectionLimiter {
         ConnectionPermit {
             number,
             limiter: Arc::clone(self),
+            revocation: lost.clone(),
             lost: Box::pin(lost.cancelled_owned()),
         }
     }
@@ -144,9 +157,20 @@ pub(super) struct ConnectionPermit {
     number: u64,
     limiter: Arc<ConnectionLimiter>,
     lost: Pin<Box<WaitForCancellationFutureOwned>>,
+    revocation: CancellationToken,
 }
 
 impl ConnectionPermit {
+    /// Cancelling this token revokes the permit. Dropping the permit cancels it too.
+    pub(super) fn revocation(&self) -> CancellationToken {
+        self.revocation.clone()
+    }
+
+    /// Whether the connection has to end.
+    pub(super) fn is_lost(&self) -> bool {
+        self.revocation.is_cancelled()
+    }
+
     /// Ready once another connection has the place, or the limiter is shut down.
     pub(super) fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.lost.as_mut().poll(context)
@@ -156,6 +180,7 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.limiter.taken().connections.remove(&self.number);
+        self.revocation.cancel();
     }
 }
 

@@ -24,7 +24,7 @@ use crate::ca::{
     own_tls_info,
 };
 
-const HTTP2: &[u8] = b"h2";
+pub(super) const HTTP2: &[u8] = b"h2";
 
 /// Why certificate, key and root make no credentials.
 #[derive(Debug, thiserror::Error)]
@@ -85,7 +85,33 @@ impl Credentials {
     ///
     /// [`CredentialsError::BadCertificate`] when TLS cannot be set up.
     pub fn joining(token: &JoinToken) -> Result<Self, CredentialsError> {
-        Current::anonymous(ServerVerifier::of_digest(provider(), token.digest())).map(Self::of)
+        Self::of_root_digest(token.digest())
+    }
+
+    /// As [`Self::joining`], for a user who has no certificate yet.
+    ///
+    /// # Errors
+    ///
+    /// [`CredentialsError::BadCertificate`] when TLS cannot be set up.
+    pub fn of_root_digest(digest: &str) -> Result<Self, CredentialsError> {
+        Current::anonymous(ServerVerifier::of_digest(provider(), digest)).map(Self::of)
+    }
+
+    /// Credentials of a user: shows `chain`, and trusts the managers of `cluster` under `root_pem`.
+    ///
+    /// # Errors
+    ///
+    /// [`CredentialsError`].
+    pub fn user(
+        cluster: ClusterId,
+        chain: &str,
+        key: &NodeKey,
+        root_pem: &str,
+    ) -> Result<Self, CredentialsError> {
+        let verifier = ServerVerifier::of_cluster(provider(), roots(root_pem)?.1, cluster);
+        let mut current = Current::anonymous(verifier.ok_or(CredentialsError::BadRoot)?)?;
+        Arc::make_mut(&mut current.client).client_auth_cert_resolver = resolver(chain, key)?;
+        Ok(Self::of(current))
     }
 
     /// Replaces the credentials for all connections made from now on.
@@ -162,6 +188,14 @@ impl Credentials {
     pub(super) fn peer_server(&self) -> Option<Arc<ServerConfig>> {
         let mut config = Arc::unwrap_or_clone(self.server()?);
         config.cert_resolver = Arc::new(PeersOnly(config.cert_resolver.clone()));
+        Some(Arc::new(config))
+    }
+
+    /// Like [`Self::server`], but for HTTP/1.1 and with another certificate.
+    pub(super) fn docker_server(&self, chain: &str, key: &NodeKey) -> Option<Arc<ServerConfig>> {
+        let mut config = Arc::unwrap_or_clone(self.server()?);
+        config.cert_resolver = resolver(chain, key).ok()?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Some(Arc::new(config))
     }
 
@@ -253,6 +287,14 @@ impl Current {
             server: Some(Arc::new(server)),
         })
     }
+}
+
+/// Shows a chain without vouchers.
+fn resolver(chain: &str, key: &NodeKey) -> Result<Arc<ChainResolver>, CredentialsError> {
+    let key = PrivateKeyDer::Pkcs8(key.pair().serialized_der().into());
+    let key = ring::sign::any_ecdsa_type(&key).map_err(CredentialsError::BadCertificate)?;
+    let own = Arc::new(CertifiedKey::new(certificates(chain), key));
+    Ok(Arc::new(ChainResolver { own, vouchers: Vouchers::default() }))
 }
 
 /// A node's certificate chain, followed by the vouchers of that moment.

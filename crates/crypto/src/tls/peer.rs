@@ -13,11 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::connection_limits::{ClientKey, ConnectionPermit, Limiters};
 use super::{FIRST_BYTE, PEER_NAME, STAY};
-use crate::ca::{Certificate, Identity, Voucher};
+use crate::ca::{Certificate, Identity, UserCertificate, Voucher};
 
 /// Further certificates that are read of a manager's: more than it sends vouchers.
 const MAX_INTERMEDIATES: usize = 20;
@@ -27,7 +28,7 @@ const MAX_INTERMEDIATES: usize = 20;
 pub struct Peer {
     /// The address it connects from.
     pub addr: SocketAddr,
-    /// Its certificate, checked when the connection was made; `None` for a stranger.
+    /// Its certificate, checked when the connection was made; `None` for a stranger and for a user.
     pub certificate: Option<Certificate>,
     /// Vouchers that a manager showed for its key.
     pub vouchers: Arc<[Voucher]>,
@@ -61,10 +62,19 @@ pub fn peer(extensions: &tonic::Extensions) -> Option<&Peer> {
 pub struct Connection {
     stream: TlsStream<TcpStream>,
     peer: Peer,
-    /// The place of a stranger, a worker or a peer. Closing the connection frees it.
+    user: Option<UserCertificate>,
+    protocol: Protocol,
+    /// The place of a stranger, a worker, a user or a peer. Closing the connection frees it.
     permit: Option<ConnectionPermit>,
     /// Limits of a connection without a certificate.
     visit: Option<AnonymousDeadline>,
+}
+
+/// The protocol that a client has requested in its handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Protocol {
+    Grpc,
+    Docker,
 }
 
 /// Deadline of a connection without a certificate.
@@ -95,21 +105,52 @@ impl Connection {
     pub(super) fn new(
         stream: TlsStream<TcpStream>,
         addr: SocketAddr,
-        Limiters { strangers, workers, peers }: &Limiters,
+        protocol: Protocol,
+        Limiters { strangers, workers, peers, users }: &Limiters,
     ) -> io::Result<Self> {
-        let peer = Peer::of(addr, stream.get_ref().1.peer_certificates())?;
+        let presented = stream.get_ref().1.peer_certificates();
+        let user = presented.and_then(<[_]>::first).and_then(|it| UserCertificate::from_der(it));
+        let peer = Peer::of(addr, presented.filter(|_| user.is_none()))?;
+        if protocol == Protocol::Docker && user.is_none() {
+            return Err(io::Error::other("the Docker API needs the certificate of a user"));
+        }
         let is_peer = is_peer(&stream);
         let permit = match peer.certificate.map(|certificate| certificate.identity) {
-            None if is_peer => return Err(io::Error::other("a peer needs a certificate")),
+            None if is_peer => return Err(io::Error::other("a peer needs a node's certificate")),
             Some(Identity { node, .. }) if is_peer => Some(peers.enter(ClientKey::Node(node))),
-            None => Some(strangers.enter(ClientKey::stranger(addr.ip()))),
+            None => Some(match user {
+                Some(user) => users.enter(ClientKey::User(user.fingerprint)),
+                None => strangers.enter(ClientKey::stranger(addr.ip())),
+            }),
             Some(Identity { node, role: NodeRole::Worker, .. }) => {
                 Some(workers.enter(ClientKey::Node(node)))
             }
             Some(_) => None,
         };
-        let visit = peer.certificate.is_none().then(AnonymousDeadline::new);
-        Ok(Self { stream, peer, permit, visit })
+        let visit = (peer.certificate.is_none() && user.is_none()).then(AnonymousDeadline::new);
+        Ok(Self { stream, peer, user, protocol, permit, visit })
+    }
+
+    /// The certificate of a user, and a token that is cancelled when the connection ends. Cancelling
+    /// the token ends the connection. `None` for nodes and strangers.
+    #[must_use]
+    pub fn user(&self) -> Option<(UserCertificate, CancellationToken)> {
+        Some((self.user?, self.permit.as_ref()?.revocation()))
+    }
+
+    /// True if the client speaks Docker's API. Only users do.
+    #[must_use]
+    pub fn is_docker(&self) -> bool {
+        self.protocol == Protocol::Docker
+    }
+
+    /// A server may stop reading while it writes, so writes check a user's permit too.
+    fn writer(self: Pin<&mut Self>) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
+        let this = self.get_mut();
+        if this.user.is_some() && this.permit.as_ref().is_some_and(ConnectionPermit::is_lost) {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(Pin::new(&mut this.stream))
     }
 
     /// True if a node has opened this connection with [`super::channel_to_node`]. Only the service
@@ -161,7 +202,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write(cx, buf)
+        self.writer()?.poll_write(cx, buf)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -177,7 +218,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write_vectored(cx, bufs)
+        self.writer()?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -18,14 +18,18 @@ use std::time::Duration;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
 use rustls::ServerConfig;
+use rustls::server::{Acceptor, ClientHello};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tokio_util::sync::CancellationToken;
 
 use super::connection_limits::Limiters;
+use super::credentials::HTTP2;
+use super::peer::Protocol;
 use super::verify::plain;
-use super::{Connection, Credentials, HANDSHAKE_DEADLINE};
+use super::{Connection, Credentials, HANDSHAKE_DEADLINE, PEER_NAME};
+use crate::ca::{MANAGER_NAME, NodeKey};
 
 /// Handshakes in progress at once.
 const HANDSHAKES: usize = 256;
@@ -47,6 +51,49 @@ pub fn serve(
     let of_node =
         move |stream, addr| handshake(stream, addr, credentials.server(), limiters.clone());
     handshakes(listener, of_node, shutdown).map(Ok)
+}
+
+/// Makes a server's certificate chain in PEM and its key, for these host names and IP addresses.
+pub type DockerCertificate = Arc<dyn Fn(Vec<String>) -> Option<(String, NodeKey)> + Send + Sync>;
+
+/// Like [`serve`], but also accepts the `docker` command of users. That command compares the server's
+/// certificate with the host that it has dialed, so `certificate` makes one for each handshake.
+pub fn serve_with_docker(
+    listener: TcpListener,
+    credentials: Credentials,
+    certificate: DockerCertificate,
+    shutdown: CancellationToken,
+) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
+    let limiters = Limiters::new(shutdown.clone());
+    let of_any = move |stream: TcpStream, addr| {
+        let (credentials, certificate) = (credentials.clone(), certificate.clone());
+        let limiters = limiters.clone();
+        async move {
+            stream.set_nodelay(true)?;
+            let local = stream.local_addr()?.ip().to_canonical().to_string();
+            let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+            let protocol = protocol_of(&start.client_hello());
+            let config = match protocol {
+                Protocol::Grpc => credentials.server(),
+                Protocol::Docker => {
+                    // A client sends no server name for an IP address.
+                    let name = start.client_hello().server_name().map_or(local, str::to_owned);
+                    certificate(vec![name]).and_then(|it| credentials.docker_server(&it.0, &it.1))
+                }
+            };
+            let config = config.ok_or_else(|| io::Error::other("no certificate to show"))?;
+            let stream = start.into_stream(config).await.map_err(plain)?;
+            Connection::new(stream, addr, protocol, &limiters)
+        }
+    };
+    handshakes(listener, of_any, shutdown).map(Ok)
+}
+
+/// Clients of this program request one of two server names. Other gRPC clients offer only HTTP/2.
+fn protocol_of(hello: &ClientHello<'_>) -> Protocol {
+    let is_ours = matches!(hello.server_name(), Some(MANAGER_NAME | PEER_NAME));
+    let is_grpc = hello.alpn().is_some_and(|mut offers| offers.all(|it| it == HTTP2));
+    if is_ours || is_grpc { Protocol::Grpc } else { Protocol::Docker }
 }
 
 /// Like [`serve`], but accepts only peer connections. Clients of managers fail in the handshake, even
@@ -168,5 +215,5 @@ async fn handshake(
     let config = config.ok_or_else(|| io::Error::other("no certificate to show"))?;
     stream.set_nodelay(true)?;
     let stream = TlsAcceptor::from(config).accept(stream).await.map_err(plain)?;
-    Connection::new(stream, addr, &limiters)
+    Connection::new(stream, addr, Protocol::Grpc, &limiters)
 }

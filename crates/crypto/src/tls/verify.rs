@@ -22,7 +22,7 @@ use swarm_types::ClusterId;
 use swarm_types::spec::node::NodeRole;
 
 use super::PEER_NAME;
-use crate::ca::{Certificate, MANAGER_NAME};
+use crate::ca::{Certificate, MANAGER_NAME, UserCertificate};
 
 /// Why a certificate with a good chain is refused all the same.
 #[derive(Debug, thiserror::Error)]
@@ -176,7 +176,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Accepts nodes of one cluster, and clients that show no certificate.
+/// Accepts nodes and users of one cluster, and clients that show no certificate.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     chain: Arc<dyn ClientCertVerifier>,
@@ -224,7 +224,9 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.chain.verify_client_cert(end_entity, intermediates, now)?;
-        of_cluster(end_entity, self.cluster)?;
+        if UserCertificate::from_der(end_entity).is_none_or(|user| user.cluster != self.cluster) {
+            of_cluster(end_entity, self.cluster)?;
+        }
         Ok(verified)
     }
 

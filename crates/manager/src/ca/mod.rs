@@ -1,4 +1,4 @@
-//! `Ca`: admits nodes and renews their certificates. The authority's key comes from the local
+//! `Ca`: admits nodes and users, and renews their certificates. The authority's key comes from the local
 //! replica.
 //!
 //! The content of a certificate comes from the Node object, never from the request. A new node is
@@ -8,6 +8,8 @@
 mod authority;
 mod expired;
 mod join;
+pub(crate) mod oidc;
+mod user;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,17 +27,26 @@ use crate::access::{self, Caller};
 use crate::audit::Audit;
 
 pub use authority::Authority;
+pub(crate) use user::docker_certificate;
 
 /// The certificate authority of one manager.
 #[derive(Debug)]
 pub(crate) struct Ca {
     core: Arc<Core>,
     challenges: Challenges,
+    issuers: oidc::Issuers,
+    /// Held during the registration of a key, so that parallel CI jobs do not conflict.
+    registering: tokio::sync::Mutex<()>,
 }
 
 impl Ca {
     pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core, challenges: Challenges::generate() }
+        Self {
+            core,
+            challenges: Challenges::generate(),
+            issuers: oidc::Issuers::default(),
+            registering: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Signs the key that belongs to the calling node in the state.
@@ -87,6 +98,22 @@ impl v1::ca_server::Ca for Ca {
         self.renew(&request).map(Response::new)
     }
 
+    async fn issue_user_certificate(
+        &self,
+        request: Request<v1::IssueUserCertificateRequest>,
+    ) -> Result<Response<v1::IssueUserCertificateResponse>, Status> {
+        let caller = peer(&request).map(|peer| Caller::Stranger(peer.ip()));
+        let request = request.into_inner();
+        let key = requested_key(&request.csr).map_err(|error| unsigned(&error));
+        let audit = Audit::new("IssueUserCertificate", &caller, &key, &Ok("key of a user"));
+        audit
+            .end(async {
+                caller?;
+                self.certify_user(key?, request).await
+            })
+            .await
+    }
+
     async fn challenge(
         &self,
         request: Request<v1::ChallengeRequest>,
@@ -124,6 +151,16 @@ pub fn sign(cluster: &Cluster, node: &Node, csr: &[u8]) -> Result<String, Status
 }
 
 fn sign_as(role: NodeRole, cluster: &Cluster, node: &Node, csr: &[u8]) -> Result<String, Status> {
+    let identity = Identity { node: node.id, role, cluster: cluster.id };
+    let life = cluster.spec.ca.node_cert_expiry;
+    chain(cluster, |root| root.issue(csr, &identity, life, signing_time(node)))
+}
+
+/// Lets the signing root issue a certificate. Returns its chain in PEM.
+fn chain(
+    cluster: &Cluster,
+    issue: impl FnOnce(&RootCa) -> Result<String, CaError>,
+) -> Result<String, Status> {
     let authority = &cluster.root_ca;
     let (cert, key, cross_signed) = match &authority.rotation {
         // During a rotation the next root signs. Nodes that only trust the present root accept the
@@ -132,10 +169,7 @@ fn sign_as(role: NodeRole, cluster: &Cluster, node: &Node, csr: &[u8]) -> Result
         None => (&authority.cert, &authority.key, ""),
     };
     let root = RootCa::from_pem(cert, key).map_err(|error| unsigned(&error))?;
-    let identity = Identity { node: node.id, role, cluster: cluster.id };
-    let life = cluster.spec.ca.node_cert_expiry;
-    let chain = root.issue(csr, &identity, life, signing_time(node));
-    let chain = chain.map_err(|error| unsigned(&error))?;
+    let chain = issue(&root).map_err(|error| unsigned(&error))?;
     // The last certificate is for nodes that missed the end of the previous rotation.
     Ok(chain + cross_signed + &authority.cross_signed)
 }

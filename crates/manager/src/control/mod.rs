@@ -27,6 +27,7 @@ mod still_needed;
 mod task;
 pub(crate) mod task_counts;
 mod token;
+mod user;
 mod versions;
 mod volume;
 mod volume_operation;

@@ -1,7 +1,7 @@
 //! The calls of the control API, with their access checks and audit log.
 
 use swarm_proto::v1;
-use swarm_types::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId};
+use swarm_types::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, UserId, VolumeId};
 use tonic::{Request, Response};
 
 use super::{Answer, Control, created, object_id, request_id, token, watch};
@@ -96,6 +96,53 @@ impl v1::control_server::Control for Control {
             request,
             |it| (request_id(&it.request_id), Ok(it.stack.clone())),
             |id, stack, _| self.forget(id, stack),
+        )
+        .await
+    }
+
+    async fn create_user(
+        &self,
+        request: Request<v1::CreateUserRequest>,
+    ) -> Answer<v1::UserResponse> {
+        self.audited(
+            "CreateUser",
+            request,
+            |it| created::<UserId>(&it.request_id),
+            |id, user, request| self.create_user(id, user, request),
+        )
+        .await
+    }
+
+    async fn list_users(
+        &self,
+        request: Request<v1::ListUsersRequest>,
+    ) -> Answer<v1::ListUsersResponse> {
+        self.caller(&request)?;
+        self.users(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn update_user(
+        &self,
+        request: Request<v1::UpdateUserRequest>,
+    ) -> Answer<v1::UserResponse> {
+        self.audited(
+            "UpdateUser",
+            request,
+            |it| (request_id(&it.request_id), object_id::<UserId>(&it.id)),
+            |id, user, request| self.update_user(id, user, request),
+        )
+        .await
+    }
+
+    async fn remove_user(
+        &self,
+        request: Request<v1::RemoveUserRequest>,
+    ) -> Answer<v1::RemoveUserResponse> {
+        self.audited(
+            "RemoveUser",
+            request,
+            |it| (request_id(&it.request_id), object_id::<UserId>(&it.id)),
+            |id, user, _| self.remove_user(id, user),
         )
         .await
     }

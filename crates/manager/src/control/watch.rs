@@ -216,6 +216,7 @@ fn identity(object: &Object) -> Option<(v1::ObjectKind, Vec<u8>, String)> {
         Object::Secret(it) => {
             (Kind::Secret, field::put_id(it.id), it.spec.annotations.name.clone())
         }
+        Object::User(it) => (Kind::User, field::put_id(it.id), it.name().to_owned()),
         Object::Config(it) => {
             (Kind::Config, field::put_id(it.id), it.spec.annotations.name.clone())
         }

@@ -17,7 +17,11 @@ pub(super) enum For {
 
 /// Each service with its allowed callers and its methods.
 pub(super) const CALLS: &[(&str, For, &[&str])] = &[
-    ("Ca", For::Anybody, &["IssueNodeCertificate", "Challenge", "RenewExpired"]),
+    (
+        "Ca",
+        For::Anybody,
+        &["IssueNodeCertificate", "Challenge", "RenewExpired", "IssueUserCertificate"],
+    ),
     ("Ca", For::Nodes, &["RenewNodeCertificate"]),
     (
         "Dispatcher",
@@ -95,6 +99,10 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "UpdateVolumeLabels",
             "StartVolumeOperation",
             "CancelVolumeOperation",
+            "CreateUser",
+            "ListUsers",
+            "UpdateUser",
+            "RemoveUser",
             "RemoveVolume",
         ],
     ),

@@ -114,7 +114,14 @@ impl Many {
     fn seat(&mut self, node: NodeId, raft: Raft, credentials: Credentials, listener: TcpListener) {
         let (of, with) = (raft.clone(), credentials.clone());
         let (peers, _) = tokio::sync::mpsc::channel(1);
-        let options = crate::Options { node, raft: of, credentials: with, listener, peers };
+        let options = crate::Options {
+            node,
+            raft: of,
+            credentials: with,
+            listener,
+            peers,
+            users: tokio::sync::mpsc::channel(1).0,
+        };
         let manager = Manager::start(options).unwrap();
         self.seats.push(Seat { node, raft, manager, credentials });
     }

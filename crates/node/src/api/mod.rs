@@ -8,6 +8,7 @@ pub(crate) mod mounted;
 mod networks;
 mod node_service;
 pub(crate) mod socket;
+pub(crate) mod users;
 
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ pub(crate) async fn serve(
     lifecycle: &Handle,
     containers: &LocalNode,
     docker_port: Option<TcpPort>,
+    users: tokio::sync::mpsc::Receiver<swarm_manager::UserConnection>,
 ) -> Result<(), NodeError> {
     let client = Client::unix(&socket::path(&daemon.options));
     let ui = Ui::new(client, daemon.tracker.clone(), daemon.stopping.clone());
@@ -51,6 +53,7 @@ pub(crate) async fn serve(
     docker::open(daemon).await?;
     socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
     let docker = docker::start(&api, docker_port);
+    users::serve(users, &api);
     mounted::serve(api, docker);
     Ok(())
 }

@@ -88,6 +88,7 @@ impl ManagerParts {
             credentials: identity.manager.clone(),
             listener,
             peers,
+            users: daemon.users.clone(),
         });
         let server = match server {
             Ok(server) => server,

@@ -85,6 +85,8 @@ changes! {
         CreateConfig "create_config",
         CreateVolume "create_volume",
         CreateDeployment "create_deployment",
+        CreateUser "create_user",
+        SetUser "set_user",
         Origin "origin",
     }
     ids {
@@ -96,6 +98,7 @@ changes! {
         ResetVolume "reset_volume",
         RemoveVolume "remove_volume",
         RemoveDeployment "remove_deployment",
+        RemoveUser "remove_user",
     }
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }

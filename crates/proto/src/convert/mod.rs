@@ -19,5 +19,6 @@ mod secret;
 mod service;
 pub(crate) mod task;
 mod task_spec;
+mod user;
 mod volume;
 mod volume_operation;

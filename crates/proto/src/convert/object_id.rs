@@ -19,6 +19,7 @@ impl From<&ObjectId> for v1::ObjectId {
             ObjectId::Config(it) => Object::Config(id::enc(it)),
             ObjectId::Volume(it) => Object::Volume(id::enc(it)),
             ObjectId::Deployment(it) => Object::Deployment(id::enc(it)),
+            ObjectId::User(it) => Object::User(id::enc(it)),
         };
         Self { object: Some(object) }
     }
@@ -37,6 +38,7 @@ impl TryFrom<v1::ObjectId> for ObjectId {
             Object::Config(it) => Self::Config(id::dec(it, "config")?),
             Object::Volume(it) => Self::Volume(id::dec(it, "volume")?),
             Object::Deployment(it) => Self::Deployment(id::dec(it, "deployment")?),
+            Object::User(it) => Self::User(id::dec(it, "user")?),
         })
     }
 }

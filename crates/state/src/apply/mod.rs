@@ -15,6 +15,7 @@ mod service;
 mod session;
 mod slot;
 mod task;
+mod user;
 mod volume;
 mod volume_operation;
 
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{
     Change, Cluster, Config, Deployment, Expect, Expected, Group, Meta, Network, Node, ObjectId,
-    Refusal, Secret, Service, Task, Timestamp, Volume,
+    Refusal, Secret, Service, Task, Timestamp, User, Volume,
 };
 
 use crate::event::Event;
@@ -113,6 +114,7 @@ fn meta<'a>(tables: &'a Tables, object: &ObjectId) -> Option<&'a Meta> {
         ObjectId::Config(id) => Config::find(tables, *id).map(|it| &it.meta),
         ObjectId::Volume(id) => Volume::find(tables, *id).map(|it| &it.meta),
         ObjectId::Deployment(id) => Deployment::find(tables, *id).map(|it| &it.meta),
+        ObjectId::User(id) => User::find(tables, *id).map(|it| &it.meta),
     }
 }
 
@@ -329,6 +331,9 @@ impl Txn {
             Change::CreateDeployment(deployment) => self.create_deployment(deployment),
             Change::SetDeploymentStatus(id, status) => self.set_deployment_status(*id, status),
             Change::RemoveDeployment(id) => self.remove_deployment(*id),
+            Change::CreateUser(user) => self.create(User::clone(user)),
+            Change::SetUser(user) => self.set_user(user),
+            Change::RemoveUser(id) => self.remove_user(*id),
             Change::ReportVolumeProgress(id, operation, progress) => {
                 self.report_volume_progress(*id, *operation, *progress)
             }

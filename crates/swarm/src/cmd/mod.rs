@@ -4,6 +4,7 @@ mod backup;
 mod backup_key;
 mod ca;
 mod completion;
+mod context;
 mod daemon;
 mod dev;
 mod doctor;
@@ -27,6 +28,7 @@ mod man;
 mod network;
 mod node;
 mod payload;
+mod port_forward;
 mod prune;
 mod ps;
 mod rebalance;
@@ -41,6 +43,7 @@ mod unlock;
 mod unlock_key;
 mod up;
 mod update;
+mod user;
 mod version;
 mod volume;
 mod waiting;
@@ -48,8 +51,9 @@ mod waiting;
 use clap::Subcommand;
 use swarm_client::Client;
 
-use crate::options::Cli;
+use crate::options::{Cli, calls_daemon};
 use crate::output::Printer;
+use crate::remote::Target;
 
 /// A command.
 #[derive(Subcommand, Debug)]
@@ -83,6 +87,12 @@ pub(crate) enum Command {
     /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
+    /// Manage users, who call the swarm from other machines
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manage this machine's connections to swarms
+    #[command(subcommand)]
+    Context(context::Command),
     /// Manage images of this node
     #[command(subcommand)]
     Image(image::Command),
@@ -125,6 +135,8 @@ pub(crate) enum Command {
     Logs(logs::Logs),
     /// Run a command in a running task
     Exec(exec::Exec),
+    /// Forward a local port to a port of a task
+    PortForward(port_forward::PortForward),
     /// Show the CPU, memory and network usage of tasks
     Stats(stats::Stats),
     /// Show events of the swarm as they happen, and past ones
@@ -153,51 +165,57 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
-    let client = || Client::unix(&cli.global.socket()).for_command(&cli.path);
+    let client = match calls_daemon(&cli.path) {
+        true => Target::of(&cli.global)?.connect(&cli.path).await?,
+        false => Client::unix(&cli.global.socket()),
+    };
     match cli.command {
+        Command::User(command) => user::run(command, &client, out).await,
+        Command::Context(command) => context::run(command, &cli.global, out).await,
+        Command::PortForward(command) => port_forward::run(command, &client, out).await,
         Command::Daemon(command) => daemon::run(command, &cli.global, out).await,
         Command::Completion(command) => completion::run(&command, out),
         Command::Man(command) => man::run(&command),
         Command::Help(command) => help::run(&command, out),
-        Command::Version(command) => version::run(command, &client(), out).await,
+        Command::Version(command) => version::run(command, &client, out).await,
         Command::Dev(command) => dev::run(command, out).await,
-        Command::Init(command) => init::run(command, &client(), out).await,
-        Command::Join(command) => join::run(command, &client(), out).await,
-        Command::JoinToken(command) => join_token::run(command, &client(), out).await,
-        Command::Leave(command) => leave::run(command, &client(), out).await,
-        Command::Update(command) => update::run(command, &client(), out).await,
-        Command::Unlock(command) => unlock::run(command, &client(), out).await,
-        Command::UnlockKey(command) => unlock_key::run(command, &client(), out).await,
-        Command::Ca(command) => ca::run(command, &client(), out).await,
-        Command::Backup(command) => backup::run(command, &client(), out).await,
-        Command::BackupKey(command) => backup_key::run(command, &client(), out).await,
-        Command::Restore(command) => restore::run(command, &client(), out).await,
-        Command::Info(command) => info::run(command, &client(), out).await,
-        Command::Node(command) => node::run(command, &client(), out).await,
-        Command::Image(command) => image::run(command, &client(), out).await,
-        Command::Login(command) => login::run(command, &client(), out).await,
+        Command::Init(command) => init::run(command, &client, out).await,
+        Command::Join(command) => join::run(command, &client, out).await,
+        Command::JoinToken(command) => join_token::run(command, &client, out).await,
+        Command::Leave(command) => leave::run(command, &client, out).await,
+        Command::Update(command) => update::run(command, &client, out).await,
+        Command::Unlock(command) => unlock::run(command, &client, out).await,
+        Command::UnlockKey(command) => unlock_key::run(command, &client, out).await,
+        Command::Ca(command) => ca::run(command, &client, out).await,
+        Command::Backup(command) => backup::run(command, &client, out).await,
+        Command::BackupKey(command) => backup_key::run(command, &client, out).await,
+        Command::Restore(command) => restore::run(command, &client, out).await,
+        Command::Info(command) => info::run(command, &client, out).await,
+        Command::Node(command) => node::run(command, &client, out).await,
+        Command::Image(command) => image::run(command, &client, out).await,
+        Command::Login(command) => login::run(command, &client, out).await,
         Command::Logout(command) => login::forget(command, out).await,
-        Command::Run(command) => run::run(*command, &client(), out).await,
-        Command::Service(command) => service::run(command, &client(), out).await,
-        Command::Network(command) => network::run(command, &client(), out).await,
-        Command::Config(command) => payload::run_config(command, &client(), out).await,
-        Command::Secret(command) => payload::run_secret(command, &client(), out).await,
-        Command::Volume(command) => volume::run(command, &client(), out).await,
-        Command::Up(command) => up::run(command, &client(), out).await,
-        Command::Down(command) => down::run(command, &client(), out).await,
-        Command::Stack(command) => stack::run(command, &client(), out).await,
-        Command::Import(command) => import::run(command, &cli.global, &client(), out).await,
-        Command::Task(command) => task::run(command, &client(), out).await,
-        Command::Ps(command) => ps::run(command, &client(), out).await,
-        Command::Logs(command) => logs::run(command, &client(), out).await,
-        Command::Exec(command) => exec::run(command, &client(), out).await,
-        Command::Stats(command) => stats::run(command, &client(), out).await,
-        Command::Events(command) => events::run(command, &client(), out).await,
-        Command::History(command) => history::run(command, &client(), out).await,
-        Command::Explain(command) => explain::run(command, &client(), out).await,
-        Command::Ui(command) => ui::run(command, &client(), out).await,
-        Command::Doctor(doctor::Doctor {}) => doctor::run(&client(), out).await,
-        Command::Rebalance(command) => rebalance::run(command, &client(), out).await,
+        Command::Run(command) => run::run(*command, &client, out).await,
+        Command::Service(command) => service::run(command, &client, out).await,
+        Command::Network(command) => network::run(command, &client, out).await,
+        Command::Config(command) => payload::run_config(command, &client, out).await,
+        Command::Secret(command) => payload::run_secret(command, &client, out).await,
+        Command::Volume(command) => volume::run(command, &client, out).await,
+        Command::Up(command) => up::run(command, &client, out).await,
+        Command::Down(command) => down::run(command, &client, out).await,
+        Command::Stack(command) => stack::run(command, &client, out).await,
+        Command::Import(command) => import::run(command, &cli.global, &client, out).await,
+        Command::Task(command) => task::run(command, &client, out).await,
+        Command::Ps(command) => ps::run(command, &client, out).await,
+        Command::Logs(command) => logs::run(command, &client, out).await,
+        Command::Exec(command) => exec::run(command, &client, out).await,
+        Command::Stats(command) => stats::run(command, &client, out).await,
+        Command::Events(command) => events::run(command, &client, out).await,
+        Command::History(command) => history::run(command, &client, out).await,
+        Command::Explain(command) => explain::run(command, &client, out).await,
+        Command::Ui(command) => ui::run(command, &client, out).await,
+        Command::Doctor(doctor::Doctor {}) => doctor::run(&client, out).await,
+        Command::Rebalance(command) => rebalance::run(command, &client, out).await,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Prints an address of the manager's web page, which works once, and opens it in the browser of a
 //! desktop. Over SSH, it prints the command that makes the page reachable from the user's machine.
+//! With a remote node, this process serves the page, with the rights of its user.
 
 use std::env;
 use std::io::IsTerminal;
@@ -9,9 +10,11 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use swarm_client::Client;
+use swarm_client::{Client, OpenPage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::output::Printer;
 
@@ -21,8 +24,8 @@ const CONNECT: Duration = Duration::from_secs(2);
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  swarm ui\n  swarm ui --listen 10.0.0.1:2378")]
 pub(crate) struct Ui {
-    /// Address of the manager that serves the page, without encryption [default: 127.0.0.1:2378,
-    /// which only users of that host reach]
+    /// Address of this host that serves the page, without encryption [default: 127.0.0.1:2378,
+    /// which only users of this host reach]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
     /// Print the address only
@@ -31,7 +34,23 @@ pub(crate) struct Ui {
 }
 
 pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let page = client.open_page(args.listen).await?;
+    if !client.is_remote() {
+        let page = client.open_page(args.listen).await?;
+        return announce(&args, &page, client, out).await;
+    }
+    let ui = swarm_ui::Ui::new(client.clone(), TaskTracker::new(), CancellationToken::new());
+    let (listen, url) = ui.open(args.listen).await?;
+    announce(&args, &OpenPage { listen: listen.to_string(), url }, client, out).await?;
+    out.note("This command serves the page: end it with Ctrl-C.");
+    Ok(tokio::signal::ctrl_c().await?)
+}
+
+async fn announce(
+    args: &Ui,
+    page: &OpenPage,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let url = String::from_utf8_lossy(page.url.expose()).into_owned();
     out.line(&url)?;
     let listen: SocketAddr = page.listen.parse()?;

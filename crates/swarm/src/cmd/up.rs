@@ -21,6 +21,7 @@ use super::stack::files::{self, ProjectArgs};
 use super::stack::{self, Images, OnFailure};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
+use crate::remote::binds;
 
 /// Ports on which containers usually serve web pages.
 const HTTP: [u16; 9] = [80, 3000, 4200, 5000, 8000, 8080, 8081, 8888, 9090];
@@ -66,13 +67,16 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     for service in &mut stack.services {
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
     }
+    binds::check_stack(client, &stack, &args.project.files()?)?;
     if client.info().await?.state == LocalState::Inactive {
         let created = client.init("").await.context("cannot create the swarm")?;
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
     }
-    let here = client.info().await?.node;
+    let here = client.info().await?.node.filter(|_| !client.is_remote());
     keep_at_devices(&mut stack, here)?;
-    if let Some(here) = here {
+    if client.is_remote() {
+        require_constraints(&stack)?;
+    } else if let Some(here) = here {
         keep_at_files(&mut stack, here);
     }
     if args.build && !builds.is_empty() {
@@ -91,6 +95,16 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         out.line(line)?;
     }
     Ok(())
+}
+
+/// Refuses services that mount files of a node, and do not say of which one.
+fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
+    let Some(service) = stack.services.iter().find(|it| it.uses_local_files) else { return Ok(()) };
+    anyhow::bail!(
+        "service {} has no node: it needs paths of a host, and this machine is not a node; add \
+         `node.hostname==NODE` to its deploy.placement.constraints",
+        service.spec.annotations.name
+    )
 }
 
 /// Places services that mount files of this host on this node.

@@ -43,7 +43,7 @@ pub(crate) struct Edits {
     group_rm: Vec<String>,
     /// Add or change a mount: type=volume|bind|tmpfs,source=...,target=...
     #[arg(long, value_name = "MOUNT", value_parser = grammar::mount)]
-    mount_add: Vec<Mount>,
+    pub(crate) mount_add: Vec<Mount>,
     /// Remove a mount
     #[arg(long, value_name = "TARGET")]
     mount_rm: Vec<String>,

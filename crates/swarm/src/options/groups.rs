@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 /// Commands with more than ten options, and the examples at the end of their help.
-const MANY: [(&str, &str); 9] = [
+const MANY: [(&str, &str); 10] = [
     (
         "daemon",
         "Examples:
@@ -72,6 +72,12 @@ node.labels.disk==ssd postgres
   swarm update --rebalance 1
   swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env",
     ),
+    (
+        "user update",
+        "Examples:
+  swarm user update ann --stack-add blog --port-add 8080
+  swarm user update ann --new-token",
+    ),
 ];
 
 /// Groups the options of these commands, and adds their examples.
@@ -124,6 +130,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "dns_search"
         | "add_host"
         | "network_alias"
+        | "port"
         | "allow_port_conflict" => "Network",
         "memory" | "memory_swap" | "memory_swappiness" | "oom_score_adj" | "ulimit" | "cpus"
         | "pids_limit" | "shm_size" | "generic_resource" => "Resources",

@@ -25,6 +25,7 @@ pub(crate) fn spec(object: &Object) -> Value {
         Object::Node(it) => json::node(it, &Managers::default()),
         Object::Network(it) => Value::from_iter([("Spec", json::network(it))]),
         Object::Cluster(it) => Value::from_iter([("Spec", json::cluster_spec(&it.spec))]),
+        Object::User(it) => return super::user::settings(it),
         Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return Value::Null,
     };
     // Only templates need the fields that `inspect` does not show.

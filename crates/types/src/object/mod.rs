@@ -10,6 +10,7 @@ pub mod node;
 pub mod secret;
 pub mod service;
 pub mod task;
+pub mod user;
 pub mod volume;
 pub mod volume_operation;
 

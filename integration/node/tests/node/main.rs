@@ -36,6 +36,7 @@ mod services;
 mod storms;
 mod story;
 mod tasks;
+mod users;
 mod versions;
 mod volumes;
 mod workers;

@@ -36,7 +36,14 @@ impl Port {
         };
         let raft = world.core.raft.clone();
         let (peers, _) = tokio::sync::mpsc::channel(1);
-        let options = Options { node: world.node, raft, credentials, listener, peers };
+        let options = Options {
+            node: world.node,
+            raft,
+            credentials,
+            listener,
+            peers,
+            users: tokio::sync::mpsc::channel(1).0,
+        };
         Self { manager: Manager::start(options).unwrap(), world, root }
     }
 

@@ -62,6 +62,7 @@ fn content_hash(state: &Snapshot) -> u64 {
     state.networks().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.secrets().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.configs().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    state.users().for_each(|it| (it.id, it.meta.spec_version, it.token.is_some()).hash(hasher));
     for it in state.volumes() {
         (it.id, it.node, it.generation, it.copy.has_data()).hash(hasher);
         (it.scope.as_str(), &it.annotations.labels, it.activity.last_backup.is_some()).hash(hasher);

@@ -57,6 +57,7 @@ cases! {
         |from| ObjectId::Config(from.draw()),
         |from| ObjectId::Volume(from.draw()),
         |from| ObjectId::Deployment(from.draw()),
+        |from| ObjectId::User(from.draw()),
     ]
     NewTemplate [
         |from| NewTemplate::Service { service: from.draw(), spec_version: from.draw() },
@@ -139,6 +140,9 @@ cases! {
         |from| Change::CreateDeployment(from.draw()),
         |from| Change::SetDeploymentStatus(from.draw(), from.draw()),
         |from| Change::RemoveDeployment(from.draw()),
+        |from| Change::CreateUser(from.draw()),
+        |from| Change::SetUser(from.draw()),
+        |from| Change::RemoveUser(from.draw()),
         |from| Change::ReportVolumeProgress(from.draw(), from.draw(), from.draw()),
     ]
     Record [

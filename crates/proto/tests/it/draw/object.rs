@@ -7,6 +7,7 @@ use swarm_types::object::job::*;
 use swarm_types::object::node::*;
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
+use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
 use swarm_types::object::volume_operation::*;
 use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
@@ -32,6 +33,10 @@ fields! {
     ContainerPrincipal { name, rights }
     Rights { role, stacks, networks, ports }
     RemovedNode { node, until }
+    User { id, meta, annotations, rights, expires_at, oidc, token, keys }
+    OidcIdentity { issuer, subject }
+    UserToken { hash, expires_at }
+    UserKey { fingerprint, token, expires_at }
     Node {
         id, meta, spec, description, status, role, key_fingerprint, manager_key, revoked_at,
         session, attachments, volumes, unreported_since
@@ -144,6 +149,7 @@ cases! {
         |from| Object::Config(from.draw()),
         |from| Object::Volume(from.draw()),
         |from| Object::Deployment(from.draw()),
+        |from| Object::User(from.draw()),
     ]
     Workload [|_| Workload::Unknown, |_| Workload::Server, |_| Workload::OneShot]
     Principal [

@@ -18,6 +18,7 @@ use swarm_types::{StartFailure, TaskId};
 use crate::attached::{self, Keys, Output, Process, Sender, Session, Signals, Streams};
 use crate::cmd::image::pull::pull;
 use crate::output::{Exit, Printer};
+use crate::remote::binds;
 use crate::terminal;
 use options::{Attach, ContainerOptions, ProcessOptions, body, of_container};
 
@@ -67,6 +68,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
         let streams = Streams { interactive, tty, detach_keys: Keys::default() };
         return like::run(&service, command, &process, &streams, (client, out)).await;
     }
+    binds::check(client, container.bind_sources(), &[])?;
     let image = args.image.unwrap_or_default();
     let body = body(&process, &container, attach, (&image, &args.command))?;
     let id = create(client, body, &container.name, out).await;

@@ -278,6 +278,14 @@ fn restart(text: &str) -> Result<Restart, String> {
     }
 }
 
+impl ContainerOptions {
+    /// The sources of all mounts that may be paths of the host.
+    pub(super) fn bind_sources(&self) -> impl Iterator<Item = &str> {
+        let short = self.volume.iter().filter_map(|it| Some(it.split_once(':')?.0));
+        short.chain(crate::remote::binds::sources(&self.mount))
+    }
+}
+
 /// `SOURCE:TARGET[:OPTIONS]` with an absolute source if it is a relative path.
 fn bound(bind: &str) -> Result<String, grammar::InvalidValue> {
     let Some((source, rest)) = bind.split_once(':').filter(|(source, _)| source.starts_with('.'))

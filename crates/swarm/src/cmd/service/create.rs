@@ -17,6 +17,7 @@ use crate::flags::schedule::ScheduleFlags;
 use crate::flags::settings::Settings;
 use crate::flags::{container, look_up_networks};
 use crate::output::Printer;
+use crate::remote::binds;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Create {
@@ -76,6 +77,11 @@ pub(crate) async fn run(
     let client = &args.port_conflict.apply(client);
     look_up_networks("--network", &mut args.lists.network, client).await?;
     let mut spec = spec(args)?;
+    binds::check(
+        client,
+        spec.task.container().into_iter().flat_map(|it| binds::sources(&it.mounts)),
+        &[],
+    )?;
     look_up(&mut spec, client).await?;
     resolve.login(&mut spec).await?;
     let warnings = resolve.pin(&mut spec, client).await?;

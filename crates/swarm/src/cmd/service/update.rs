@@ -20,6 +20,7 @@ use crate::flags::schedule::ScheduleFlags;
 use crate::flags::settings::Settings;
 use crate::flags::{container, look_up_networks};
 use crate::output::Printer;
+use crate::remote::binds;
 
 #[derive(clap::Args, Clone, PartialEq, Debug)]
 pub(crate) struct Update {
@@ -72,6 +73,7 @@ pub(crate) async fn run(
     }
     let (name, wait, resolve) = (args.service.clone(), args.wait, args.resolve);
     wait.check()?;
+    binds::check(client, binds::sources(&args.edits.mount_add), &[])?;
     let (is_new_image, is_forced) = (args.image.is_some(), args.force);
     let client = &args.port_conflict.apply(client);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;

@@ -20,6 +20,7 @@ use crate::cmd::waiting::Timeout;
 use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Exit, Printer};
+use crate::remote::binds;
 
 /// Exit code of a dry run that found changes.
 const CHANGES: u8 = 2;
@@ -78,7 +79,9 @@ fn failure_action(text: &str) -> Result<FailureAction, grammar::InvalidValue> {
 pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let client = &args.port_conflict.apply(client);
-    let stack = prepare(args.files.load(out)?, &args.images, client, out).await?;
+    let stack = args.files.load(out)?;
+    binds::check_stack(client, &stack, &args.files.files)?;
+    let stack = prepare(stack, &args.images, client, out).await?;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     if args.dry_run {
         let is_change = preview(&stack, &options, client, out).await?;

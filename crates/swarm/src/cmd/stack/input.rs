@@ -25,7 +25,7 @@ pub(super) struct Files {
         value_delimiter = ',',
         required = true
     )]
-    files: Vec<String>,
+    pub(super) files: Vec<String>,
     /// Remove services that are no longer in the files
     #[arg(long)]
     pub(super) prune: bool,

@@ -1,0 +1,85 @@
+//! Connections from another host: by the system's `ssh`, or with the certificate of a user.
+//!
+//! Both carry the services of a node's own socket, so all calls of [`Client`] work on them.
+
+mod context;
+mod failover;
+mod ssh;
+
+use std::io;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
+use tonic::transport::Endpoint;
+
+use crate::Client;
+pub use context::{UserContext, UserProof};
+pub use ssh::{InvalidSshHost, SshHost};
+
+/// Interval of pings, and the time for their answers. They end a stream whose server has lost power.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// Position and value of the type in the first frame of an HTTP/2 server, which is SETTINGS.
+const FIRST_FRAME: (usize, u8) = (3, 4);
+
+/// Why there is no connection to another host.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// No manager answers. The text has each address with its error.
+    #[error("cannot reach a manager: {0}")]
+    Unreachable(String),
+    /// A manager refuses the user. The text says what to do.
+    #[error("{0}")]
+    Refused(String),
+    /// The key or the certificate cannot be used.
+    #[error("the context is damaged: {0}; remove it, and create it with a new token")]
+    Damaged(String),
+    /// The certificate of a CI job has expired.
+    #[error("the certificate has expired: an OIDC login lasts 15 minutes; log in again")]
+    Expired,
+    /// `ssh` or the remote command failed.
+    #[error(
+        "cannot reach {host} by ssh: {why}; check that `ssh` logs in there, and that this login can \
+         run `swarm info`"
+    )]
+    Ssh {
+        /// The host.
+        host: String,
+        /// The failure.
+        why: String,
+    },
+}
+
+impl Client {
+    /// A client that gets its connections to another host from `connect`.
+    fn far<F, S>(connect: impl Fn() -> F + Send + 'static, target: String) -> Self
+    where
+        F: Future<Output = Result<S, RemoteError>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let connector = tower::service_fn(move |_| {
+            let connected = connect();
+            // This kind tells the retries that no request was sent.
+            let refused = |error| io::Error::new(io::ErrorKind::ConnectionRefused, error);
+            async move { connected.await.map(TokioIo::new).map_err(refused) }
+        });
+        let channel = Endpoint::from_static("http://swarm.sock")
+            .http2_keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE)
+            .connect_with_connector_lazy(connector);
+        Self { target, ..Self::remote(channel, "") }
+    }
+}
+
+/// Waits until the server begins to speak HTTP/2, and so has accepted the connection.
+async fn greeted<S: AsyncRead + Unpin>(stream: S) -> io::Result<BufReader<S>> {
+    let mut stream = BufReader::new(stream);
+    let first = stream.fill_buf().await?;
+    if first.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed"));
+    }
+    if first.get(FIRST_FRAME.0).is_some_and(|kind| *kind != FIRST_FRAME.1) {
+        return Err(io::Error::other("another program writes to the connection"));
+    }
+    Ok(stream)
+}

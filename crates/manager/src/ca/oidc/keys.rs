@@ -1,0 +1,139 @@
+//! Fetches the public keys of issuers by OpenID Connect Discovery.
+//!
+//! Callers without a certificate trigger these requests, so results and failures are both cached.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use reqwest::Url;
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::Value;
+use swarm_types::text::with_causes;
+use tonic::Status;
+
+/// How long keys are used. A key that the issuer has withdrawn works at most this long.
+const MAX_AGE: Duration = Duration::from_secs(300);
+/// Minimum time between two fetches, after a failure or for an unknown key.
+const MIN_AGE: Duration = Duration::from_secs(5);
+/// How long one request may take.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Largest accepted document in bytes.
+const MAX_DOCUMENT: usize = 1 << 20;
+
+/// The keys of the issuers that users have. Only admins add issuers.
+#[derive(Debug, Default)]
+pub(crate) struct Issuers(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Fetched>>>>>);
+
+#[derive(Debug)]
+struct Fetched {
+    at: Instant,
+    keys: Result<Vec<Jwk>, String>,
+}
+
+impl Fetched {
+    /// The key with that id. A token may omit the id if the issuer has one key.
+    fn find(&self, id: Option<&str>) -> Option<&Jwk> {
+        match (self.keys.as_deref().ok()?, id) {
+            ([only], None) => Some(only),
+            (keys, id) => {
+                keys.iter().find(|key| id.is_some() && key.common.key_id.as_deref() == id)
+            }
+        }
+    }
+}
+
+impl Issuers {
+    /// The issuer's key with that id; `None` if the issuer has none.
+    pub(super) async fn key(&self, issuer: &str, id: Option<&str>) -> Result<Option<Jwk>, Status> {
+        let cache = {
+            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            all.entry(issuer.to_owned()).or_default().clone()
+        };
+        let mut cache = cache.lock().await;
+        let is_fresh =
+            |it: &Fetched| it.at.elapsed() < if it.find(id).is_some() { MAX_AGE } else { MIN_AGE };
+        let fetched = match cache.take().filter(is_fresh) {
+            Some(fetched) => fetched,
+            None => Fetched { keys: fetch(issuer).await, at: Instant::now() },
+        };
+        let fetched = cache.insert(fetched);
+        match &fetched.keys {
+            Ok(_) => Ok(fetched.find(id).cloned()),
+            Err(why) => Err(Status::unavailable(format!(
+                "cannot fetch the keys of the OIDC issuer: {why}; managers must reach {issuer}"
+            ))),
+        }
+    }
+}
+
+/// Parses a URL with `https`, or with `http` on a loopback address.
+pub(super) fn secure_url(text: &str) -> Result<Url, String> {
+    let url = Url::parse(text).map_err(|error| error.to_string())?;
+    match url.scheme() {
+        "https" => Ok(url),
+        "http" if is_loopback(&url) => Ok(url),
+        _ => Err("the URL must begin with https://".to_owned()),
+    }
+}
+
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+async fn fetch(issuer: &str) -> Result<Vec<Jwk>, String> {
+    let discovery = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+    let discovery = secure_url(&discovery)?;
+    let client = client(&discovery).await?;
+    let settings = document(&client, discovery.clone()).await?;
+    if settings["issuer"] != issuer {
+        return Err("its discovery document names another issuer".to_owned());
+    }
+    let url = secure_url(settings["jwks_uri"].as_str().unwrap_or_default())?;
+    if url.scheme() != "https" && !is_loopback(&discovery) {
+        return Err("its jwks_uri does not begin with https://".to_owned());
+    }
+    let set = document(&client, url).await?;
+    // Keys of unknown types must not hide the others.
+    let keys = set["keys"].as_array().into_iter().flatten();
+    let keys = keys.filter_map(|key| serde_json::from_value::<Jwk>(key.clone()).ok());
+    Ok(keys.filter(|key| key.common.public_key_use != Some(PublicKeyUse::Encryption)).collect())
+}
+
+/// A client that trusts the host's authorities and follows no redirect.
+async fn client(url: &Url) -> Result<reqwest::Client, String> {
+    let native = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(native.map_err(|error| error.to_string())?.certs);
+    let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let client = reqwest::Client::builder()
+        .user_agent(concat!("swarm/", env!("CARGO_PKG_VERSION")))
+        .timeout(DEADLINE)
+        .redirect(reqwest::redirect::Policy::none())
+        .tls_backend_preconfigured(tls);
+    let client = if is_loopback(url) { client.no_proxy() } else { client };
+    client.build().map_err(|error| with_causes(&error))
+}
+
+async fn document(client: &reqwest::Client, url: Url) -> Result<Value, String> {
+    let failed = |error: reqwest::Error| with_causes(&error);
+    let mut response = client.get(url.clone()).send().await.map_err(failed)?;
+    if !response.status().is_success() {
+        return Err(format!("{url} answers {}", response.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        body.extend_from_slice(&chunk);
+        if body.len() > MAX_DOCUMENT {
+            return Err(format!("{url} sends more than 1 MiB"));
+        }
+    }
+    serde_json::from_slice(&body).map_err(|_| format!("{url} sends no JSON"))
+}

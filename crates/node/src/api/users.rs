@@ -1,0 +1,24 @@
+//! Serves the connections of users, which this node's manager has authenticated.
+
+use swarm_manager::UserConnection;
+use swarm_types::Principal;
+use tokio::sync::mpsc;
+
+use super::Api;
+
+/// Connections that the manager has accepted, and that the API has not taken yet.
+pub(crate) const BACKLOG: usize = 64;
+
+/// Serves each connection in a task of its own, until the daemon stops. The manager limits their number.
+pub(super) fn serve(mut connections: mpsc::Receiver<UserConnection>, api: &Api) {
+    let (api, daemon) = (api.clone(), api.daemon.clone());
+    let (tracker, stopping) = (daemon.tracker.clone(), daemon.stopping.clone());
+    daemon.tracker.spawn(async move {
+        while let Some(Some(accepted)) = stopping.run_until_cancelled(connections.recv()).await {
+            let (UserConnection { user, stream }, api) = (accepted, api.clone());
+            if !stream.is_docker() {
+                tracker.spawn(async move { api.serve(stream, Principal::User(user)).await });
+            }
+        }
+    });
+}

@@ -1,0 +1,18 @@
+//! Users.
+
+use swarm_types::object::user::{OidcIdentity, User, UserKey, UserToken};
+
+use crate::codec::mirror;
+
+mirror!(User {
+    id: id,
+    meta: need,
+    annotations: need,
+    rights: need,
+    oidc: maybe,
+    token: maybe,
+    keys: list,
+} as { expires_at_ns = expires_at: maybe_time });
+mirror!(OidcIdentity { issuer: same, subject: same });
+mirror!(UserToken { hash: same } as { expires_at_ns = expires_at: time });
+mirror!(UserKey { fingerprint: same, token: need } as { expires_at_ns = expires_at: maybe_time });

@@ -1,0 +1,106 @@
+//! Chooses the node that a command calls: the socket of this host, a host by ssh, or a context.
+
+pub(crate) mod binds;
+pub(crate) mod dial_stdio;
+pub(crate) mod store;
+
+use std::path::PathBuf;
+
+use anyhow::bail;
+use swarm_client::{Client, SshHost, UserContext};
+
+use crate::options::{DEFAULT_SOCKET, Global};
+use store::{Context, DEFAULT, Store};
+
+/// Commands that use files or programs of the node's host.
+const ON_THE_HOST: [&str; 2] = ["import", "restore"];
+/// Commands that change one node's membership. A context may reach any manager.
+const ON_ONE_NODE: [&str; 4] = ["init", "join", "leave", "unlock"];
+
+/// The node that a command calls.
+#[derive(Debug)]
+pub(crate) enum Target {
+    Socket(PathBuf),
+    Ssh(SshHost),
+    /// A user's context. An exported one has no name, and is not saved after a renewal.
+    User(Option<String>, UserContext),
+}
+
+impl Target {
+    /// The target of the options, or else of `swarm context use`.
+    pub(crate) fn of(global: &Global) -> anyhow::Result<Self> {
+        Self::choose(global.socket.clone(), global.host.as_deref(), global.context.as_deref())
+    }
+
+    pub(crate) fn choose(
+        socket: Option<PathBuf>,
+        host: Option<&str>,
+        context: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        // A CI system passes a missing secret as an empty value. That must not choose another cluster.
+        match (socket, host, context) {
+            (Some(socket), None, None) => Ok(Self::Socket(socket)),
+            (None, Some(host), None) => Self::of_host(host),
+            (None, None, Some(context)) => Self::of_context(context),
+            (None, None, None) => {
+                Self::of_context(&Store::find().map_or(DEFAULT.to_owned(), |it| it.current()))
+            }
+            _ => bail!(
+                "the cluster is ambiguous: give only one of --socket, --host and --context, or set \
+                 only one of SWARM_SOCKET, SWARM_HOST and SWARM_CONTEXT"
+            ),
+        }
+    }
+
+    fn of_host(host: &str) -> anyhow::Result<Self> {
+        match host.split_once("://") {
+            Some(("unix", path)) => Ok(Self::Socket(path.into())),
+            Some(("ssh", _)) => match host.parse() {
+                Ok(host) => Ok(Self::Ssh(host)),
+                Err(why) => bail!("invalid --host: {why}"),
+            },
+            _ => bail!(
+                "invalid --host: expected ssh://USER@HOST or unix://PATH; for a manager's port, use \
+                 `swarm context create`"
+            ),
+        }
+    }
+
+    fn of_context(text: &str) -> anyhow::Result<Self> {
+        let (name, context) = match Context::import(text) {
+            Some(exported) => (None, exported?),
+            None if text == DEFAULT => return Ok(Self::Socket(DEFAULT_SOCKET.into())),
+            None => (Some(text.to_owned()), Store::open()?.load(text)?),
+        };
+        Ok(match context {
+            Context::Ssh(host) => Self::Ssh(host),
+            Context::User(context) => Self::User(name, context),
+        })
+    }
+
+    /// A client for `command`, such as `service ls`.
+    pub(crate) async fn connect(self, command: &str) -> anyhow::Result<Client> {
+        let is_local = matches!(self, Self::Socket(_));
+        if !is_local && ON_THE_HOST.contains(&command) {
+            bail!(
+                "`swarm {command}` works only on the node itself: log in there; for this host, use \
+                 `swarm --context default {command}`"
+            );
+        }
+        let client = match self {
+            Self::Socket(path) => Client::unix(&path),
+            Self::Ssh(host) => Client::ssh(host).await?,
+            Self::User(..) if ON_ONE_NODE.contains(&command) => bail!(
+                "`swarm {command}` concerns one node, but a context names a cluster: use `swarm -H \
+                 ssh://USER@HOST {command}`, or `swarm --context default {command}` for this host"
+            ),
+            Self::User(name, context) => Client::of_user(context, move |renewed| {
+                if let Some((store, name)) = Store::find().zip(name.as_deref()) {
+                    // A context that cannot be saved is renewed again by the next command.
+                    let _ = store.update(name, renewed);
+                }
+            }),
+        };
+        Ok(client.for_command(command))
+    }
+}
