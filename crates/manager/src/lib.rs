@@ -140,6 +140,15 @@ impl ManagerHandle {
         &self.core.raft
     }
 
+    /// The user as this replica has it.
+    ///
+    /// # Errors
+    ///
+    /// UNAUTHENTICATED if the user was removed or has expired.
+    pub fn active_user(&self, id: swarm_types::UserId) -> Result<swarm_types::User, Status> {
+        users::active(&self.core.raft.snapshot(), id, swarm_types::Timestamp::now()).cloned()
+    }
+
     /// The node of the present leader, if this manager knows it.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -6,6 +6,7 @@
 mod filtered;
 mod first_message;
 mod policy;
+mod user;
 
 use std::convert::Infallible;
 use std::io;
@@ -19,7 +20,7 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use swarm_access::{Action, Call, Caller, Denied, Filter, authorize};
 use swarm_client::Client;
-use swarm_manager::ManagerHandle;
+use swarm_manager::{Ending, ManagerHandle};
 use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -102,18 +103,33 @@ impl Gate {
         self.api.view.borrow().as_ref()?.manager().cloned()
     }
 
-    /// The principal with the rights that it has now.
-    fn caller(&self) -> Result<Caller, Status> {
-        let (name, rights) = match &self.principal {
-            Principal::LocalAdmin => return Ok(Caller::local_admin()),
-            Principal::Container(it) => (it.name.clone(), it.rights.clone()),
-            Principal::User(id) => return Err(Status::unauthenticated(format!("no user {id}"))),
+    async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let id = match &self.principal {
+            Principal::LocalAdmin => {
+                return self.pass_as(Caller::local_admin().into(), request).await;
+            }
+            Principal::Container(it) => {
+                let (name, rights) = (it.name.clone(), it.rights.clone());
+                let caller = Caller { principal: self.principal.clone(), name, rights };
+                return self.pass_as(caller.into(), request).await;
+            }
+            Principal::User(id) => *id,
         };
-        Ok(Caller { principal: self.principal.clone(), name, rights })
+        let gone = || Status::unavailable("this node is no manager any more: try another manager");
+        let manager = self.manager().ok_or_else(gone)?;
+        let caller = Arc::new(user::caller(&manager, id)?);
+        let until = || user::changed(manager.clone(), id, caller.clone());
+        let request = request.map(|body| Ending::request(body, until()));
+        let response = self.pass_as(caller.clone(), request).await?;
+        Ok(response.map(|body| Ending::response(body, until())))
     }
 
-    async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (caller, call) = (Arc::new(self.caller()?), swarm_access::call(request.uri().path()));
+    async fn pass_as(
+        self,
+        caller: Arc<Caller>,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let call = swarm_access::call(request.uri().path());
         let request = self.admit(&caller, call, request).await?;
         let mut request = self.api.daemon.options.containers.admit(request).await?;
         request.extensions_mut().insert(caller.clone());
