@@ -22,7 +22,7 @@ mod user;
 mod voucher;
 
 pub(crate) use certificate::MANAGER_NAME;
-pub use certificate::{Certificate, Identity, InvalidCertificate, common_name};
+pub use certificate::{Certificate, Identity, InvalidCertificate};
 pub use challenge::Challenges;
 pub use joining::{forget_joining_key, joining_key};
 pub use node_key::{Fingerprint, NodeKey};

@@ -30,7 +30,7 @@ pub use client::{
 };
 pub use credentials::{Credentials, CredentialsError, once_valid};
 pub use peer::{Connection, Peer, peer};
-pub use server::{DockerCertificate, handshakes, serve, serve_peers, serve_with_docker};
+pub use server::{DockerCertificate, serve, serve_peers, serve_with_docker};
 
 use std::time::Duration;
 

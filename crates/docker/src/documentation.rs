@@ -16,8 +16,7 @@ says how to run these.
 
 - The socket is `/run/swarm/docker.sock`, and also `/var/run/docker.sock` where no Docker Engine has it.
   `swarm daemon --docker-socket PATH|none` changes that.
-- `swarm daemon --docker-tcp IP:PORT` also serves it over TCP, to clients with a certificate:
-  see [security](../security.md#docker-api-over-tcp).
+- Managers also serve it on their port 2377, to [users](../guides/users.md#the-docker-command) with a certificate.
 - A container that mounts `/var/run/docker.sock` gets a socket of its own with the API of its node, also where a
   Docker Engine runs. The socket works again after a restart of the daemon; calls in between wait up to 30 s.
 - That socket has an admin's rights, unless the label `swarm.api` says `read` or `deploy`: see

@@ -16,11 +16,9 @@ mod read;
 mod routes;
 mod server;
 pub mod specs;
-mod tcp;
 pub mod view;
 
 pub use api::containers::create::container_request;
 pub use http::ApiError;
 pub use routes::{Endpoint, Support, endpoints};
 pub use server::{Node, Server};
-pub use tcp::{TcpError, TcpOptions, TcpPort};

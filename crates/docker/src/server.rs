@@ -12,7 +12,6 @@ use hyper::body::Incoming;
 use swarm_client::Client;
 use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
@@ -23,7 +22,6 @@ use crate::api::events::Events;
 use crate::http::connections;
 use crate::http::path::{self, NEWEST};
 use crate::routes;
-use crate::tcp::TcpPort;
 
 /// The node behind the API. It decides what each principal may do.
 pub trait Node: Debug + Send + Sync + 'static {
@@ -66,20 +64,6 @@ impl Server {
         let router = self.router(principal, closed.clone());
         let served = connections::connection(stream, move |it| answer(router.clone(), it));
         closed.run_until_cancelled(served).await;
-    }
-
-    /// Serves the clients of a port until the node stops. `principal` maps the name in a certificate.
-    pub async fn serve_port(
-        &self,
-        port: TcpPort,
-        principal: impl Fn(&str) -> Principal + Send + Sync,
-    ) {
-        let connections = port.connections(self.stopping.clone()).map(|it| {
-            let router = self.router(principal(&it.name), self.stopping.clone());
-            (it.stream, move |request| answer(router.clone(), request), ())
-        });
-        let served = connections::serve(connections, &self.running, &self.stopping);
-        self.stopping.run_until_cancelled(served).await;
     }
 
     /// Each connection gets a client of its own, because the node limits the calls of a client.

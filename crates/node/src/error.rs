@@ -24,9 +24,6 @@ pub enum NodeError {
         /// Why not.
         source: swarm_runtime::Error,
     },
-    /// The port of Docker's API cannot be served.
-    #[error(transparent)]
-    DockerTcp(#[from] swarm_docker::TcpError),
     /// A file or directory of the node cannot be used.
     #[error("{action} {}", path.display())]
     Io {

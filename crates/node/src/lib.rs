@@ -46,12 +46,11 @@ pub use crate::host::check::{Finding, check};
 pub use crate::host::purge::{Purge, purge};
 pub use crate::host::stop_tasks::{HOST_STOPS, stop_tasks};
 pub use crate::options::{DOCKER_SOCKET, Options};
-use api::{docker, socket};
+use api::socket;
 use command::Handle;
 use daemon::Daemon;
 use host::instance_lock::InstanceLock;
 use lifecycle::Lifecycle;
-pub use swarm_docker::TcpOptions as DockerTcp;
 pub use swarm_types::StopNotice;
 
 /// How long a change of the state, and then agent, manager and store, may take to stop. Each of them has
@@ -74,12 +73,10 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// When another node runs in this network namespace, when containerd does not answer, when the
-    /// port of Docker's API cannot be served, or when a file in the state directory is damaged. The
-    /// error says what to do.
+    /// When another node runs in this network namespace, when containerd does not answer, or when a
+    /// file in the state directory is damaged. The error says what to do.
     pub async fn start(options: Options) -> Result<Self, NodeError> {
         let only = InstanceLock::claim()?;
-        let docker_port = docker::open_port(&options).await?;
         // A core dump of a manager would have the authority's key and all secrets.
         if let Err(error) = nix::sys::prctl::set_dumpable(false) {
             tracing::warn!(%error, "core dumps of this daemon may hold secrets");
@@ -87,7 +84,7 @@ impl Node {
         let (accepted, users) = tokio::sync::mpsc::channel(api::users::BACKLOG);
         let daemon = Arc::new(Daemon::start(options, accepted).await?);
         let (lifecycle, containers, owner) = Lifecycle::resume(daemon.clone()).await?;
-        api::serve(&daemon, &lifecycle, &containers, docker_port, users).await?;
+        api::serve(&daemon, &lifecycle, &containers, users).await?;
         Ok(Self { daemon, lifecycle, owner, _only: only })
     }
 

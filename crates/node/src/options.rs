@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnetwork::Ipv4Network;
-use swarm_docker::TcpOptions;
 use swarm_net::Balancer;
 
 use crate::api::ContainerPolicy;
@@ -45,8 +44,6 @@ pub struct Options {
     pub mesh: Option<Balancer>,
     /// Socket of Docker's API; `None` for no socket.
     pub docker_socket: Option<PathBuf>,
-    /// Port of Docker's API for clients with a certificate; `None` for no port.
-    pub docker_tcp: Option<TcpOptions>,
     /// Permissions of containers without a service, as `docker run` starts them.
     pub containers: ContainerPolicy,
     /// Labels of the host, which the node reports to its cluster.
@@ -65,7 +62,6 @@ impl Default for Options {
             gateway_subnet: GATEWAY_SUBNET,
             mesh: None,
             docker_socket: Some(DOCKER_SOCKET.into()),
-            docker_tcp: None,
             containers: ContainerPolicy::default(),
             labels: BTreeMap::new(),
         }

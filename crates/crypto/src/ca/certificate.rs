@@ -129,14 +129,6 @@ impl Certificate {
     }
 }
 
-/// The common name in a certificate of any authority; else its whole subject.
-#[must_use]
-pub fn common_name(der: &[u8]) -> String {
-    let Ok((_, parsed)) = X509Certificate::from_der(der) else { return String::new() };
-    let subject = parsed.subject();
-    only(subject.iter_common_name()).map_or_else(|| subject.to_string(), str::to_owned)
-}
-
 pub(super) fn only<'a, 'b: 'a>(
     mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'b>>,
 ) -> Option<&'a str> {

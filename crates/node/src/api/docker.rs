@@ -1,5 +1,4 @@
-//! Docker's API on a socket of its own, and under the name where clients look for it; on request
-//! over TCP too.
+//! Docker's API on a socket of its own, and under the name where clients look for it.
 //!
 //! The socket file outlives the daemon, as those of containers do: see [`super::mounted`].
 
@@ -10,9 +9,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use swarm_client::Client;
-use swarm_docker::{Server, TcpPort};
+use swarm_docker::Server;
 use swarm_runtime::sockets::{Binding, Owner, Protocol};
-use swarm_types::{ContainerPrincipal, Principal, Rights, Role};
+use swarm_types::{Principal, Role};
 
 use super::Api;
 use crate::daemon::Daemon;
@@ -21,12 +20,6 @@ use crate::{NodeError, Options};
 
 /// Where clients and most stack files look for a Docker Engine.
 pub(super) const USUAL: &str = "/var/run/docker.sock";
-
-/// Opens the port of the API if the options ask for one.
-pub(crate) async fn open_port(options: &Options) -> Result<Option<TcpPort>, NodeError> {
-    let Some(options) = options.docker_tcp.clone() else { return Ok(None) };
-    Ok(Some(TcpPort::open(options).await?))
-}
 
 /// Opens the host's socket of the API. From now on, clients can connect.
 pub(super) async fn open(daemon: &Daemon) -> Result<(), NodeError> {
@@ -41,22 +34,11 @@ pub(super) async fn open(daemon: &Daemon) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Starts the API, and serves its port until the daemon stops. `None` if the options turn the API off.
-pub(super) fn start(api: &Api, port: Option<TcpPort>) -> Option<Server> {
+/// Starts the API. `None` if the options turn it off.
+pub(super) fn start(api: &Api) -> Option<Server> {
     let Daemon { options, tracker, stopping, .. } = &*api.daemon;
-    if options.docker_socket.is_none() && port.is_none() {
-        return None;
-    }
-    let server = Server::start(api.clone(), tracker.clone(), stopping.clone());
-    if let Some(port) = port {
-        let principal = |name: &str| {
-            let caller = ContainerPrincipal { name: name.to_owned(), rights: Rights::admin() };
-            Principal::Container(Box::new(caller))
-        };
-        let server = server.clone();
-        tracker.spawn(async move { server.serve_port(port, principal).await });
-    }
-    Some(server)
+    let is_on = options.docker_socket.is_some();
+    is_on.then(|| Server::start(api.clone(), tracker.clone(), stopping.clone()))
 }
 
 impl swarm_docker::Node for Api {
@@ -68,7 +50,11 @@ impl swarm_docker::Node for Api {
         match principal {
             Principal::LocalAdmin => true,
             Principal::Container(container) => container.rights.role == Role::Admin,
-            Principal::User(_) => false,
+            Principal::User(id) => {
+                let manager = self.view.borrow().as_ref().and_then(|it| it.manager().cloned());
+                let user = manager.and_then(|manager| manager.active_user(*id).ok());
+                user.is_some_and(|user| user.rights.role == Role::Admin)
+            }
         }
     }
 }

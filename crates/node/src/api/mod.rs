@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use swarm_client::Client;
 use swarm_containers::LocalNode;
-use swarm_docker::TcpPort;
 use swarm_proto::v1::containers_server::ContainersServer;
 use swarm_proto::v1::node_local_server::NodeLocalServer;
 use swarm_ui::Ui;
@@ -36,7 +35,6 @@ pub(crate) async fn serve(
     daemon: &Arc<Daemon>,
     lifecycle: &Handle,
     containers: &LocalNode,
-    docker_port: Option<TcpPort>,
     users: tokio::sync::mpsc::Receiver<swarm_manager::UserConnection>,
 ) -> Result<(), NodeError> {
     let client = Client::unix(&socket::path(&daemon.options));
@@ -52,8 +50,8 @@ pub(crate) async fn serve(
     // First, so that a daemon whose own socket answers also answers the clients of Docker's API.
     docker::open(daemon).await?;
     socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
-    let docker = docker::start(&api, docker_port);
-    users::serve(users, &api);
+    let docker = docker::start(&api);
+    users::serve(users, &api, docker.clone());
     mounted::serve(api, docker);
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Serves the connections of users, which this node's manager has authenticated.
 
+use swarm_docker::Server;
 use swarm_manager::UserConnection;
 use swarm_types::Principal;
 use tokio::sync::mpsc;
@@ -10,14 +11,21 @@ use super::Api;
 pub(crate) const BACKLOG: usize = 64;
 
 /// Serves each connection in a task of its own, until the daemon stops. The manager limits their number.
-pub(super) fn serve(mut connections: mpsc::Receiver<UserConnection>, api: &Api) {
-    let (api, daemon) = (api.clone(), api.daemon.clone());
+pub(super) fn serve(
+    mut connections: mpsc::Receiver<UserConnection>,
+    api: &Api,
+    docker: Option<Server>,
+) {
+    let (api, daemon) = (api.clone(), &api.daemon);
     let (tracker, stopping) = (daemon.tracker.clone(), daemon.stopping.clone());
     daemon.tracker.spawn(async move {
         while let Some(Some(accepted)) = stopping.run_until_cancelled(connections.recv()).await {
-            let (UserConnection { user, stream }, api) = (accepted, api.clone());
+            let (stream, principal) = (accepted.stream, Principal::User(accepted.user));
             if !stream.is_docker() {
-                tracker.spawn(async move { api.serve(stream, Principal::User(user)).await });
+                tracker.spawn(api.serve(stream, principal));
+            } else if let Some(docker) = docker.clone() {
+                let stopping = stopping.clone();
+                tracker.spawn(async move { docker.serve(stream, principal, stopping).await });
             }
         }
     });

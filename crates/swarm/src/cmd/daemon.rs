@@ -19,7 +19,7 @@ use clap::ValueEnum;
 use ipnetwork::Ipv4Network;
 use serde::Deserialize;
 use swarm_net::Balancer;
-use swarm_node::{ContainerPolicy, DockerTcp, Node, Options, StopNotice};
+use swarm_node::{ContainerPolicy, Node, Options, StopNotice};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -84,19 +84,6 @@ struct Settings {
     /// directory]
     #[arg(long, value_name = "PATH|none")]
     docker_socket: Option<PathBuf>,
-    /// Address that serves Docker's API by TLS; off by default. A client with a valid certificate
-    /// has all rights of root. Needs the next three options
-    #[arg(long, value_name = "IP:PORT")]
-    docker_tcp: Option<SocketAddr>,
-    /// Certificate of the authority that signs the clients' certificates for --docker-tcp
-    #[arg(long, value_name = "FILE")]
-    docker_tls_ca: Option<PathBuf>,
-    /// Certificate of the server at --docker-tcp
-    #[arg(long, value_name = "FILE")]
-    docker_tls_cert: Option<PathBuf>,
-    /// Private key of the server at --docker-tcp
-    #[arg(long, value_name = "FILE")]
-    docker_tls_key: Option<PathBuf>,
     /// What containers without a service may do, such as those of `docker run` [default: full]
     #[arg(long, value_enum)]
     containers: Option<Containers>,
@@ -268,10 +255,6 @@ impl Settings {
             gateway_subnet: self.gateway_subnet.or(other.gateway_subnet),
             mesh: self.mesh.or(other.mesh),
             docker_socket: self.docker_socket.or(other.docker_socket),
-            docker_tcp: self.docker_tcp.or(other.docker_tcp),
-            docker_tls_ca: self.docker_tls_ca.or(other.docker_tls_ca),
-            docker_tls_cert: self.docker_tls_cert.or(other.docker_tls_cert),
-            docker_tls_key: self.docker_tls_key.or(other.docker_tls_key),
             containers: self.containers.or(other.containers),
             labels: self.labels.or(other.labels),
             metrics_addr: self.metrics_addr.or(other.metrics_addr),
@@ -295,23 +278,11 @@ impl Settings {
                 SUBNET_BITS.end()
             );
         }
-        let files = (self.docker_tls_ca, self.docker_tls_cert, self.docker_tls_key);
-        let docker_tcp = match (self.docker_tcp, files) {
-            (Some(address), (Some(ca), Some(cert), Some(key))) => {
-                Some(DockerTcp { address, ca, cert, key })
-            }
-            (None, (None, None, None)) => None,
-            _ => anyhow::bail!(
-                "--docker-tcp, --docker-tls-ca, --docker-tls-cert and --docker-tls-key: give all \
-                 four, or none; Docker's API is served over TCP only to clients with a certificate"
-            ),
-        };
         let default = Options::default();
         let run_dir = self.run_dir.unwrap_or(default.run_dir);
         let docker_socket = self.docker_socket.unwrap_or_else(|| run_dir.join("docker.sock"));
         Ok(Options {
             docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
-            docker_tcp,
             containers: self.containers.map(Into::into).unwrap_or_default(),
             labels: labels(self.labels.as_deref().unwrap_or_default())?,
             state_dir: self.state_dir.unwrap_or(default.state_dir),
@@ -389,23 +360,6 @@ mod tests {
         assert_eq!(labels("labels = [\"disk=ssd\", \"fast\"]"), Ok(both));
         for bad in ["labels = [\"=ssd\"]", "labels = [\"disk=ssd\", \"disk=tape\"]"] {
             assert!(labels(bad).unwrap_err().contains("--label"), "{bad}");
-        }
-    }
-
-    #[test]
-    fn the_docker_api_is_never_served_over_tcp_without_certificates() {
-        let port = |text: &str| {
-            let options = Settings::parse(text).and_then(Settings::into_options);
-            options.map(|options| options.docker_tcp)
-        };
-        let address = "docker_tcp = \"127.0.0.1:2376\"\n";
-        let files = "docker_tls_ca = \"ca\"\ndocker_tls_cert = \"cert\"\ndocker_tls_key = \"key\"";
-
-        assert_eq!(port("").unwrap(), None);
-        assert_eq!(port(&(address.to_owned() + files)).unwrap().unwrap().key, Path::new("key"));
-        for incomplete in [address, files] {
-            let refusal = port(incomplete).unwrap_err().to_string();
-            assert!(refusal.contains("--docker-tls-ca"), "{refusal}");
         }
     }
 

@@ -21,5 +21,4 @@ mod requests;
 mod socket;
 mod stack;
 mod testcontainers;
-mod tls;
 mod tools;

@@ -98,6 +98,7 @@ fn users_work_from_other_machines() {
     local_files_and_host_commands_are_refused(&ann);
     certificate_reaches_no_service_of_nodes(&ann);
     old_keys_are_locked_out(&first, second.netns());
+    deployer_has_its_rights_on_both_apis(&first, second.netns());
     ssh::reaches_the_sockets(&first);
     oidc::jobs_log_in(&first);
     access_expires(&first, &temporary);
@@ -234,6 +235,31 @@ fn old_keys_are_locked_out(manager: &Node, netns: &Netns) {
 
     assert!(!logs.ended().success());
     new.is_refused("--context prod node ls", "the user was removed");
+}
+
+fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
+    let dan = Laptop::of_user(manager, netns, "dan --role deployer --stack shop");
+    let variables = dan.swarm("context export --docker prod").ok().to_owned();
+    let docker = |line: &str| {
+        let mut shell = dan.command(Path::new("sh"), "-c");
+        dan.run(shell.arg(format!("{variables}\ndocker {line}")))
+    };
+
+    assert_eq!(dan.swarm("exec shop_echo cat /data/note").ok(), "typed");
+    dan.is_refused("user ls", "admin");
+    assert_eq!(docker("service ls --format {{.Name}}").ok(), "shop_echo");
+    let _ = docker("service update -d --label-add by=docker shop_echo").ok();
+    assert!(manager.swarm(&["history"]).ok().contains("user dan"));
+    assert!(docker("swarm join-token worker").refusal().contains("admin"));
+    let logs = dan.stream("logs -f shop_echo");
+    let _ = logs.until(&["started"]);
+
+    let _ = manager.swarm(&words("user update dan --stack blog")).ok();
+
+    assert!(!logs.ended().success());
+    assert_eq!(docker("service ls -q").ok(), "");
+    let _ = manager.swarm(&words("user rm dan")).ok();
+    assert!(docker("service ls").refusal().contains("the user was removed"));
 }
 
 fn access_expires(manager: &Node, tom: &Laptop<'_>) {

@@ -23,6 +23,9 @@ pub(super) fn reaches_the_sockets(node: &Node) {
         "cannot reach the daemon at /run/none.sock",
     );
     laptop.is_refused("-H ssh://-oProxyCommand=id node ls", "invalid --host");
+    let socket = node.dir().join("run/docker.sock");
+    let line = format!("-H {HOST}{} service ls --format {{{{.Name}}}}", socket.display());
+    assert_eq!(laptop.run(&mut laptop.command(Path::new("docker"), &line)).ok(), "shop_echo");
 }
 
 /// Starts sshd, and puts an `ssh` with the test's key into `home/bin`.
@@ -37,6 +40,7 @@ fn start_sshd(node: &Node, home: &Path) -> Stream {
         fs::create_dir_all(folder).unwrap();
     }
     symlink(program(), home.join("remote/swarm")).unwrap();
+    symlink(program(), home.join("remote/docker")).unwrap();
     let ssh = format!(
         "#!/bin/sh\nexec /usr/bin/ssh -F none -i {dir}/user -o UserKnownHostsFile={dir}/known \
          -o StrictHostKeyChecking=accept-new -o LogLevel=error -o BatchMode=yes \"$@\"\n"
