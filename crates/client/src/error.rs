@@ -126,6 +126,12 @@ impl ClientError {
         matches!(self, Self::Refused(status) if status.code() == Code::FailedPrecondition)
     }
 
+    /// True if the caller's role does not allow the request.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused(status) if status.code() == Code::PermissionDenied)
+    }
+
     /// The cause of a refusal, for callers that react to it.
     #[must_use]
     pub fn refusal_code(&self) -> Option<RefusalCode> {

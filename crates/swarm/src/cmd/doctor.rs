@@ -5,7 +5,7 @@
 mod findings;
 mod schedules;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
@@ -86,14 +86,18 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     let addresses: Vec<String> = managers.addrs.values().cloned().collect();
     let addresses = addresses.as_slice();
     let checks = nodes.into_iter().map(|node| async move {
-        let check = client.check_node(Some(node.id), addresses).await;
+        let check = match client.check_node(Some(node.id), addresses).await {
+            // A missing right is no fault of the node.
+            Err(error) if error.is_denied() && client.is_remote() => return Err(error),
+            check => check,
+        };
         let name = match node.description.hostname.as_str() {
             "" => node.id.to_string(),
             hostname => hostname.to_owned(),
         };
-        NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) }
+        Ok(NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) })
     });
-    let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
+    let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).try_collect().await?;
     let volumes = client.cluster_volumes(Stale).await?.value;
     let cluster = client.cluster_as(Stale).await?;
     let services = client.services(Stale).await?.value.into_iter().map(|row| row.service).collect();

@@ -15,7 +15,11 @@ pub(crate) struct Info {}
 
 pub(crate) async fn run(_: Info, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let info = client.info().await?;
-    let expires = client.metrics().await?.certificate_expires_at;
+    let expires = match client.metrics().await {
+        // A user who is limited to some stacks gets no metrics.
+        Err(error) if error.is_denied() => None,
+        metrics => metrics?.certificate_expires_at,
+    };
     if out.object(&json::info(&info, expires))? {
         return Ok(());
     }

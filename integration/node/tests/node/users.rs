@@ -106,7 +106,7 @@ fn users_work_from_other_machines() {
 }
 
 fn commands_reach_other_nodes(ann: &Laptop<'_>, node: &Node) {
-    let _ = ann.swarm(&format!("image load -i {}", node.archive(Format::Oci))).ok();
+    let _ = ann.swarm(&format!("image load --all-nodes -i {}", node.archive(Format::Oci))).ok();
     let id = node.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
     let compose = format!(
         "services:
@@ -247,6 +247,8 @@ fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
 
     assert_eq!(dan.swarm("exec shop_echo cat /data/note").ok(), "typed");
     dan.is_refused("user ls", "admin");
+    dan.is_refused("doctor", "admin");
+    let _ = dan.swarm("info").ok();
     assert_eq!(docker("service ls --format {{.Name}}").ok(), "shop_echo");
     let _ = docker("service update -d --label-add by=docker shop_echo").ok();
     assert!(manager.swarm(&["history"]).ok().contains("user dan"));
