@@ -126,7 +126,8 @@ volumes: {{data: }}"
     assert_eq!(ann.with_input("exec -i shop_echo tee /data/note", "typed").ok(), "typed");
     assert_eq!(ann.swarm("run --like shop_echo cat /data/note").ok(), "typed");
     assert!(ann.swarm("volume export shop_data").ok().contains("typed"));
-    assert!(ann.swarm("doctor").stdout.contains("3 nodes checked"));
+    let checked = ann.swarm("doctor").to_string();
+    assert!(checked.contains("3 nodes checked"), "{checked}");
     let page = ann.stream("ui --no-browser");
     let _ = page.until(&["http://127.0.0.1:2378/"]);
     assert!(ann.netns.run(|| TcpStream::connect("127.0.0.1:2378")).is_ok());
