@@ -37,9 +37,11 @@ pub(crate) fn check<'a>(
     let folders: Vec<PathBuf> = folders.collect();
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let is_local = |source: &&str| {
-        let source = Path::new(source);
+        let (is_relative, source) = (source.starts_with('.'), Path::new(source));
         let is_in = |folder: &PathBuf| folder.parent().is_some() && source.starts_with(folder);
-        folders.iter().any(is_in) || home.as_ref().is_some_and(is_in) && source.exists()
+        is_relative
+            || folders.iter().any(is_in)
+            || home.as_ref().is_some_and(is_in) && source.exists()
     };
     match sources.find(is_local) {
         None => Ok(()),
