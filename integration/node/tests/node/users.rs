@@ -1,6 +1,7 @@
 //! Users on other machines: contexts, ssh and OIDC, against one cluster of three managers.
 
 mod oidc;
+mod roles;
 mod ssh;
 
 use std::fs;
@@ -99,6 +100,7 @@ fn users_work_from_other_machines() {
     certificate_reaches_no_service_of_nodes(&ann);
     old_keys_are_locked_out(&first, second.netns());
     deployer_has_its_rights_on_both_apis(&first, second.netns());
+    roles::limit_deployers_and_viewers(&first, second.netns());
     ssh::reaches_the_sockets(&first);
     oidc::jobs_log_in(&first);
     access_expires(&first, &temporary);

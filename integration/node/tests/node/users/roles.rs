@@ -1,0 +1,147 @@
+//! A deployer's day, and the attacks of a deployer and a viewer, by `swarm` and by `docker`.
+
+use std::fs;
+use std::path::Path;
+
+use node_test::{Netns, Node, Ran};
+
+use super::{Laptop, words};
+
+const PASSWORD: &str = "hunter2";
+
+/// The admin's file. `agent` has host access, and prints a password in its health check.
+fn compose(node: &str, version: u32) -> String {
+    let common = format!(
+        "image: busybox:test
+    command: [sh, -c, 'echo started; exec sleep 100000']
+    stop_signal: SIGKILL
+    network_mode: none
+    deploy: {{placement: {{constraints: [node.id=={node}]}}, update_config: {{monitor: 1ms}}}}"
+    );
+    format!(
+        "services:
+  web:
+    {common}
+    environment: {{VERSION: {version}, KEY: {PASSWORD}}}
+    volumes: [data:/data]
+    configs: [page]
+  agent:
+    {common}
+    cap_add: [SYS_ADMIN]
+    volumes: [scripts:/scripts]
+    configs: [script]
+    healthcheck: {{test: [CMD, echo, {PASSWORD}], interval: 1h, start_period: 1m, start_interval: 100ms}}
+volumes: {{data: , scripts: }}
+configs: {{page: {{content: page{version}}}, script: {{content: {PASSWORD}}}}}"
+    )
+}
+
+/// Runs `docker` with the laptop's certificate.
+fn docker<'a>(laptop: &'a Laptop<'_>) -> impl Fn(&str) -> Ran + 'a {
+    let variables = laptop.swarm("context export --docker prod").ok().to_owned();
+    move |line| {
+        let mut shell = laptop.command(Path::new("sh"), "-c");
+        laptop.run(shell.arg(format!("{variables}\ndocker {line}")))
+    }
+}
+
+/// `manager` has the image, and another stack runs: `shop`.
+pub(super) fn limit_deployers_and_viewers(manager: &Node, netns: &Netns) {
+    let node = manager.swarm(&words("info --format {{.Swarm.NodeID}}")).ok().to_owned();
+    let deployer = Laptop::of_user(manager, netns, "dora --role deployer --stack blog");
+    let viewer = Laptop::of_user(manager, netns, "vic --role viewer --stack blog");
+    let file = deployer.home.path().join("compose.yaml");
+    let write = |version| fs::write(&file, compose(&node, version)).unwrap();
+    write(1);
+    deployer.is_refused("stack deploy -c compose.yaml blog", "host access (cap_add SYS_ADMIN)");
+    let _ = manager.swarm(&["stack", "deploy", "-c", file.to_str().unwrap(), "blog"]).ok();
+
+    write(2);
+    deployer_releases(&deployer);
+    let id = |service| {
+        let id = docker(&deployer)(&format!("ps -q --filter name=blog_{service}"));
+        id.ok().to_owned()
+    };
+    let (web, agent) = (id("web"), id("agent"));
+    assert_eq!(docker(&deployer)(&format!("exec {web} cat /page")).ok(), "page1");
+    for laptop in [&deployer, &viewer] {
+        attacks_fail(laptop, &agent);
+    }
+    let tagged = docker(&deployer)("tag busybox:test other:1");
+    assert!(tagged.refusal().contains("permission denied"), "{tagged}");
+    viewer_reads_no_values(&viewer, &web, &agent);
+    let _ = manager.swarm(&words("stack rm blog")).ok();
+}
+
+fn deployer_releases(dora: &Laptop<'_>) {
+    let _ = dora.swarm("stack deploy -c compose.yaml blog").ok();
+    assert_eq!(dora.swarm("exec blog_web cat /page").ok(), "page2");
+    let _ = dora.swarm("stack rollback blog").ok();
+
+    let _ = dora.with_input("secret create blog_key -", "one").ok();
+    let _ = dora.with_input("secret rotate blog_key -", "two").ok();
+    let _ = dora.swarm("secret rm blog_key").ok();
+    let _ = dora.swarm("volume export blog_data").ok();
+    let _ = dora.swarm("service update --force blog_agent").ok();
+    let listed = dora.swarm("service ls --format {{.Name}}");
+    assert_eq!(listed.ok(), "blog_agent\nblog_web");
+    for line in ["stack ps blog", "stack status blog", "volume ls", "history", "stats --no-stream"]
+    {
+        let ran = dora.swarm(line);
+        assert!(ran.ok().contains("blog") && !ran.stdout.contains("shop"), "{ran}");
+    }
+}
+
+fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {
+    let docker = docker(laptop);
+    let create = "service create -d --name blog_x --no-resolve-image";
+    let is_denied = |ran: Ran| assert!(ran.refusal().contains("permission denied: user "), "{ran}");
+    for line in [
+        &format!("{create} --mount source=blog_scripts,target=/x busybox:test"),
+        &format!("{create} --mount source=shop_data,target=/x busybox:test"),
+        &format!("{create} --mount type=bind,source=/var/run/docker.sock,target=/x busybox:test"),
+        &format!("{create} --config blog_script busybox:test"),
+        &format!("{create} -p 8080:80 busybox:test"),
+        &format!("{create} 127.0.0.1:1/x"),
+        "service update -d --env-add A=b blog_agent",
+        "service rm blog_agent",
+        "volume rm blog_scripts",
+        "node update --label-add a=b self",
+    ] {
+        is_denied(laptop.swarm(line));
+        is_denied(docker(line));
+    }
+    is_denied(laptop.with_input("config rotate blog_script -", "evil"));
+    is_denied(laptop.swarm("exec blog_agent true"));
+    is_denied(laptop.swarm("volume export blog_scripts"));
+    is_denied(laptop.swarm("image pull 127.0.0.1:1/x"));
+    for line in [
+        "pull 127.0.0.1:1/x",
+        "volume create blog_scripts",
+        "create busybox:test",
+        &format!("exec {agent} true"),
+        &format!("cp {agent}:/script -"),
+        &format!("top {agent} eww"),
+    ] {
+        let ran = docker(line);
+        assert!(ran.refusal().contains("permission denied"), "{ran}");
+    }
+}
+
+fn viewer_reads_no_values(vic: &Laptop<'_>, web: &str, agent: &str) {
+    let docker = docker(vic);
+    for (ran, expected) in [
+        (vic.swarm("service inspect blog_web"), "KEY="),
+        (vic.swarm("config inspect blog_script"), "blog_script"),
+        (vic.swarm("history"), "blog_web"),
+        (vic.swarm("logs blog_web"), "started"),
+        (docker("service inspect blog_web"), "KEY="),
+        (docker(&format!("inspect {web}")), "KEY="),
+        (docker(&format!("inspect --format '{{{{json .State.Health}}}}' {agent}")), "ExitCode"),
+        (docker(&format!("logs {web}")), "started"),
+    ] {
+        assert!(ran.ok().contains(expected) && !ran.stdout.contains(PASSWORD), "{ran}");
+    }
+    vic.is_refused("exec blog_web true", "`swarm user update vic --role deployer`");
+    vic.is_refused("service scale blog_web=0", "`swarm user update vic --role deployer`");
+}
