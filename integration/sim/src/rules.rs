@@ -131,7 +131,9 @@ impl Rules {
                 // A task that only makes the cluster more even costs no serving one.
                 let serves = new.status.state == TaskState::Running;
                 assert!(!stays || !new.is_move || serves, "{old:?} leaves before {new:?} serves");
-                if new.ran_at == Timestamp::default() {
+                // A global service loses its slot with the node, so the successor takes over nothing.
+                let keeps_slot = stays || !old.template.global;
+                if keeps_slot && new.ran_at == Timestamp::default() {
                     let exchanged = self.exchanged.entry(service).or_default();
                     let updates = old.spec() != new.spec();
                     if updates {
