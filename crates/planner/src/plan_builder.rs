@@ -20,6 +20,7 @@ use swarm_types::{
 };
 
 use crate::allocate::Given;
+use crate::deployment::jobs::must_not_start;
 use crate::orchestrate::{ScaleUpCursor, UnmetDependency};
 use crate::volumes::mounts::TrackedMount;
 use crate::volumes::placement::NewBindings;
@@ -33,6 +34,8 @@ pub(crate) struct PendingTask {
     pub(crate) slot: u64,
     /// Its template.
     pub(crate) template: Arc<Template>,
+    /// Its run, if it belongs to a job.
+    pub(crate) job_iteration: Option<u64>,
     /// Its node, if the node is fixed.
     pub(crate) node: Option<NodeId>,
     /// Whether it waits for the end of its predecessors in the slot.
@@ -54,6 +57,7 @@ impl PendingTask {
             task: task.id,
             slot: task.slot,
             template: Arc::clone(&task.template),
+            job_iteration: task.job_iteration,
             node: task.node,
             is_held: task.desired == TaskState::Ready,
             leaves: None,
@@ -265,8 +269,19 @@ impl<'a> PlanBuilder<'a> {
         self.decide(reason, ObjectId::Task(task.id), expect, changes)
     }
 
-    /// Passes a task to the scheduler.
+    /// Orders a held task to start, unless it [`must_not_start`].
+    pub(crate) fn start(&mut self, task: &Task, desired: TaskState, expect: Vec<Expect>) {
+        if !must_not_start(self.view, &task.template, task.job_iteration) {
+            let start = Change::SetDesired { task: task.id, desired, reason: Reason::MayStart };
+            self.decide_on(task, Reason::MayStart, expect, vec![start]);
+        }
+    }
+
+    /// Passes a task to the scheduler, unless it [`must_not_start`].
     pub(crate) fn wait(&mut self, waiting: PendingTask) {
+        if must_not_start(self.view, &waiting.template, waiting.job_iteration) {
+            return;
+        }
         if let TargetGroup::Own(_) = waiting.group {
             self.touched.insert(waiting.task);
         }

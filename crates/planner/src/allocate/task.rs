@@ -9,7 +9,6 @@ use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Change, Network, ObjectId, Reason, Task, TaskId, TaskState, Template};
 
 use super::address::{take, take_requested};
-use crate::deployment::jobs::must_not_start;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup};
 
 /// Allocates for the tasks of a service in state NEW.
@@ -29,7 +28,7 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
     match waits.map_or_else(|| pending(builder, task.id, &task.template), Err) {
         Ok(pending) => {
             let group = builder.decide_on(task, Reason::Allocated, Vec::new(), vec![pending]);
-            if let Some(group) = group.filter(|_| !must_not_start(builder.view, task)) {
+            if let Some(group) = group {
                 builder.wait(PendingTask::of(task, TargetGroup::Existing(group)));
             }
         }

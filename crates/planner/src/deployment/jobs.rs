@@ -5,8 +5,9 @@
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{RolloutState, Workload};
+use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Expect, Expected, ObjectId, Service, Task, TaskState, Timestamp};
+use swarm_types::{Expect, Expected, ObjectId, Service, Task, TaskState, Template, Timestamp};
 
 use super::health::Health;
 use super::{is_same_release, newest, services_of};
@@ -56,12 +57,15 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
 }
 
 /// Whether a task must not get a node or the order to start: a rollback has cancelled its run, or it
-/// belongs to an earlier version of a migration, and is about to be replaced.
-pub(crate) fn must_not_start(view: &Snapshot, task: &Task) -> bool {
-    let Some(service) = task.service().and_then(|id| view.service(&id)) else { return false };
+/// belongs to an earlier version of a migration, and is about to be replaced. The plan builder
+/// enforces that for both decisions.
+pub(crate) fn must_not_start(view: &Snapshot, template: &Template, iteration: Option<u64>) -> bool {
+    let Some(service) = template.service.and_then(|id| view.service(&id)) else { return false };
     let is_outdated = match service.job {
-        Some(job) => task.job_iteration != Some(job.iteration),
-        None => !task.is_up_to_date(service) && !task.template.is_rotated_in(&service.spec),
+        Some(job) => iteration != Some(job.iteration),
+        None => {
+            template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
+        }
     };
     is_cancelled(view, service) || is_outdated && is_meant_to_end(view, service)
 }

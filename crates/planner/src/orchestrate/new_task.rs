@@ -112,6 +112,7 @@ impl NewTask<'_> {
             task,
             slot: self.slot.number,
             template: self.template(),
+            job_iteration: self.desired.iteration(),
             node: self.node(),
             is_held: desired == TaskState::Ready,
             leaves: self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node),

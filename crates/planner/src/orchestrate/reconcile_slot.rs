@@ -13,7 +13,6 @@ use super::occupants::{Occupants, Outgoing, Tenure};
 use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{restart, restart_delay, stop};
-use crate::deployment::jobs::must_not_start;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
@@ -279,9 +278,6 @@ fn start(
     task: &Task,
     beside: Option<&Task>,
 ) {
-    if must_not_start(builder.view, task) {
-        return;
-    }
     let beside = beside.map(|task| task.id);
     let before = slot.tasks.iter().copied().take_while(|other| other.id != task.id);
     let before: Vec<&Task> = before.filter(|other| Some(other.id) != beside).collect();
@@ -296,12 +292,10 @@ fn start(
     if shares && task.node.is_some() && !schedule::has_capacity(builder.view, task) {
         return;
     }
-    let start =
-        Change::SetDesired { task: task.id, desired: desired.goal(), reason: Reason::MayStart };
     let mut expect = restart_delay::not_waited_for(builder, &before);
     // A deploy may change a migration while none of its tasks has the order to start.
     if is_meant_to_end(builder.view, desired.service) {
         expect.extend(decided_service(desired.service));
     }
-    builder.decide_on(task, Reason::MayStart, expect, vec![start]);
+    builder.start(task, desired.goal(), expect);
 }

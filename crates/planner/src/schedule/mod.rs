@@ -36,7 +36,6 @@ pub(crate) use in_place::{has_capacity, waits};
 pub(crate) use node_info::NodeSet;
 pub(crate) use volumes::{best_node_for, group_refusal};
 
-use crate::deployment::jobs::must_not_start;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::volumes::placement::may_have_volumes;
 use decision_tree::{Branch, Candidate, Level};
@@ -60,7 +59,7 @@ pub(crate) struct SchedulerContext<'a> {
 /// Passes a task of the snapshot to the scheduler if it needs a node.
 pub(crate) fn enqueue(builder: &mut PlanBuilder<'_>, task: &Task) {
     let waits = task.status.state == TaskState::Pending && task.wanted();
-    if !waits || builder.touched(task.id) || must_not_start(builder.view, task) {
+    if !waits || builder.touched(task.id) {
         return;
     }
     builder.wait(PendingTask::of(task, TargetGroup::Own(decided_task(task))));

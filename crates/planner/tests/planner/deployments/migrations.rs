@@ -3,11 +3,12 @@
 use swarm_planner::RollbackTarget;
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Running};
 use swarm_types::object::deployment::RolloutState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::DeployOptions;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Expected, Group, Refusal, TaskState};
+use swarm_types::{Change, Expected, Group, Refusal, TaskState};
 
 use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration, with_secret};
 
@@ -104,6 +105,27 @@ fn retry_that_waits_for_its_delay_does_not_start_after_a_rollback() {
 
         rig.pass(60);
         assert_eq!(rig.started("m:"), ["m:1-ends", "m:crash"], "{mode:?}");
+    }
+}
+
+#[test]
+fn outdated_migration_is_not_restarted_while_its_update_is_paused() {
+    for delay in [0, 5] {
+        let mut rig = Rig::new(1);
+        let mut files = with_migration(MIGRATION_MODES[0], "m:1", "app:1");
+        let restart = &mut files.services[1].spec.task.restart;
+        (restart.condition, restart.delay) = (RestartCondition::OnFailure, delay * SECOND);
+        rig.submit(&files, DeployOptions::default());
+        rig.pass(3);
+        let id = rig.service("migrate").id;
+        rig.world.update(id, |spec| "m:2".clone_into(&mut super::container(spec).image));
+        let paused = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::swapped() };
+        rig.world.change(Change::SetUpdateStatus(id, Box::new(paused)));
+
+        rig.world.report(rig.starts[0].0, TaskState::Failed);
+
+        rig.pass(30);
+        assert_eq!(rig.started("m:"), ["m:1"], "delay {delay}");
     }
 }
 
