@@ -53,16 +53,25 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, lines: &mut Vec<Str
     if old == new || path.last().is_some_and(|key| key == IMAGE_LABEL) {
         return;
     }
-    let both = |value: &Value| if value.is_null() { Some(BTreeMap::new()) } else { parts(value) };
+    let is_env = path.last().is_some_and(|key| key == "Env");
+    let both = |value: &Value| match value {
+        Value::Null => Some(BTreeMap::new()),
+        // Only variables have keys. A constraint also contains `=`.
+        Value::Array(items) if !is_env => {
+            Some(items.iter().map(|item| (item.to_string(), item.clone())).collect())
+        }
+        _ => parts(value),
+    };
     let (Some(before), Some(after), false) = (both(old), both(new), is_ordered) else {
         lines.push(format!("{}: {} -> {}", format_path(path), rendered(old), rendered(new)));
         return;
     };
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let is_set = !is_env && (old.is_array() || new.is_array());
     for key in keys {
         let (old, new) = (before.get(key), after.get(key));
         // Entries of a list that have no key of their own.
-        if key.starts_with('{') {
+        if is_set {
             let other = |all: &BTreeMap<String, Value>, it: &Value| {
                 payload(it).is_some_and(|name| all.values().any(|it| payload(it) == Some(name)))
             };
@@ -161,7 +170,7 @@ mod tests {
             "Labels": {"a": "1", IMAGE_LABEL: "web:1"},
             "TaskTemplate": {"ContainerSpec": {
                 "Image": "web:1", "Env": ["A=1", "B=2"], "Args": ["a", "b"], "Configs": [config("1")],
-            }},
+            }, "Placement": {"Constraints": ["node.role==worker"]}},
             "EndpointSpec": {"Ports": [port(80)]},
         });
         let new = json!({
@@ -169,7 +178,7 @@ mod tests {
             "TaskTemplate": {"ContainerSpec": {
                 "Image": "web:2", "Env": ["A=1", "B=3"], "Args": ["b", "a"], "Configs": [config("2")],
                 "Hostname": "h",
-            }},
+            }, "Placement": {"Constraints": ["node.labels.x==y"]}},
             "EndpointSpec": {"Ports": [port(80), port(81)]},
         });
 
@@ -180,6 +189,8 @@ mod tests {
             "ContainerSpec.Env.B: 2 -> 3",
             "ContainerSpec.Hostname: none -> h",
             "ContainerSpec.Image: web:1 -> web:2",
+            "Placement.Constraints: + node.labels.x==y",
+            "Placement.Constraints: - node.role==worker",
         ];
         assert_eq!(differences(&old, &new), expected);
         assert!(differences(&old, &old).is_empty());
