@@ -52,6 +52,9 @@ fn deployment_outlives_client_and_leader_and_the_next_one_waits_for_its_migratio
 
     let mut client = spawn(&["stack", "deploy", "-c", "v1.yaml", "s"]);
     await_migration("1");
+    let same = folder.swarm(&["stack", "deploy", "--dry-run", "-c", "v1.yaml", "s"]);
+    assert!(same.code == Some(2) && !same.stdout.contains("updated"), "{same}");
+    assert!(same.stdout.contains("would be continued: s_app, s_migrate"), "{same}");
     client.kill().unwrap();
     let _ = client.wait().unwrap();
     let _ = cluster.dev(&["kill", "--all", &leader]).ok();
@@ -65,6 +68,9 @@ fn deployment_outlives_client_and_leader_and_the_next_one_waits_for_its_migratio
 
     let second = spawn(&["stack", "deploy", "-c", "v2.yaml", "s"]);
     await_migration("2");
+    let brief = ["stack", "deploy", "--detach", "--progress-deadline", "1s", "-c", "v3.yaml", "s"];
+    let brief = folder.swarm(&brief);
+    assert!(brief.refusal().contains("nothing was deployed within 1s"), "{brief}");
     let third = Stream::start(folder.merged(&["stack", "deploy", "-c", "v3.yaml", "s"]));
     let _ = third.until(&["Waiting to deploy: migration s_migrate runs on "]);
     folder.write("v3", "");

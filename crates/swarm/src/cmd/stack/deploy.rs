@@ -3,13 +3,14 @@
 //! Prints a line for each object that it creates, changes or removes. Then follows the deployment.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use swarm_client::{Client, DeployOutcome, ResolveImage};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::text::format_duration;
 use swarm_types::text::grammar::word;
 
 use super::diff::preview;
@@ -92,8 +93,8 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     conclude(&stack, &outcome, args.wait, client, out).await
 }
 
-/// Sends a stack to the managers, and prints what they change. Waits while a migration of an earlier
-/// deployment runs.
+/// Sends a stack to the managers, and prints what they change. While a migration of an earlier deployment
+/// runs, the managers write nothing, and this asks again until the progress deadline.
 pub(crate) async fn submit(
     stack: &StackSpec,
     options: &DeployOptions,
@@ -101,13 +102,24 @@ pub(crate) async fn submit(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<DeployOutcome> {
+    let (started, deadline) = (Instant::now(), options.progress_deadline);
+    let limit = format_duration(deadline);
     loop {
         let outcome = client.deploy_stack(stack, options, false).await?;
         let Some(migration) = &outcome.blocked_by else {
             print_changes(&outcome, out);
             return Ok(outcome);
         };
-        out.progress(vec![format!("Waiting to deploy: {migration}")]);
+        anyhow::ensure!(
+            started.elapsed() < deadline,
+            "nothing was deployed within {limit} (--progress-deadline): {migration}"
+        );
+        out.progress(vec![
+            format!("Waiting to deploy: {migration}"),
+            format!(
+                "The deploy is not queued: it needs this command, which waits at most {limit}."
+            ),
+        ]);
         tokio::select! {
             () = tokio::time::sleep(RETRY) => {}
             after = timeout.over() => anyhow::bail!("nothing was deployed within {after}: {migration}"),
