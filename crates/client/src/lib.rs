@@ -15,6 +15,8 @@ mod configs;
 mod containers;
 mod error;
 mod files;
+#[cfg(test)]
+mod fixture;
 mod history;
 mod images;
 mod last_output;
@@ -78,8 +80,7 @@ pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, RemoteError, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    DeployOutcome, ImageLookup, PlannedObject, SpecChange, StackChange, StackError, StackRemoval,
-    StackStep,
+    DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,
 };
 pub use swarm_proto::RefusalCode;
 pub use swarm_proto::v1::ClusterBackupView;
@@ -99,7 +100,6 @@ pub use users::{NewUser, SavedUser};
 pub use volume_data::VolumeSnapshot;
 pub use volume_operations::{EndedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};
-pub use wait::{Awaited, LAST_TRY, Progress, SlotKey, SlotProgress, Verify, WaitOutcome, reasons};
 pub use watch::{Events, ObjectEvent};
 
 /// How long a call may take.

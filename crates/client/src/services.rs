@@ -27,8 +27,6 @@ pub struct ServiceRow {
     pub outdated: BTreeMap<String, u64>,
     /// Whether the nodes get a login for the registry of its image.
     pub has_registry_auth: bool,
-    /// Whether every READY node has applied the addresses and ports of its tasks.
-    pub networks_applied: bool,
     /// `None` if the service is not a job.
     pub job: Option<JobProgress>,
 }
@@ -200,13 +198,6 @@ impl Client {
         })
     }
 
-    /// The service with that id, and the number of its tasks.
-    pub(crate) async fn service_row(&self, id: ServiceId) -> Result<ServiceRow, ClientError> {
-        let request = v1::GetServiceRequest { id: field::put_id(id), stale: false };
-        let answer = call!(self.control().get_service(request))?;
-        self.row(answer.service.unwrap_or_default())
-    }
-
     /// Tasks with their history, ordered by service and slot, the newest of a slot first.
     ///
     /// # Errors
@@ -259,7 +250,6 @@ impl Client {
             desired: listed.desired,
             outdated: listed.outdated,
             has_registry_auth: listed.has_registry_auth,
-            networks_applied: listed.networks_applied,
             job: listed.job.map(|it| JobProgress { running: it.running, completed: it.completed }),
         })
     }

@@ -14,6 +14,7 @@
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
 //! tasks that an update would replace. [`review_volumes`] checks a new spec against the volumes.
 //! [`plan_deploy`] and [`plan_rollback`] turn a request for a stack into one group of changes.
+//! [`service_progress`] says whether a service has converged.
 //!
 //! The leader's driver proposes the changes, retries and waits.
 
@@ -37,8 +38,8 @@ mod versions;
 mod volumes;
 
 pub use deployment::{
-    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, KEPT_DEPLOYMENTS, PlannedObject,
-    RollbackTarget, deployment_view, plan_deploy, plan_rollback, upload_payload,
+    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
+    deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,
 };
 pub use dirty::{Dirty, Scope};
 pub use orchestrate::replaced_tasks;

@@ -232,6 +232,23 @@ pub(crate) mod maybe_id {
     }
 }
 
+/// Any number of ids.
+pub(crate) mod ids {
+    use std::str::FromStr;
+
+    use swarm_types::ID_LEN;
+
+    use super::{Decoded, id};
+
+    pub(crate) fn enc<T: Copy + Into<[u8; ID_LEN]>>(it: &[T]) -> Vec<Vec<u8>> {
+        it.iter().map(id::enc).collect()
+    }
+
+    pub(crate) fn dec<T: FromStr>(it: Vec<Vec<u8>>, name: &str) -> Decoded<Vec<T>> {
+        it.into_iter().map(|it| id::dec(it, name)).collect()
+    }
+}
+
 /// A duration in nanoseconds. Ends at 584 years; longer ones become that.
 pub(crate) mod span {
     use std::time::Duration;

@@ -10,6 +10,7 @@
 mod change;
 pub mod constraint;
 pub mod container_api;
+pub mod convergence;
 pub mod defaults;
 mod history;
 pub mod host;

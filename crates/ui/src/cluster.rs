@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use swarm_client::{
-    Client, ClientError, Consistency, LAST_TRY, Managers, ServiceRow, Standing, TaskFilter, reasons,
-};
+use swarm_client::{Client, ClientError, Consistency, Managers, ServiceRow, Standing, TaskFilter};
+use swarm_types::convergence::{LAST_TRY, reasons};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::NAMESPACE_LABEL;

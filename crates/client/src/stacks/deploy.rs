@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use swarm_compose::{IMAGE_LABEL, Stack};
-use swarm_proto::{DecodeError, field, v1};
-use swarm_types::object::deployment::{DeployAction, DeploymentView};
+use swarm_proto::{DecodeError, v1};
+use swarm_types::object::deployment::{DeploymentView, PlannedObject};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{IdSource, Sensitive, TaskId};
+use swarm_types::{IdSource, Sensitive};
 
 use crate::retry::call;
 use crate::services::request_id;
@@ -45,23 +45,6 @@ pub struct DeployOutcome {
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,
-}
-
-/// What a deploy does with an object.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PlannedObject {
-    /// `network`, `secret`, `config` or `service`.
-    pub kind: String,
-    /// Its name.
-    pub name: String,
-    /// What happens to it.
-    pub action: DeployAction,
-    /// Whether the deploy orders a run of this job or migration.
-    pub runs_job: bool,
-    /// Only in a dry run: the spec that a service would have, without credentials.
-    pub spec: Option<ServiceSpec>,
-    /// Only in a dry run: the tasks that would be replaced.
-    pub replaced_tasks: Vec<TaskId>,
 }
 
 impl Client {
@@ -164,20 +147,13 @@ impl Client {
 }
 
 fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError> {
-    let object = |it: v1::PlannedObject| {
-        let replaced = it.replaced_tasks.iter().map(|id| field::id(id, "replaced_tasks"));
-        Ok(PlannedObject {
-            replaced_tasks: replaced.collect::<Result<_, DecodeError>>()?,
-            kind: it.kind,
-            name: it.name,
-            action: field::word(it.action, "action")?,
-            runs_job: it.runs_job,
-            spec: it.spec.map(ServiceSpec::try_from).transpose()?,
-        })
-    };
     Ok(DeployOutcome {
         deployment: answer.deployment.map(DeploymentView::try_from).transpose()?,
-        objects: answer.objects.into_iter().map(object).collect::<Result<_, DecodeError>>()?,
+        objects: answer
+            .objects
+            .into_iter()
+            .map(TryInto::try_into)
+            .collect::<Result<_, DecodeError>>()?,
         warnings: answer.warnings,
         blocked_by: Some(answer.blocked_by).filter(|migration| !migration.is_empty()),
         target_revision: answer.target_revision,

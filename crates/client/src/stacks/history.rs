@@ -137,7 +137,7 @@ mod tests {
     use swarm_types::{IdSource, PastChange, Service};
 
     use super::*;
-    use crate::wait::tests::service;
+    use crate::fixture::service;
 
     fn object(replicas: u64, image: u64) -> Object {
         let mut service: Service = service(replicas);

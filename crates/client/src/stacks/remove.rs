@@ -188,7 +188,7 @@ mod tests {
     use swarm_types::TaskState;
 
     use super::*;
-    use crate::wait::tests::{service, task};
+    use crate::fixture::{service, task};
 
     #[test]
     fn tasks_that_do_not_end_are_named_after_their_grace_period() {

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use swarm_types::Timestamp;
 
 use super::*;
-use crate::wait::tests::{service, task};
+use crate::fixture::{service, task};
 
 /// Index of the selected task. All tasks are in slot `web.1`, the oldest first.
 fn meant(states: &[TaskState], prefer: Prefer) -> usize {

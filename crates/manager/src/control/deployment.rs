@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_planner::{
-    DeployError, DeployPlan, DeploymentOrigin, PlannedObject, RollbackTarget, deployment_view,
-    plan_deploy, plan_rollback, upload_payload,
+    DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
+    plan_rollback, upload_payload,
 };
 use swarm_proto::{field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, RolloutState};
+use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
@@ -269,18 +269,12 @@ fn response(
     plan: DeployPlan,
     dry_run: bool,
 ) -> v1::DeployStackResponse {
-    let object = |it: PlannedObject| v1::PlannedObject {
-        kind: it.kind.to_owned(),
-        name: it.name,
-        action: field::put_word(it.action),
-        runs_job: it.runs_job,
-        spec: it.spec.filter(|_| dry_run).map(|spec| credentials::without_in_spec((&spec).into())),
-        replaced_tasks: it
-            .replaced_tasks
-            .into_iter()
-            .filter(|_| dry_run)
-            .map(field::put_id)
-            .collect(),
+    let object = |mut it: PlannedObject| {
+        if !dry_run {
+            (it.spec, it.replaced_tasks) = (None, Vec::new());
+        }
+        let object = v1::PlannedObject::from(&it);
+        v1::PlannedObject { spec: object.spec.map(credentials::without_in_spec), ..object }
     };
     v1::DeployStackResponse {
         deployment: snapshot.deployment(&id).map(|it| (&deployment_view(snapshot, it)).into()),

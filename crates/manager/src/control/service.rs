@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use swarm_planner::{VolumeReview, review_volumes, update_service};
+use swarm_planner::{VolumeReview, review_volumes, service_progress, update_service};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
+use swarm_types::convergence::WaitCursor;
 use swarm_types::defaults::{SHUTDOWN_DELAY_LABEL, STOP_AFTER_DISCONNECT_LABEL};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
@@ -141,7 +142,20 @@ impl Control {
         let id = object_id::<ServiceId>(&request.id)?;
         let view = self.view(request.stale).await?;
         let service = view.snapshot.service(&id).ok_or_else(|| not_found(&id))?;
+        let mut cursor = request.cursor.map(WaitCursor::try_from).transpose().map_err(invalid)?;
+        let progress = cursor.as_mut().map(|cursor| {
+            let networks_applied = self.networks_applied(&view.snapshot, service);
+            service_progress(
+                &view.snapshot,
+                service,
+                cursor,
+                networks_applied,
+                self.core.raft.now(),
+            )
+        });
         Ok(v1::GetServiceResponse {
+            progress: progress.as_ref().map(Into::into),
+            cursor: cursor.as_ref().map(Into::into),
             service: Some(self.listed(&view.snapshot, service)),
             applied_index: view.index(),
             age_ms: view.age_ms,
@@ -165,7 +179,6 @@ impl Control {
             desired,
             outdated: task_counts::outdated(snapshot, service),
             has_registry_auth: credentials::are_stored(&service.spec),
-            networks_applied: self.networks_applied(snapshot, service),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);
                 let of_run: Vec<_> =

@@ -238,7 +238,7 @@ async fn credentials_survive_update_without_them_and_are_never_returned() {
     let stored = world.core.raft.snapshot().service(&id).unwrap().clone();
     let pull = &stored.spec.task.container().unwrap().pull;
     assert_eq!(pull.registry_auth.expose(), b"secret");
-    let get = v1::GetServiceRequest { id: web.id.clone(), stale: true };
+    let get = v1::GetServiceRequest { id: web.id.clone(), stale: true, cursor: None };
     let read = control.service(get).await.unwrap().service.unwrap().service.unwrap();
     for mut returned in [web.spec.take(), updated.service.unwrap().spec, read.spec] {
         assert!(credentials_of(returned.as_mut().unwrap()).value.is_empty());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, ServiceStatus, Workload,
+    FailureReason, RolloutState, Workload,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
@@ -164,7 +164,11 @@ impl<'v> Step<'v> {
             self.deployment.meta.created_at,
         );
         let Some(mut status) = self.status.services.get(position).copied() else { return Ok(()) };
-        count_failures(&mut status, &health, since);
+        let mut counted_until = status.counted_until.max(since);
+        health.count_failures(&mut status.failed_tasks, &mut counted_until);
+        if counted_until > since {
+            status.counted_until = counted_until;
+        }
         if !self.rolls_back() {
             status.is_irreversible |= match &entry.before {
                 _ if entry.workload == Workload::OneShot => {
@@ -244,7 +248,13 @@ impl<'v> Step<'v> {
         let task =
             ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));
         let (service, task) = (name.to_owned(), task.map(|task| task.id));
-        self.status.failures.push(DeploymentFailure { reason, service, message, task });
+        let is_of_rollback = match reason {
+            FailureReason::Superseded => false,
+            FailureReason::RollbackRefused => true,
+            _ => self.rolls_back(),
+        };
+        let failure = DeploymentFailure { reason, service, message, task, is_of_rollback };
+        self.status.failures.push(failure);
     }
 
     /// Ends the deployment where it is.
@@ -284,15 +294,5 @@ impl<'v> Step<'v> {
         let has_mounts = |it: &Task| it.spec().container().is_some_and(|it| !it.mounts.is_empty());
         let on_volumes = unstarted.filter(|it| !it.volumes.is_empty() || has_mounts(it));
         on_volumes.map(|task| decided_task(task)).collect()
-    }
-}
-
-/// Adds the tasks that have failed since the last count.
-fn count_failures(status: &mut ServiceStatus, health: &Health<'_>, since: Timestamp) {
-    let counted = status.counted_until.max(since);
-    for end in health.failed_tasks().map(|task| task.status.applied_at).filter(|end| *end > counted)
-    {
-        status.failed_tasks += 1;
-        status.counted_until = status.counted_until.max(end);
     }
 }

@@ -1,4 +1,4 @@
-//! Judges one service of a deployment by its tasks.
+//! Judges one service by its tasks, for a deployment or for a command that waits.
 //!
 //! A service is healthy when each slot has a task of the present spec that has run for the monitor period
 //! or has completed, the update has ended, and all older tasks have stopped. Tasks on nodes that are down
@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::convergence::{LAST_TRY, ending};
 use swarm_types::object::deployment::{FailureReason, Workload};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp, defaults};
@@ -19,11 +21,11 @@ use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp, defaults}
 use super::jobs;
 use crate::orchestrate::{global_slots, is_over, replaced_tasks, unmet_dependency};
 
-/// Number of failed tasks for each slot after which a service has failed. With the default restart delay
-/// this takes a minute. A service often fails a few times until its database has started.
+/// Number of failed tasks for each new slot after which a service has failed. With the default restart
+/// delay this takes a minute. A service often fails a few times until its database has started.
 const MAX_FAILURES: u64 = 10;
 
-/// The tasks of a service, as a deployment counts them.
+/// The tasks of a service, by slot.
 pub(super) struct Health<'v> {
     view: &'v Snapshot,
     service: &'v Service,
@@ -34,17 +36,23 @@ pub(super) struct Health<'v> {
     /// Number of slots that the service should have.
     pub(super) desired: u64,
     /// No node satisfies the requirements of a global service.
-    is_unplaced: bool,
-    slots: Vec<Slot<'v>>,
+    pub(super) is_unplaced: bool,
+    /// The status of its update is older than the change that is judged.
+    has_earlier_update: bool,
+    /// That earlier update is paused, so its outdated and its failing tasks stay as they are.
+    pub(super) stays_paused: bool,
+    pub(super) slots: Vec<Slot<'v>>,
+    /// Tasks of a global service on nodes that get no task now.
+    elsewhere: Vec<&'v Task>,
 }
 
 /// The tasks of a slot in the present run, oldest first.
 #[derive(Default)]
-struct Slot<'v> {
+pub(super) struct Slot<'v> {
     /// Tasks of the present spec that are newer than all others, or still wanted.
-    fresh: Vec<&'v Task>,
+    pub(super) fresh: Vec<&'v Task>,
     /// Tasks of other specs that are still wanted.
-    outdated: Vec<&'v Task>,
+    pub(super) outdated: Vec<&'v Task>,
 }
 
 /// The state of a service.
@@ -64,6 +72,7 @@ impl<'v> Health<'v> {
         let replaced: BTreeSet<TaskId> = replaced_tasks(view, service).into_iter().collect();
         let iteration = service.job.map(|job| job.iteration);
         let mut slots = BTreeMap::<(u64, Option<NodeId>), Slot<'v>>::new();
+        let mut elsewhere = Vec::new();
         for task in view.tasks_of_service(&service.id) {
             let node = task.node.filter(|_| nodes.is_some());
             let is_elsewhere = nodes
@@ -71,6 +80,7 @@ impl<'v> Health<'v> {
                 .zip(node)
                 .is_some_and(|(it, id)| !it.iter().any(|it| it.contains(&id)));
             let is_gone = task.desired >= TaskState::Remove || view.is_lost(task);
+            elsewhere.extend(is_elsewhere.then_some(task.as_ref()));
             if is_elsewhere || is_gone || task.job_iteration != iteration {
                 continue;
             }
@@ -90,10 +100,27 @@ impl<'v> Health<'v> {
                 nodes.iter().flatten().flatten().count() as u64
             }
         };
-        let (must_complete, is_unplaced) =
-            (jobs::must_complete(view, service), nodes == Some(None));
-        let slots = slots.into_values().collect();
-        Self { view, service, must_complete, was_serving: false, desired, is_unplaced, slots }
+        Self {
+            view,
+            service,
+            must_complete: jobs::must_complete(view, service),
+            was_serving: false,
+            desired,
+            is_unplaced: nodes == Some(None),
+            has_earlier_update: false,
+            stays_paused: false,
+            slots: slots.into_values().collect(),
+            elsewhere,
+        }
+    }
+
+    /// Judges a change of this service alone, which left its update with the status `initial`. The present
+    /// run of a job must complete, also if the job has a schedule.
+    pub(super) fn after_change(self, initial: Option<&UpdateStatus>) -> Self {
+        let has_earlier_update = self.service.update_status.as_ref() == initial;
+        let stays_paused = has_earlier_update && self.service.is_paused();
+        let must_complete = self.must_complete || self.service.spec.mode.is_job();
+        Self { must_complete, has_earlier_update, stays_paused, ..self }
     }
 
     /// Judges the tasks as those of that workload.
@@ -123,6 +150,15 @@ impl<'v> Health<'v> {
         tasks.filter(|task| self.is_failure(task))
     }
 
+    /// Adds the tasks that have failed after `counted_until` to `count`, and advances that time.
+    pub(super) fn count_failures(&self, count: &mut u64, counted_until: &mut Timestamp) {
+        let counted = *counted_until;
+        let ends = self.failed_tasks().map(|task| task.status.applied_at);
+        for end in ends.filter(|end| *end > counted) {
+            (*count, *counted_until) = (count.saturating_add(1), end.max(*counted_until));
+        }
+    }
+
     fn is_failure(&self, task: &Task) -> bool {
         task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete()
     }
@@ -144,11 +180,12 @@ impl<'v> Health<'v> {
 
     /// Judges the service. `failed_tasks` is the number of its failed tasks since `since`.
     pub(super) fn verdict(&self, failed_tasks: u64, since: Timestamp, now: Timestamp) -> Verdict {
-        if self.service.waits_for_schedule() {
+        if self.service.waits_for_schedule() && !self.must_complete {
             return Verdict::Healthy;
         }
         if self.has_timed_out() {
-            let message = "the run timed out; fix the job, or raise its swarm.job.timeout";
+            let message =
+                "the run timed out; fix the job, or raise its --job-timeout (swarm.job.timeout)";
             return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
         }
         let stable_at = self.stable_at_all();
@@ -156,7 +193,8 @@ impl<'v> Health<'v> {
             return Verdict::Healthy;
         }
         let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
-        if let Some(update) = &self.service.update_status {
+        let update = self.service.update_status.as_ref();
+        if let Some(update) = update.filter(|_| !self.has_earlier_update) {
             let has_unplaced = update.state == UpdateState::Completed
                 && update.unplaced_tasks > 0
                 && update.completed_at >= Some(since);
@@ -171,13 +209,13 @@ impl<'v> Health<'v> {
         // and it takes exit code 0 for a success.
         let is_judged =
             |task: &&Task| self.must_complete || !self.service.is_updating() || !task.has_failed();
-        let is_looping = failed_tasks >= MAX_FAILURES.saturating_mul(self.desired.max(1));
+        let is_looping = failed_tasks >= MAX_FAILURES.saturating_mul(self.new_slots(since));
         let exhausted = self.exhausted().filter(|task| self.is_failure(task));
         let task = exhausted.chain(last.filter(|_| is_looping)).find(is_judged);
-        if let Some(task) = task.filter(|_| stable_at.is_none()) {
+        if let Some(task) = task.filter(|_| stable_at.is_none() && !self.stays_paused) {
             return Verdict::Failed(FailureReason::TasksFailed, failed(task, failed_tasks));
         }
-        match stable_at.filter(|_| !self.service.is_updating() && self.stopping().is_none()) {
+        match stable_at.filter(|_| !self.service.is_updating() && !self.has_leaving_task()) {
             Some(at) if is_over(at, self.monitor(), now) => Verdict::Healthy,
             at => Verdict::Pending(at),
         }
@@ -186,16 +224,12 @@ impl<'v> Health<'v> {
     /// What a service that is not healthy waits for, for people.
     pub(super) fn waits_for(&self) -> String {
         if self.is_unplaced {
-            let constraints = &self.service.spec.task.placement.constraints;
-            return match constraints.is_empty() {
-                true => "no suitable node".to_owned(),
-                false => format!("no suitable node (constraints: {})", constraints.join(", ")),
-            };
+            return self.no_node();
         }
         if self.stable_at_all().is_some() {
-            return match self.stopping() {
-                Some(_) => "old tasks stop".to_owned(),
-                None => "checking that it stays up".to_owned(),
+            return match self.has_leaving_task() {
+                true => "old tasks stop".to_owned(),
+                false => "checking that it stays up".to_owned(),
             };
         }
         if let Some(unmet) = unmet_dependency(self.view, self.service) {
@@ -212,16 +246,32 @@ impl<'v> Health<'v> {
         late.filter_map(Slot::delay).next().unwrap_or_default()
     }
 
+    /// Why a global service has no slot, for people.
+    pub(super) fn no_node(&self) -> String {
+        let constraints = &self.service.spec.task.placement.constraints;
+        match constraints.is_empty() {
+            true => "no suitable node".to_owned(),
+            false => format!("no suitable node (constraints: {})", constraints.join(", ")),
+        }
+    }
+
+    /// Number of slots, without those whose task has run since before `since`. At least 1.
+    fn new_slots(&self, since: Timestamp) -> u64 {
+        let is_old = |slot: &&Slot<'_>| slot.fresh.iter().any(|it| runs(it) && it.ran_at < since);
+        self.desired.saturating_sub(self.slots.iter().filter(is_old).count() as u64).max(1)
+    }
+
     /// When all slots are stable; `None` while one is not ready.
-    fn stable_at_all(&self) -> Option<Timestamp> {
+    pub(super) fn stable_at_all(&self) -> Option<Timestamp> {
         let is_used = |slot: &&Slot<'_>| {
             let is_wanted = !slot.outdated.is_empty() || slot.fresh.iter().any(|it| it.wanted());
             is_wanted || self.stable_at(slot).is_some()
         };
         let times = self.slots.iter().filter(is_used);
-        let times = times.map(|slot| self.stable_at(slot).filter(|_| slot.outdated.is_empty()));
+        let is_updated = |slot: &Slot<'_>| slot.outdated.is_empty() || self.stays_paused;
+        let times = times.map(|slot| self.stable_at(slot).filter(|_| is_updated(slot)));
         let times: Vec<Timestamp> = times.collect::<Option<_>>()?;
-        let is_all = times.len() as u64 == self.desired && !self.is_unplaced;
+        let is_all = times.len() as u64 == self.desired && (!self.is_unplaced || self.stays_paused);
         is_all.then(|| times.into_iter().max().unwrap_or_default())
     }
 
@@ -231,8 +281,12 @@ impl<'v> Health<'v> {
         if has_completed && self.may_complete() {
             return Some(Timestamp::default());
         }
-        let running = slot.fresh.iter().find(|task| runs(task) && !self.must_complete)?;
-        Some(running.ran_at.after(self.monitor()))
+        let outdated = slot.outdated.iter().filter(|_| self.stays_paused);
+        let mut tasks = slot.fresh.iter().chain(outdated);
+        let running = tasks.find(|task| runs(task) && !self.must_complete);
+        let is_broken = self.stays_paused && slot.fresh.iter().any(|task| task.has_failed());
+        let stable_at = running.map(|task| task.ran_at.after(self.monitor()));
+        stable_at.or(is_broken.then(Timestamp::default))
     }
 
     /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically.
@@ -245,14 +299,18 @@ impl<'v> Health<'v> {
         self.must_complete || self.service.spec.mode.is_job() || !is_server
     }
 
-    /// A task with an order to stop, on a node that can report its end.
-    fn stopping(&self) -> Option<TaskId> {
-        let can_report = |task: &Task| {
-            let node = task.node.and_then(|node| self.view.node(&node));
-            node.is_some_and(|node| node.status.state == NodeState::Ready)
+    /// Whether a task has an order to stop or is about to get one, on a node that can report its end.
+    pub(super) fn has_leaving_task(&self) -> bool {
+        let reporting_node = |task: &Task| {
+            let node = task.node.filter(|_| task.may_run()).and_then(|node| self.view.node(&node));
+            node.filter(|node| node.status.state == NodeState::Ready)
+        };
+        let is_excluded = |task: &&Task| {
+            reporting_node(task).is_some_and(|node| node.spec.availability != Availability::Pause)
         };
         let mut tasks = self.view.tasks_of_service(&self.service.id);
-        tasks.find(|task| !task.wanted() && task.may_run() && can_report(task)).map(|task| task.id)
+        tasks.any(|task| !task.wanted() && reporting_node(task).is_some())
+            || !self.service.is_paused() && self.elsewhere.iter().any(is_excluded)
     }
 
     fn monitor(&self) -> Duration {
@@ -282,7 +340,7 @@ impl Slot<'_> {
                 _ => "a task starts",
             }
         });
-        failed.map(|task| format!("last try: {}", ending(task))).or(state.map(str::to_owned))
+        failed.map(|task| format!("{LAST_TRY}{}", ending(task))).or(state.map(str::to_owned))
     }
 }
 
@@ -294,13 +352,4 @@ fn failed(last: &Task, count: u64) -> String {
     let verb = if last.has_failed() { "failed" } else { "ended" };
     let times = if count <= 1 { "once".to_owned() } else { format!("{count} times") };
     format!("a task {verb} {times}: {}", ending(last))
-}
-
-/// How a task ended that was not stopped on request.
-fn ending(task: &Task) -> String {
-    let error = task.status.err.replace(char::is_control, " ");
-    match task.status.state {
-        TaskState::Complete => "exit code 0".to_owned(),
-        _ => error.strip_prefix("task: ").unwrap_or(&error).to_owned(),
-    }
 }

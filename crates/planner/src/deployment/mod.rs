@@ -4,7 +4,9 @@
 //! [`release::Release`]. From then on [`drive`] compares the deployment with the [`health`] of its
 //! services in each round, and completes it, stops it or rolls it back. The rolling update of each
 //! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends.
+//! [`convergence`] applies the same judgement to one service, for commands that wait for it.
 
+mod convergence;
 mod deploy;
 pub(crate) mod drive;
 mod health;
@@ -18,19 +20,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeploymentState};
+use swarm_types::object::deployment::{DeploymentState, PlannedObject};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::NotUpdatable;
-use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service, TaskId};
+use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service};
 
+pub use convergence::service_progress;
 pub use deploy::plan_deploy;
 pub use objects::upload_payload;
 pub use rollback::{EarlierSpec, RollbackTarget, plan_rollback};
 pub use view::deployment_view;
 
-/// Number of deployments of a stack that are kept. The newest completed one stays beyond that.
-pub const KEPT_DEPLOYMENTS: usize = 10;
+/// Number of deployments of a stack that managers store. The newest completed one stays beyond that.
+pub const REVISION_HISTORY_LIMIT: usize = 10;
 
 /// The author of a new deployment.
 #[derive(Clone, Debug)]
@@ -58,30 +61,6 @@ pub struct DeployPlan {
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 if no deployment recorded that state.
     pub target_revision: u64,
-}
-
-/// What a plan does with an object.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PlannedObject {
-    /// `network`, `secret`, `config` or `service`.
-    pub kind: &'static str,
-    /// Its name.
-    pub name: String,
-    /// What happens to it.
-    pub action: DeployAction,
-    /// Whether the plan orders a run of this job or migration.
-    pub runs_job: bool,
-    /// The spec of a service after the plan.
-    pub spec: Option<ServiceSpec>,
-    /// The tasks of a service that the plan replaces.
-    pub replaced_tasks: Vec<TaskId>,
-}
-
-impl PlannedObject {
-    fn new(kind: &'static str, name: &str, action: DeployAction) -> Self {
-        let (name, replaced_tasks) = (name.to_owned(), Vec::new());
-        Self { kind, name, action, runs_job: false, spec: None, replaced_tasks }
-    }
 }
 
 /// Why a stack cannot be deployed or rolled back.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, VersionChange};
+use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
-use super::{DeployError, PlannedObject};
+use super::DeployError;
 use crate::versions::{Version, older, rotation};
 
 /// Changes of the objects that services refer to.

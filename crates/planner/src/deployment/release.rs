@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, ServiceStatus, Workload,
+    FailureReason, PlannedObject, RolloutState, ServiceStatus, Workload,
 };
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Annotations;
@@ -19,7 +19,7 @@ use swarm_types::{
 use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_versions};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, KEPT_DEPLOYMENTS, PlannedObject, is_same_release,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release,
     is_unfinished, jobs, newest, services_of,
 };
 use crate::orchestrate::replaced_tasks;
@@ -291,6 +291,7 @@ fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
         service: String::new(),
         message: format!("revision {revision} by {caller} replaced it"),
         task: None,
+        is_of_rollback: false,
     });
     Change::SetDeploymentStatus(last.id, Box::new(status))
 }
@@ -300,6 +301,6 @@ fn expired<'v>(view: &'v Snapshot, stack: &str) -> impl Iterator<Item = &'v Depl
     let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
     let target = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
     let (target, surplus) =
-        (target.map(|it| it.id), (all.len() + 1).saturating_sub(KEPT_DEPLOYMENTS));
+        (target.map(|it| it.id), (all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT));
     all.into_iter().take(surplus).filter(move |it| Some(it.id) != target)
 }

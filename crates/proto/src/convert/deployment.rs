@@ -2,8 +2,8 @@
 
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, Deployment, DeploymentFailure, DeploymentState,
-    DeploymentStatus, DeploymentView, FailureReason, RolloutState, ServiceStatus, ServiceView,
-    VersionChange, Workload,
+    DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState, ServiceStatus,
+    ServiceView, VersionChange, Workload,
 };
 use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
 
@@ -47,7 +47,21 @@ mirror!(DeploymentStatus { state: word, services: list, progress: same, failures
     as { progressed_at_ns = progressed_at: time });
 mirror!(ServiceStatus { state: word, failed_tasks: same, is_irreversible: same }
     as { counted_until_ns = counted_until: time });
-mirror!(DeploymentFailure { reason: word, service: same, message: same, task: maybe_id });
+mirror!(DeploymentFailure {
+    reason: word,
+    service: same,
+    message: same,
+    task: maybe_id,
+    is_of_rollback: same,
+});
+mirror!(PlannedObject {
+    kind: same,
+    name: same,
+    action: word,
+    runs_job: same,
+    spec: maybe,
+    replaced_tasks: ids,
+});
 mirror!(DeploymentView {
     id: id,
     stack: same,

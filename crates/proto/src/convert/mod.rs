@@ -8,6 +8,7 @@ mod change;
 mod cluster;
 mod common;
 mod container;
+mod convergence;
 mod deployment;
 mod mount;
 mod network;

@@ -3,7 +3,8 @@
 //! Shows for each node whether it can run the task, and if not, why. For `SERVICE.SLOT` this is the
 //! newest task of the slot that has not ended.
 
-use swarm_client::{Client, NodeVerdict, Prefer, TaskFilter, Verdict, reasons};
+use swarm_client::{Client, NodeVerdict, Prefer, TaskFilter, Verdict};
+use swarm_types::convergence::reasons;
 
 use crate::cmd::{task, waiting};
 use crate::output::{List, ListKind, Printer, Row};

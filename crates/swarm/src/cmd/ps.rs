@@ -3,7 +3,8 @@
 //! Shows the running tasks of all services, or of some. `swarm service ps` also shows tasks that
 //! have ended.
 
-use swarm_client::{Client, TaskFilter, reasons};
+use swarm_client::{Client, TaskFilter};
+use swarm_types::convergence::reasons;
 use swarm_types::{Task, Timestamp};
 
 use crate::output::Printer;

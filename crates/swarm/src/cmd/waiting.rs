@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use swarm_client::{Client, Progress};
+use swarm_client::Client;
 use swarm_types::TaskId;
+use swarm_types::convergence::ServiceProgress;
 use swarm_types::text::format_duration;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl Timeout {
 pub(crate) async fn late(
     service: &str,
     after: &str,
-    progress: Option<&Progress>,
+    progress: Option<&ServiceProgress>,
     client: &Client,
 ) -> anyhow::Error {
     let mut text = format!("service {service}: not all tasks run after {after}");
@@ -80,11 +81,11 @@ pub(crate) async fn late(
 /// failed task.
 pub(crate) async fn failed(
     service: &str,
-    why: &str,
-    task: Option<TaskId>,
+    verdict: &ServiceProgress,
     client: &Client,
 ) -> anyhow::Error {
-    let output = match task {
+    let why = &verdict.failure;
+    let output = match verdict.failed {
         Some(task) => last_output(task, client).await,
         None => String::new(),
     };

@@ -112,16 +112,8 @@ mod tests {
     use crate::view::fixture;
 
     fn row(service: Service, running: u64, job: Option<JobProgress>) -> ServiceRow {
-        let (outdated, has_registry_auth, networks_applied) = Default::default();
-        ServiceRow {
-            service,
-            running,
-            desired: 3,
-            outdated,
-            has_registry_auth,
-            networks_applied,
-            job,
-        }
+        let (outdated, has_registry_auth) = Default::default();
+        ServiceRow { service, running, desired: 3, outdated, has_registry_auth, job }
     }
 
     #[test]

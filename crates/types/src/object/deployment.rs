@@ -121,6 +121,32 @@ pub enum DeployAction {
     Remove,
 }
 
+/// What a deploy or a rollback does with an object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedObject {
+    /// `network`, `secret`, `config` or `service`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// What happens to it.
+    pub action: DeployAction,
+    /// Whether the plan orders a run of this job or migration.
+    pub runs_job: bool,
+    /// The spec of a service after the plan. Clients get it only in a dry run, without credentials.
+    pub spec: Option<ServiceSpec>,
+    /// The tasks of a service that the plan replaces. Clients get them only in a dry run.
+    pub replaced_tasks: Vec<TaskId>,
+}
+
+impl PlannedObject {
+    /// An object without a spec and without tasks.
+    #[must_use]
+    pub fn new(kind: &str, name: &str, action: DeployAction) -> Self {
+        let (kind, name) = (kind.to_owned(), name.to_owned());
+        Self { kind, name, action, runs_job: false, spec: None, replaced_tasks: Vec::new() }
+    }
+}
+
 /// The name of a secret or config passed from one version to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionChange {
@@ -242,6 +268,8 @@ pub struct DeploymentFailure {
     pub message: String,
     /// A failed task, whose output may show the cause.
     pub task: Option<TaskId>,
+    /// Whether it happened while the deployment was rolling back.
+    pub is_of_rollback: bool,
 }
 
 /// Kind of a [`DeploymentFailure`].

@@ -29,15 +29,7 @@ fn service(name: &str, desired: u64, running: u64) -> ServiceRow {
         job: None,
     };
     let (outdated, has_registry_auth) = Default::default();
-    ServiceRow {
-        service,
-        running,
-        desired,
-        outdated,
-        has_registry_auth,
-        networks_applied: true,
-        job: None,
-    }
+    ServiceRow { service, running, desired, outdated, has_registry_auth, job: None }
 }
 
 fn task(of: &ServiceRow, slot: u64, node: Option<&Node>, state: TaskState) -> Task {

@@ -1,5 +1,6 @@
 //! Deployments of a stack `s`. The image of a task decides how the task behaves.
 
+mod convergence;
 mod deploy;
 mod failures;
 mod migrations;

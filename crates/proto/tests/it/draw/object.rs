@@ -85,7 +85,7 @@ fields! {
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
-    DeploymentFailure { reason, service, message, task }
+    DeploymentFailure { reason, service, message, task, is_of_rollback }
     VolumeActivity { operation, outcomes, last_backup, standby, moved_from, orphaned_writer }
     OrphanedWriter { service, lease_ends_at }
     Operation {

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use swarm_client::{
-    Awaited, Client, LAST_TRY, Progress, SlotKey, SlotProgress, Verify, WaitOutcome,
-};
+use swarm_client::Client;
+use swarm_types::convergence::{ConvergenceState, LAST_TRY, ServiceProgress, SlotProgress};
 use swarm_types::text::short_id;
 use swarm_types::{Service, TaskState};
 
@@ -79,14 +78,13 @@ pub(crate) async fn until_done(
         return Ok(());
     }
     let (name, mut last) = (&service.spec.annotations.name, None);
-    let show = |progress: &Progress| {
+    let show = |progress: &ServiceProgress| {
         let width = out.terminal().map(|size| usize::from(size.columns));
         out.progress(lines(progress, width));
         last = Some(progress.clone());
     };
-    let awaited = Awaited { service, ends: false, needs_update: false };
-    let outcome = tokio::select! {
-        outcome = client.wait_converged(awaited, show) => outcome?,
+    let verdict = tokio::select! {
+        verdict = client.wait_converged(service, show) => verdict?,
         after = wait.timeout.over() => return Err(waiting::late(name, &after, last.as_ref(), client).await),
         _ = tokio::signal::ctrl_c() => {
             out.note("Operation continuing in background.");
@@ -94,24 +92,22 @@ pub(crate) async fn until_done(
             return Ok(());
         }
     };
-    match outcome {
-        WaitOutcome::Converged if service.spec.mode.is_job() => {
-            out.note("job complete");
-            Ok(())
-        }
-        WaitOutcome::Converged => {
-            out.note(format_args!("verify: Service {} converged", service.id));
-            if let Some(update) = service.update_status.as_ref().filter(|it| it.state.is_paused()) {
-                out.warn(format_args!("an earlier update has not gone on: {}", update.message));
-            }
-            Ok(())
-        }
-        WaitOutcome::Failed { why, task } => Err(waiting::failed(name, &why, task, client).await),
+    if verdict.state == ConvergenceState::Failed {
+        return Err(waiting::failed(name, &verdict, client).await);
     }
+    if service.spec.mode.is_job() {
+        out.note("job complete");
+        return Ok(());
+    }
+    out.note(format_args!("verify: Service {} converged", service.id));
+    if let Some(update) = service.update_status.as_ref().filter(|it| it.state.is_paused()) {
+        out.warn(format_args!("an earlier update has not gone on: {}", update.message));
+    }
+    Ok(())
 }
 
 /// Formats the progress. `width` is that of the terminal, if there is one; bars need enough of it.
-fn lines(progress: &Progress, width: Option<usize>) -> Vec<String> {
+fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(message) = &progress.rolling_back {
         lines.push(format!("rollback: {message}"));
@@ -134,11 +130,11 @@ fn lines(progress: &Progress, width: Option<usize>) -> Vec<String> {
         lines.extend(errors(&progress.slots));
     } else {
         for slot in &progress.slots {
-            let name = match slot.slot {
+            let name = match slot.node {
+                Some(node) => short_id(node.as_str()).to_owned(),
                 // Slots above the wanted number are about to be removed.
-                SlotKey::Number(number) if number > progress.wanted => continue,
-                SlotKey::Number(number) => format!("{number}/{}", progress.wanted),
-                SlotKey::Node(node) => short_id(node.as_str()).to_owned(),
+                None if slot.number > progress.wanted => continue,
+                None => format!("{}/{}", slot.number, progress.wanted),
             };
             if let Some(error) = slot.reason() {
                 // Without a terminal, a task that fails again and again adds no further lines.
@@ -149,13 +145,11 @@ fn lines(progress: &Progress, width: Option<usize>) -> Vec<String> {
             }
         }
     }
-    match progress.verify {
-        Some(Verify::Waiting(seconds)) => {
-            let time = if width.is_some() { format!("{seconds} seconds ") } else { String::new() };
-            lines.push(format!("verify: Waiting {time}to verify that tasks are stable..."));
-        }
-        Some(Verify::TaskFailed) => lines.push("verify: Detected task failure".to_owned()),
-        None => {}
+    if let Some(seconds) = progress.stable_in_secs {
+        let time = if width.is_some() { format!("{seconds} seconds ") } else { String::new() };
+        lines.push(format!("verify: Waiting {time}to verify that tasks are stable..."));
+    } else if progress.is_interrupted {
+        lines.push("verify: Detected task failure".to_owned());
     }
     lines
 }
@@ -190,25 +184,21 @@ fn bar(state: TaskState, width: usize) -> String {
 mod tests {
     use super::*;
 
-    fn progress() -> Progress {
+    fn progress() -> ServiceProgress {
         let slot = |number, state, error: &str| SlotProgress {
-            slot: SlotKey::Number(number),
+            number,
+            node: None,
             state,
             error: error.to_owned(),
         };
-        Progress {
+        ServiceProgress {
             running: 1,
             wanted: 2,
-            is_global: false,
-            concurrent: None,
-            rolling_back: None,
             slots: vec![
                 slot(1, TaskState::Running, ""),
                 slot(2, TaskState::Pending, "no suitable node (x)"),
             ],
-            unplaced: None,
-            verify: None,
-            failed: None,
+            ..ServiceProgress::default()
         }
     }
 
@@ -223,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_job_shows_how_many_tasks_have_completed() {
-        let job = Progress { wanted: 5, concurrent: Some(3), ..progress() };
+        let job = ServiceProgress { wanted: 5, concurrent: Some(3), ..progress() };
         let expected = ["job progress: 1 out of 5 complete", "active tasks: 2 out of 3 tasks"];
         assert_eq!(lines(&job, None)[..2], expected);
     }
@@ -239,12 +229,12 @@ mod tests {
 
     #[test]
     fn stability_is_announced_as_docker_does() {
-        let waiting = Progress { verify: Some(Verify::Waiting(5)), ..progress() };
+        let waiting = ServiceProgress { stable_in_secs: Some(5), ..progress() };
         assert!(lines(&waiting, Some(80))[3].starts_with("verify: Waiting 5 seconds"));
         assert!(lines(&waiting, None)[2].starts_with("verify: Waiting to verify"));
-        let failed = Progress { verify: Some(Verify::TaskFailed), ..progress() };
+        let failed = ServiceProgress { is_interrupted: true, ..progress() };
         assert_eq!(lines(&failed, None)[2], "verify: Detected task failure");
-        let back = Progress { rolling_back: Some("why".into()), ..progress() };
+        let back = ServiceProgress { rolling_back: Some("why".into()), ..progress() };
         assert_eq!(
             lines(&back, None)[..2],
             ["rollback: why", "rolling back update: overall progress: 1 out of 2 tasks"]
@@ -253,20 +243,20 @@ mod tests {
 
     #[test]
     fn a_global_service_without_tasks_waits_for_them() {
-        let none = Progress { wanted: 0, is_global: true, slots: Vec::new(), ..progress() };
+        let none = ServiceProgress { wanted: 0, is_global: true, slots: Vec::new(), ..progress() };
         assert_eq!(lines(&none, None), ["overall progress: waiting for new tasks"]);
-        let unplaced = Progress { unplaced: Some("no suitable node".into()), ..none };
+        let unplaced = ServiceProgress { unplaced: Some("no suitable node".into()), ..none };
         assert_eq!(lines(&unplaced, None)[1], "no suitable node");
     }
 
     #[test]
     fn many_slots_share_a_line_for_each_error() {
-        let lines = lines(&Progress { wanted: 21, ..progress() }, Some(80));
+        let lines = lines(&ServiceProgress { wanted: 21, ..progress() }, Some(80));
         assert_eq!(lines, ["overall progress: 1 out of 21 tasks", "no suitable node (x)"]);
     }
 
     #[test]
     fn slots_beyond_those_that_are_wanted_get_no_lines() {
-        assert_eq!(lines(&Progress { wanted: 1, ..progress() }, Some(80)).len(), 2);
+        assert_eq!(lines(&ServiceProgress { wanted: 1, ..progress() }, Some(80)).len(), 2);
     }
 }

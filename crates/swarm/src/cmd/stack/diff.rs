@@ -3,8 +3,8 @@
 //! Dry run of a deploy: prints the planned changes with their reasons, and each volume's node.
 
 use swarm_client::Consistency::Linearizable;
-use swarm_client::{Client, PlannedObject, TaskFilter};
-use swarm_types::object::deployment::DeployAction;
+use swarm_client::{Client, TaskFilter};
+use swarm_types::object::deployment::{DeployAction, PlannedObject};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Object, Service, Task};
@@ -98,7 +98,7 @@ struct ServicePreview {
     /// Tasks that others replace.
     replaced: Vec<Task>,
     /// Tasks that stay.
-    kept: Vec<Task>,
+    remaining: Vec<Task>,
 }
 
 impl ServicePreview {
@@ -110,11 +110,11 @@ impl ServicePreview {
     ) -> Self {
         let present = services.iter().find(|it| it.spec.annotations.name == object.name).cloned();
         let own = tasks.iter().filter(|it| it.service() == present.as_ref().map(|it| it.id));
-        let (replaced, kept) = own
+        let (replaced, remaining) = own
             .filter(|it| it.wanted())
             .cloned()
             .partition(|it| object.replaced_tasks.contains(&it.id));
-        Self { present, spec: spec.clone(), replaced, kept }
+        Self { present, spec: spec.clone(), replaced, remaining }
     }
 
     fn is_change(&self) -> bool {
@@ -138,7 +138,7 @@ fn lines(preview: &ServicePreview) -> Vec<String> {
     if !preview.is_change() {
         return [format!("service {name}: untouched")]
             .into_iter()
-            .chain(tasks("untouched", &preview.kept))
+            .chain(tasks("untouched", &preview.remaining))
             .collect();
     }
     let wanted = Service { spec: preview.spec.clone(), ..present.clone() };
@@ -149,7 +149,7 @@ fn lines(preview: &ServicePreview) -> Vec<String> {
     let mut lines = vec![format!("service {name}: updated")];
     lines.extend(why.into_iter().map(|line| format!("  {line}")));
     lines.extend(tasks("replaced", &preview.replaced));
-    lines.extend(tasks("updated in place", &preview.kept));
+    lines.extend(tasks("updated in place", &preview.remaining));
     if let (ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas: new }) =
         (present.spec.mode, preview.spec.mode)
     {
@@ -186,7 +186,7 @@ mod tests {
             present: Some(web.clone()),
             spec,
             replaced: vec![task(2), task(1)],
-            kept: vec![task(3)],
+            remaining: vec![task(3)],
         };
 
         let expected = [

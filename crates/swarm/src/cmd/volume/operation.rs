@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use swarm_client::{
-    Awaited, Client, ClusterVolume, Consistency, EndedOperation, Progress, StartedOperation,
-    VolumeOperation, WaitOutcome,
+    Client, ClusterVolume, Consistency, EndedOperation, StartedOperation, VolumeOperation,
 };
 use swarm_types::Service;
+use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::text::format_duration;
 use tokio::sync::Notify;
@@ -248,25 +248,24 @@ async fn wait_until_running(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let (name, all_run, mut last) = (&service.spec.annotations.name, Notify::new(), None);
-    let show = |progress: &Progress| {
-        let Progress { running, wanted, .. } = progress;
+    let show = |progress: &ServiceProgress| {
+        let ServiceProgress { running, wanted, .. } = progress;
         out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);
         if running >= wanted {
             all_run.notify_one();
         }
         last = Some(progress.clone());
     };
-    let awaited = Awaited { service, ends: false, needs_update: false };
-    let outcome = tokio::select! {
-        outcome = client.wait_converged(awaited, show) => outcome?,
-        () = all_run.notified() => WaitOutcome::Converged,
+    let verdict = tokio::select! {
+        verdict = client.wait_converged(service, show) => verdict?,
+        () = all_run.notified() => return Ok(()),
         () = tokio::time::sleep(START_TIMEOUT) => {
             let after = format_duration(START_TIMEOUT);
             return Err(waiting::late(name, &after, last.as_ref(), client).await);
         }
     };
-    match outcome {
-        WaitOutcome::Converged => Ok(()),
-        WaitOutcome::Failed { why, task } => Err(waiting::failed(name, &why, task, client).await),
+    match verdict.state {
+        ConvergenceState::Failed => Err(waiting::failed(name, &verdict, client).await),
+        _ => Ok(()),
     }
 }

@@ -1,0 +1,50 @@
+//! Objects for tests.
+
+use std::sync::Arc;
+
+use swarm_types::object::task::{TaskStatus, Template};
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::{IdSource, Meta, Service, Task, TaskState, Timestamp};
+
+pub(crate) fn service(replicas: u64) -> Service {
+    Service {
+        id: IdSource::seeded(1).draw(),
+        meta: Meta::default(),
+        spec: ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() },
+        previous: None,
+        endpoint: Default::default(),
+        update_status: None,
+        job: None,
+    }
+}
+
+pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
+    let template = Template {
+        service: Some(service.id),
+        spec_version: 0,
+        service_annotations: Default::default(),
+        endpoint: Default::default(),
+        global: false,
+        spec: service.spec.task.clone(),
+    };
+    Task {
+        id: IdSource::system().draw(),
+        meta: Meta::default(),
+        template: Arc::new(template),
+        slot,
+        node: None,
+        desired: TaskState::Running,
+        desired_reason: None,
+        status: TaskStatus { state, ..TaskStatus::default() },
+        replaces: None,
+        start_after: Timestamp::default(),
+        networks: Vec::new(),
+        generic: Vec::new(),
+        job_iteration: None,
+        earlier_attempts: 0,
+        is_move: false,
+        earlier_starts: Vec::new(),
+        ran_at: Timestamp::default(),
+        volumes: Vec::new(),
+    }
+}

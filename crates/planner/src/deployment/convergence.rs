@@ -1,0 +1,152 @@
+//! Judges one service for a command that waits for it, such as `service update`.
+//!
+//! The rules are those of a deployment, see [`Health`]. A deployment stores its history in its status. A
+//! command sends its history with each request, as a [`WaitCursor`].
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::convergence::{
+    ConvergenceState, ServiceProgress, SlotProgress, WaitCursor, ending, reasons,
+};
+use swarm_types::object::deployment::FailureReason;
+use swarm_types::object::service::UpdateState;
+use swarm_types::spec::service::ServiceMode;
+use swarm_types::{Service, Task, TaskState, Timestamp};
+
+use super::health::{Health, Verdict};
+
+/// Returns the verdict on a service, and advances the cursor. `networks_applied` is true when all nodes
+/// route to its tasks. `now` is the time of any manager's clock.
+#[must_use]
+pub fn service_progress(
+    view: &Snapshot,
+    service: &Service,
+    cursor: &mut WaitCursor,
+    networks_applied: bool,
+    now: Timestamp,
+) -> ServiceProgress {
+    let now = leader_time(view, cursor, now);
+    let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
+    health.count_failures(&mut cursor.failed_tasks, &mut cursor.counted_until);
+    let update = service.update_status.as_ref();
+    let rollback = update.filter(|it| it.state == UpdateState::RollbackStarted);
+    let rolling_back = rollback.map(|it| it.message.clone());
+    cursor.rollback_message = rolling_back.clone().or(cursor.rollback_message.take());
+
+    // A deployment does not wait for paused nodes. A command has no result until a task has started.
+    let is_global = service.spec.mode.is_global();
+    let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
+    let failure = match health.verdict(cursor.failed_tasks, cursor.changed_at, now) {
+        Verdict::Failed(FailureReason::UpdateFailed, message) => {
+            Some(Err(update.map_or(message, |it| it.message.clone())))
+        }
+        Verdict::Failed(_, message) => Some(Err(message)),
+        Verdict::Healthy if networks_applied && !has_no_node => {
+            Some(automatic_rollback(view, service, cursor).map_or(Ok(()), Err))
+        }
+        Verdict::Healthy | Verdict::Pending(_) => None,
+    };
+    let (state, failure) = match failure {
+        None => (ConvergenceState::Pending, String::new()),
+        Some(Ok(())) => (ConvergenceState::Converged, String::new()),
+        Some(Err(message)) => (ConvergenceState::Failed, message),
+    };
+    let stable_at = health.stable_at_all().filter(|_| !has_no_node);
+    cursor.was_ready |= stable_at.is_some();
+    let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
+    let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
+    let since = if state == ConvergenceState::Failed { Timestamp(0) } else { cursor.changed_at };
+    ServiceProgress {
+        state,
+        failure,
+        running: if health.stays_paused { health.serving() } else { health.ready() },
+        wanted: health.desired,
+        is_global,
+        concurrent: concurrent(service, &health),
+        rolling_back,
+        slots: slots(&health),
+        unplaced: (has_no_node || health.is_unplaced).then(|| health.no_node()),
+        stable_in_secs: rest.map(whole_seconds),
+        is_interrupted: cursor.was_ready && stable_at.is_none(),
+        failed: last_failed(view, service, &health, since).map(|task| task.id),
+    }
+}
+
+/// A time that the leader's clock has reached. The leader stamps the start of each task, so a manager
+/// whose clock is ahead would shorten the monitor period.
+fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: Timestamp) -> Timestamp {
+    let skew = now.since(view.at());
+    if cursor.counted_until == Timestamp::default() {
+        (cursor.counted_until, cursor.max_clock_skew) = (view.at(), skew);
+    }
+    cursor.max_clock_skew = cursor.max_clock_skew.min(skew);
+    now.before(cursor.max_clock_skew)
+}
+
+/// Whether the service has a task, for a job in its present run.
+fn has_tasks(view: &Snapshot, service: &Service) -> bool {
+    let iteration = service.job.map(|job| job.iteration);
+    view.tasks_of_service(&service.id).any(|task| task.job_iteration == iteration)
+}
+
+/// The cause of a rollback that has undone the change; `None` without one, or if the user ordered it.
+fn automatic_rollback(view: &Snapshot, service: &Service, cursor: &WaitCursor) -> Option<String> {
+    let update = service.update_status.as_ref()?;
+    let initial = cursor.initial_update.as_ref();
+    let is_expected =
+        initial.is_some_and(|it| it == update || it.state == UpdateState::RollbackStarted);
+    if update.state != UpdateState::RollbackCompleted || is_expected {
+        return None;
+    }
+    // The rollback may have started and ended between two requests.
+    let tasks = view.tasks_of_service(&service.id);
+    let failed = tasks.filter(|task| task.has_failed() && !task.is_up_to_date(service));
+    let last = failed.max_by_key(|task| task.status.applied_at);
+    let cause = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
+    Some(cursor.rollback_message.clone().unwrap_or(format!("update rolled back{cause}")))
+}
+
+/// The last task of any spec that has failed since `since`. After a time-out, the last task of the run.
+fn last_failed<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+    health: &Health<'v>,
+    since: Timestamp,
+) -> Option<&'v Task> {
+    let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
+    if health.has_timed_out() {
+        return tasks.max_by_key(|task| task.meta.created_at);
+    }
+    let failed = tasks.filter(|task| task.has_failed()).chain(health.failed_tasks());
+    failed.filter(|task| task.status.applied_at >= since).max_by_key(|task| task.status.applied_at)
+}
+
+fn concurrent(service: &Service, health: &Health<'_>) -> Option<u64> {
+    match service.spec.mode {
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
+        ServiceMode::GlobalJob => Some(health.desired),
+        ServiceMode::Replicated { .. } | ServiceMode::Global => None,
+    }
+}
+
+/// Selects the task to show for each slot. As in Docker, it is the task with the lowest desired state. Of
+/// several such tasks, one that has not failed comes first, then the one with the highest state.
+fn slots(health: &Health<'_>) -> Vec<SlotProgress> {
+    let slots = health.slots.iter().zip(1..).filter_map(|(slot, number)| {
+        let outdated = slot.outdated.iter().filter(|_| health.stays_paused);
+        let tasks = slot.fresh.iter().chain(outdated).copied();
+        let task = tasks.clone().rev().min_by_key(|it| {
+            (it.desired, it.status.state > TaskState::Complete, Reverse(it.status.state))
+        })?;
+        let error = reasons(tasks).remove(&task.id).unwrap_or_default();
+        let node = task.node.filter(|_| task.template.global);
+        Some(SlotProgress { number, node, state: task.status.state, error })
+    });
+    slots.collect()
+}
+
+fn whole_seconds(span: Duration) -> u64 {
+    span.as_secs() + u64::from(span.subsec_nanos() > 0)
+}

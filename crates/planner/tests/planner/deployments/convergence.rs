@@ -1,0 +1,262 @@
+//! The verdict on one service, for a command that waits.
+
+use std::time::Duration;
+
+use swarm_planner::{service_progress, update_service};
+use swarm_types::convergence::ConvergenceState::{Converged, Failed, Pending};
+use swarm_types::convergence::{ServiceProgress, WaitCursor};
+use swarm_types::object::service::UpdateState;
+use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Change, ServiceId, TaskState};
+
+use super::{Rig, SECOND, container, service};
+
+const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 };
+
+/// A command that waits for a service.
+struct Command {
+    rig: Rig,
+    id: ServiceId,
+    cursor: WaitCursor,
+}
+
+impl Command {
+    /// Creates a service with two replicas on two nodes.
+    fn create(image: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
+        let mut rig = Rig::new(2);
+        let id = rig.world.service_of(2, |spec| {
+            *spec = service("web", image).spec;
+            edit(spec);
+        });
+        let cursor = WaitCursor::after_change(&rig.service("web"));
+        Self { rig, id, cursor }
+    }
+
+    fn converged(image: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
+        let mut command = Self::create(image, edit);
+        assert_eq!(command.wait().state, Converged);
+        command
+    }
+
+    fn update(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
+        let stored = self.rig.service("web");
+        let mut spec = stored.spec.clone();
+        edit(&mut spec);
+        self.rig.world.change_all(update_service(&self.rig.world.view(), &stored, spec));
+        self.cursor = WaitCursor::after_change(&self.rig.service("web"));
+    }
+
+    /// Asks a manager whose clock is that far ahead.
+    fn ask(&mut self, networks_applied: bool, skew: Duration) -> ServiceProgress {
+        let (view, now) = (self.rig.world.view(), self.rig.world.now.after(skew));
+        service_progress(&view, &self.rig.service("web"), &mut self.cursor, networks_applied, now)
+    }
+
+    fn look(&mut self) -> ServiceProgress {
+        self.ask(true, Duration::ZERO)
+    }
+
+    /// The first verdict other than `Pending`, or the last one within 5 minutes.
+    fn wait(&mut self) -> ServiceProgress {
+        for _ in 0..300 {
+            if self.look().state != Pending {
+                break;
+            }
+            self.rig.pass(1);
+        }
+        self.look()
+    }
+}
+
+fn image(image: &str) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| image.clone_into(&mut container(spec).image)
+}
+
+#[test]
+fn tasks_must_run_for_the_monitor_period_also_if_the_managers_clock_is_ahead() {
+    for skew in [Duration::ZERO, 3600 * SECOND] {
+        let mut command = Command::create("web:1", |_| {});
+        let mut after = |seconds| {
+            command.rig.pass(seconds);
+            let seen = command.ask(true, skew);
+            (seen.state, seen.running, seen.stable_in_secs)
+        };
+
+        assert_eq!(after(0), (Pending, 0, None));
+        assert_eq!(after(1), (Pending, 2, Some(4)));
+        assert_eq!(after(3), (Pending, 2, Some(1)));
+        assert_eq!(after(1), (Converged, 2, None));
+        assert_eq!(command.ask(false, skew).state, Pending, "a node lacks its addresses");
+    }
+}
+
+#[test]
+fn failure_in_the_monitor_period_is_shown_with_the_next_task() {
+    let mut command = Command::create("web:1", |_| {});
+    command.rig.pass(1);
+    assert!(!command.look().is_interrupted);
+    let task = command.rig.world.wanted_in(command.id, 1).id;
+    command.rig.world.report(task, TaskState::Failed);
+    command.rig.pass(1);
+
+    let seen = command.look();
+
+    assert_eq!((seen.is_interrupted, seen.failed, seen.running), (true, Some(task), 1));
+    assert!(seen.reason().is_some_and(|it| it.starts_with("last try: ")), "{seen:?}");
+    assert_eq!(command.wait().state, Converged);
+}
+
+#[test]
+fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
+    use RestartCondition::{Any, None};
+    let one = ServiceMode::Replicated { replicas: 1 };
+    for (mode, image, condition, delay, state, failure) in [
+        (one, "crash", Any, 1, Failed, "a task failed 10 times"),
+        (one, "ends", Any, 1, Failed, "a task ended 10 times: exit code 0"),
+        (one, "crash", None, 1, Failed, "a task failed once"),
+        (one, "ends", None, 1, Converged, ""),
+        (one, "ends", Any, 3600, Converged, ""),
+        (one, "missing", Any, 1, Pending, ""),
+        (ServiceMode::Global, "web", Any, 1, Converged, ""),
+        (ServiceMode::Global, "crash", Any, 1, Failed, "a task failed 20 times"),
+        (JOB, "ends", None, 1, Converged, ""),
+        (JOB, "web", None, 1, Pending, ""),
+        (JOB, "crash", None, 1, Failed, "a task failed once"),
+        (ServiceMode::GlobalJob, "ends", None, 1, Converged, ""),
+    ] {
+        let mut command = Command::create(image, |spec| {
+            spec.mode = mode;
+            (spec.task.restart.condition, spec.task.restart.delay) = (condition, delay * SECOND);
+        });
+        assert_eq!(command.look().state, Pending, "{mode:?} {image}");
+
+        let seen = command.wait();
+
+        assert!(
+            seen.state == state && seen.failure.starts_with(failure),
+            "{mode:?} {image} {seen:?}"
+        );
+        assert_eq!(seen.failed.is_some(), state == Failed, "{mode:?} {image}");
+    }
+}
+
+#[test]
+fn forced_run_of_a_job_is_awaited_also_with_a_schedule() {
+    for schedule in [None, Some("0 3 1 1 *")] {
+        let mut command = Command::create("ends", |spec| {
+            (spec.mode, spec.task.restart.condition) = (JOB, RestartCondition::None);
+            let label = schedule.map(|it| ("swarm.schedule".to_owned(), it.to_owned()));
+            spec.annotations.labels.extend(label);
+        });
+        command.rig.pass(20);
+        let before = command.rig.started("ends").len();
+
+        command.update(|spec| spec.task.force_update += 1);
+
+        assert_eq!(
+            (command.wait().state, command.rig.started("ends").len()),
+            (Converged, before + 2)
+        );
+    }
+}
+
+#[test]
+fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
+    for (action, unseen_for, failure) in [
+        (FailureAction::Pause, 0, "update paused due to failure"),
+        (FailureAction::Rollback, 0, "update rolled back due to failure"),
+        (FailureAction::Rollback, 100, "update rolled back: "),
+    ] {
+        let mut command = Command::converged("web:1", |spec| {
+            spec.update.get_or_insert_default().failure_action = action;
+        });
+        command.update(image("web:crash"));
+        command.rig.pass(unseen_for);
+
+        let seen = command.wait();
+
+        assert!(seen.state == Failed && seen.failure.starts_with(failure), "{seen:?}");
+        assert!(seen.failed.is_some());
+        command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+        assert_eq!(command.wait().state, Converged, "the earlier update is not this change's");
+    }
+}
+
+#[test]
+fn update_and_ordered_rollback_converge_when_no_other_task_is_left() {
+    let mut command = Command::converged("web:1", |_| {});
+    command.update(image("web:2"));
+    assert_eq!(command.look().running, 0);
+    assert_eq!(command.wait().state, Converged);
+    assert_eq!(command.rig.running(), ["web:2", "web:2"]);
+
+    let mut status = command.rig.service("web").update_status.clone().unwrap();
+    (status.state, status.started_at) = (UpdateState::RollbackStarted, Some(command.rig.world.now));
+    command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
+    command.cursor = WaitCursor::after_change(&command.rig.service("web"));
+
+    assert!(command.look().rolling_back.is_some());
+    assert_eq!(command.wait().state, Converged);
+    assert_eq!(command.rig.running(), ["web:1", "web:1"]);
+}
+
+#[test]
+fn surplus_tasks_are_awaited_unless_their_node_is_down() {
+    for (mode, is_down) in
+        [None, Some(ServiceMode::Global)].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let mut command = Command::converged("web:1", |spec| spec.mode = mode.unwrap_or(spec.mode));
+        let tasks = command.rig.world.wanted(command.id);
+        let first = tasks[0].node.unwrap();
+        command.update(|spec| match mode {
+            None => spec.mode = ServiceMode::Replicated { replicas: 1 },
+            Some(_) => spec.task.placement.constraints = vec![format!("node.id=={first}")],
+        });
+        assert_eq!(command.look().state, Pending, "{mode:?}: no task has an order to stop");
+        command.rig.world.settle();
+        assert_eq!(command.look().state, Pending, "{mode:?}: a task stops");
+
+        let surplus = tasks.iter().find(|it| !command.rig.world.task(it.id).wanted()).unwrap();
+        match is_down {
+            true => command.rig.world.down(surplus.node.unwrap()),
+            false => command.rig.world.report(surplus.id, TaskState::Shutdown),
+        }
+
+        let seen = command.look();
+        assert_eq!((seen.state, seen.slots.len(), seen.slots[0].number), (Converged, 1, 1));
+    }
+}
+
+#[test]
+fn one_failing_slot_of_a_large_service_fails_after_ten_tasks() {
+    let mut command =
+        Command::converged("web:1", |spec| spec.mode = ServiceMode::Replicated { replicas: 20 });
+    command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 21 });
+
+    for _ in 0..10 {
+        assert_eq!(command.look().state, Pending);
+        command.rig.pass(7);
+        let task = command.rig.world.wanted_in(command.id, 21).id;
+        command.rig.world.report(task, TaskState::Failed);
+    }
+
+    assert!(command.look().failure.starts_with("a task failed 10 times"));
+}
+
+#[test]
+fn global_service_without_an_active_node_keeps_waiting_and_says_why() {
+    for mode in [ServiceMode::Global, ServiceMode::GlobalJob] {
+        for availability in [Availability::Pause, Availability::Drain] {
+            let mut command = Command::create("ends", |spec| spec.mode = mode);
+            for node in command.rig.world.view().nodes() {
+                command.rig.world.set_availability(node.id, availability);
+            }
+
+            let seen = command.wait();
+
+            assert_eq!((seen.state, seen.reason()), (Pending, Some("no suitable node")));
+        }
+    }
+}

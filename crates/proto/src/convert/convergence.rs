@@ -1,0 +1,35 @@
+//! The wait for one service.
+
+use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress, WaitCursor};
+
+use crate::codec::{mirror, words};
+
+words! {
+    ConvergenceState { Pending, Converged, Failed }
+}
+
+mirror!(WaitCursor {
+    initial_update: maybe,
+    failed_tasks: same,
+    rollback_message: same,
+    was_ready: same,
+} as {
+    changed_at_ns = changed_at: time,
+    counted_until_ns = counted_until: time,
+    max_clock_skew_ns = max_clock_skew: span,
+});
+mirror!(ServiceProgress {
+    state: word,
+    failure: same,
+    running: same,
+    wanted: same,
+    is_global: same,
+    concurrent: same,
+    rolling_back: same,
+    slots: list,
+    unplaced: same,
+    stable_in_secs: same,
+    is_interrupted: same,
+    failed: maybe_id,
+});
+mirror!(SlotProgress { number: same, node: maybe_id, state: word, error: same });

@@ -1,0 +1,148 @@
+//! The wait of a command for one service, and the managers' verdict on that service.
+//!
+//! Managers store nothing about a wait. Each answer has a [`WaitCursor`], which the client sends with its
+//! next request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::object::service::UpdateStatus;
+use crate::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
+
+/// Begins the reason of a task that starts again after a failure.
+pub const LAST_TRY: &str = "last try: ";
+
+/// The history of a wait. Clients create it, and then pass it on unchanged.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct WaitCursor {
+    /// When the change was written, on the cluster's clock.
+    pub changed_at: Timestamp,
+    /// The status of the update right after the change. While it stays the same, the change has neither
+    /// started nor paused an update.
+    pub initial_update: Option<UpdateStatus>,
+    /// Number of tasks that have failed during the wait. The task history is too short to count them.
+    pub failed_tasks: u64,
+    /// End of the last task in that number, on the cluster's clock; 0 before the first answer.
+    pub counted_until: Timestamp,
+    /// Upper bound of how far the answering manager's clock is ahead of the leader's.
+    pub max_clock_skew: Duration,
+    /// The message of the last rollback. The status of a completed rollback does not name the cause.
+    pub rollback_message: Option<String>,
+    /// Whether all slots were ready in an earlier answer.
+    pub was_ready: bool,
+}
+
+impl WaitCursor {
+    /// The start of a wait. `service` is the version that the change returned.
+    #[must_use]
+    pub fn after_change(service: &Service) -> Self {
+        let (changed_at, initial_update) = (service.meta.updated_at, service.update_status.clone());
+        Self { changed_at, initial_update, ..Self::default() }
+    }
+}
+
+/// Whether a wait is over.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ConvergenceState {
+    /// The service has neither converged nor failed.
+    #[default]
+    Pending,
+    /// All tasks have run for the monitor period, or have completed.
+    Converged,
+    /// The update was rolled back or paused, or the tasks keep failing.
+    Failed,
+}
+
+/// The verdict on a service, with its progress.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ServiceProgress {
+    /// The verdict.
+    pub state: ConvergenceState,
+    /// Why the service has failed, for people; empty in other states.
+    pub failure: String,
+    /// Number of slots whose task has the present spec, and runs or has completed.
+    pub running: u64,
+    /// Desired number of slots.
+    pub wanted: u64,
+    /// Whether it is a global service.
+    pub is_global: bool,
+    /// Maximum number of tasks of a job that run at the same time; `None` for other services.
+    pub concurrent: Option<u64>,
+    /// The message of a running rollback.
+    pub rolling_back: Option<String>,
+    /// The slots that have a task of the present spec.
+    pub slots: Vec<SlotProgress>,
+    /// Why a global service has no tasks.
+    pub unplaced: Option<String>,
+    /// The rest of the monitor period, in seconds and rounded up; `None` outside of that period.
+    pub stable_in_secs: Option<u64>,
+    /// A task has failed after all slots were ready. The monitor period starts again with its successor.
+    pub is_interrupted: bool,
+    /// The last task that failed. Its output may show the cause.
+    pub failed: Option<TaskId>,
+}
+
+impl ServiceProgress {
+    /// The reason of the first task that does not run; `None` without a reason.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        self.slots.iter().find_map(SlotProgress::reason).or(self.unplaced.as_deref())
+    }
+}
+
+/// State of the task in a slot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SlotProgress {
+    /// Position of the slot, counted from 1. The stored slot numbers can have gaps.
+    pub number: u64,
+    /// The node that identifies the slot of a global service.
+    pub node: Option<NodeId>,
+    /// State of its task.
+    pub state: TaskState,
+    /// Why the task does not run, see [`reasons`]; empty without a reason.
+    pub error: String,
+}
+
+impl SlotProgress {
+    /// Why the task does not run; `None` if it runs or has completed.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        let is_late = !matches!(self.state, TaskState::Running | TaskState::Complete);
+        Some(self.error.as_str()).filter(|error| is_late && !error.is_empty())
+    }
+}
+
+/// One sentence for each task that does not run. A new task shows how the previous one in its slot
+/// ended, so `tasks` must contain the history.
+#[must_use]
+pub fn reasons<'t>(tasks: impl IntoIterator<Item = &'t Task> + Clone) -> BTreeMap<TaskId, String> {
+    let slot = |it: &Task| (it.service(), it.slot, it.node.filter(|_| it.template.global));
+    let mut failed = BTreeMap::new();
+    for task in tasks.clone().into_iter().filter(|task| task.has_failed()) {
+        let last = failed.entry(slot(task)).or_insert(task);
+        if last.meta.created_at < task.meta.created_at {
+            *last = task;
+        }
+    }
+    let reason = |task: &Task| {
+        if !task.status.err.is_empty() {
+            return Some(task.status.err.replace(char::is_control, " "));
+        }
+        let last = failed.get(&slot(task))?;
+        let is_next = task.status.state < TaskState::Running
+            && last.meta.created_at < task.meta.created_at
+            && last.spec() == task.spec();
+        is_next.then(|| format!("{LAST_TRY}{}", ending(last)))
+    };
+    tasks.into_iter().filter_map(|task| Some((task.id, reason(task)?))).collect()
+}
+
+/// How a task ended that was not stopped on request.
+#[must_use]
+pub fn ending(task: &Task) -> String {
+    let error = task.status.err.replace(char::is_control, " ");
+    match task.status.state {
+        TaskState::Complete => "exit code 0".to_owned(),
+        _ => error.strip_prefix("task: ").unwrap_or(&error).to_owned(),
+    }
+}
