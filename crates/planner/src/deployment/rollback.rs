@@ -15,13 +15,14 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
-use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Timestamp};
+use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Task, Timestamp};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, service_of, services_of,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release, jobs,
+    service_of, services_of,
 };
 
 /// The state to which a user returns a stack.
@@ -184,15 +185,7 @@ impl Resolved {
         let target = match target {
             RollbackTarget::Specs(specs, undone) => return Ok(Self { revision: 0, specs, undone }),
             RollbackTarget::Previous => all.iter().rev().skip(1).find(has_completed),
-            RollbackTarget::Revision(revision) => {
-                let found = all.iter().filter(has_completed).find(|it| it.revision == revision);
-                Some(found.ok_or_else(|| {
-                    format!(
-                        "revision {revision} is not kept, or did not complete; `swarm stack status \
-                         --all {stack}` lists the revisions"
-                    )
-                })?)
-            }
+            RollbackTarget::Revision(revision) => Some(completed_revision(&all, stack, revision)?),
         };
         let Some(last) = all.last() else {
             return Err("no deploy of it is recorded; deploy its earlier files".to_owned());
@@ -222,6 +215,30 @@ impl Resolved {
             (newer.chain(specs).collect(), undone.flat_map(|it| it.versions.clone()).collect());
         Ok(Self { revision: target.revision, specs, undone })
     }
+}
+
+/// The deployment with that revision among `all` of its stack.
+///
+/// # Errors
+///
+/// A sentence that says why a rollback cannot return to that revision.
+fn completed_revision<'a, 'v>(
+    all: &'a [&'v Deployment],
+    stack: &str,
+    revision: u64,
+) -> Result<&'a &'v Deployment, String> {
+    let cause = match all.iter().find(|it| it.revision == revision) {
+        Some(it) if it.status.state == DeploymentState::Completed => return Ok(it),
+        Some(it) => format!("has not completed (its state is {})", it.status.state.as_str()),
+        None if all.last().is_some_and(|newest| newest.revision > revision) => format!(
+            "was removed from the history, by the limit of {REVISION_HISTORY_LIMIT} revisions or \
+             by `swarm stack forget`"
+        ),
+        None => "does not exist".to_owned(),
+    };
+    Err(format!(
+        "revision {revision} {cause}; choose a completed one from `swarm stack status --all {stack}`"
+    ))
 }
 
 /// Whether the number of replicas comes from a user and not from the deployment, which wrote `written`.
@@ -259,6 +276,7 @@ fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&Serv
     release.keep(job);
     if let Some((_, status)) = release.services.get_mut(name).filter(|_| is_open) {
         status.state = RolloutState::Cancelled;
+        status.is_irreversible = health.any_fresh(Task::may_have_started);
     }
 }
 

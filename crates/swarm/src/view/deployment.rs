@@ -41,6 +41,9 @@ pub(crate) fn result(deployment: &DeploymentView) -> Vec<String> {
 fn failure(failure: &DeploymentFailure) -> String {
     match failure.reason {
         FailureReason::RollbackRefused => format!("the rollback was refused: {}", failure.message),
+        _ if failure.is_of_rollback => {
+            format!("the rollback of service {} failed: {}", failure.service, failure.message)
+        }
         _ => format!("service {}: {}", failure.service, failure.message),
     }
 }
@@ -69,8 +72,7 @@ fn not_undone(service: &ServiceView) -> Option<String> {
 fn last_line(deployment: &DeploymentView) -> String {
     let (stack, revision) = (&deployment.stack, deployment.revision);
     let subject = format!("Revision {revision} of stack {stack}");
-    let failed = deployment.failures.iter().find(|it| !it.service.is_empty());
-    let inspect = match failed {
+    let inspect = match deployment.failures.iter().find(|it| !it.service.is_empty()) {
         Some(it) if it.task.is_some() => format!("`swarm service logs {}`", it.service),
         Some(it) => format!("`swarm service ps {}`", it.service),
         None => format!("`swarm stack ps {stack}`"),
@@ -99,19 +101,30 @@ fn last_line(deployment: &DeploymentView) -> String {
         DeploymentState::RolledBack => {
             format!("{subject} failed and was rolled back: see {inspect}")
         }
-        DeploymentState::Failed if deployment.is_first || deployment.is_rollback => {
-            format!("{subject} failed and stays in place: see {inspect}, and deploy again")
-        }
-        DeploymentState::Failed => format!(
-            "{subject} failed, and its services may run mixed versions: see {inspect}, and deploy \
-             again or run `swarm stack rollback {stack}`"
-        ),
+        DeploymentState::Failed => format!("{subject}{}", failed(deployment, &inspect)),
         DeploymentState::Superseded => {
             let by = deployment.failures.last().filter(|it| it.service.is_empty());
             let by = by.map(|it| format!(" ({})", it.message)).unwrap_or_default();
             format!("{subject} was superseded{by}: see `swarm stack status --wait {stack}`")
         }
     }
+}
+
+/// The end of the last line of a deployment that has failed.
+fn failed(deployment: &DeploymentView, inspect: &str) -> String {
+    if deployment.is_first || deployment.is_rollback {
+        let kind = if deployment.is_rollback { ", a rollback," } else { "" };
+        return format!("{kind} failed and stays in place: see {inspect}, and deploy again");
+    }
+    let and = match deployment.failures.iter().any(|it| it.is_of_rollback) {
+        true => "and so did its rollback. Its",
+        false => "and its",
+    };
+    format!(
+        " failed, {and} services may run mixed versions: see {inspect}, and deploy again or run \
+         `swarm stack rollback {}`",
+        deployment.stack
+    )
 }
 
 /// The old and the new image. Two builds of one tag are told apart by their digests.
@@ -139,6 +152,8 @@ fn tasks(service: &ServiceView) -> String {
 
 fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
     let (ready, desired) = (service.ready, service.desired);
+    let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
+    let failure = failure.filter(|it| it.reason != FailureReason::Superseded);
     let state = match service.state {
         RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
             "unfinished".to_owned()
@@ -152,8 +167,14 @@ fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::Healthy => "done".to_owned(),
         RolloutState::RolledBack if service.old_image.is_empty() => "removed again".to_owned(),
         RolloutState::RolledBack => "rolled back".to_owned(),
+        RolloutState::Failed if failure.is_some_and(|it| it.is_of_rollback) => {
+            "rollback failed".to_owned()
+        }
         RolloutState::Failed => "failed".to_owned(),
         RolloutState::Retained => "not rolled back".to_owned(),
+        RolloutState::Cancelled if service.serving > 0 => "still runs".to_owned(),
+        RolloutState::Cancelled if failure.is_some() => "failed".to_owned(),
+        RolloutState::Cancelled if service.is_irreversible => "started, no retry".to_owned(),
         RolloutState::Cancelled => "cancelled".to_owned(),
         RolloutState::Unchanged => "unchanged".to_owned(),
     };
@@ -231,6 +252,7 @@ mod tests {
             service: "app".to_owned(),
             message: "a task failed once".to_owned(),
             task: None,
+            is_of_rollback: false,
         });
 
         let lines = result(&failed);
@@ -241,5 +263,40 @@ mod tests {
         assert!(
             lines[3].contains("partly rolled back") && lines[3].contains("stack rollback shop")
         );
+    }
+
+    fn failure_of(service: &str, is_of_rollback: bool) -> DeploymentFailure {
+        let (reason, service) = (FailureReason::TasksFailed, service.to_owned());
+        DeploymentFailure { reason, service, message: "why".to_owned(), task: None, is_of_rollback }
+    }
+
+    #[test]
+    fn only_a_migration_that_never_started_is_shown_as_cancelled() {
+        for (serving, is_irreversible, failed, expected) in [
+            (0, false, "app", "cancelled"),
+            (0, true, "app", "started, no retry"),
+            (0, true, "migrate", "failed"),
+            (1, true, "migrate", "still runs"),
+        ] {
+            let migrate = service("migrate", ["app:7", "app:8"], RolloutState::Cancelled);
+            let migrate = ServiceView { is_job: true, is_irreversible, serving, ..migrate };
+            let mut undone = deployment(DeploymentState::RolledBack, Vec::new());
+            undone.failures.push(failure_of(failed, false));
+
+            assert_eq!(status(&undone, &migrate), expected);
+        }
+    }
+
+    #[test]
+    fn failed_rollback_is_named_in_the_row_the_failure_and_the_last_line() {
+        let app = service("app", ["app:7", "app:8"], RolloutState::Failed);
+        let mut failed = deployment(DeploymentState::Failed, vec![app]);
+        failed.failures = vec![failure_of("app", false), failure_of("app", true)];
+
+        let lines = result(&failed);
+
+        assert!(table(&failed)[1].ends_with("rollback failed"));
+        assert_eq!(lines[..2], ["service app: why", "the rollback of service app failed: why"]);
+        assert!(lines[2].starts_with("Revision 8 of stack shop failed, and so did its rollback."));
     }
 }

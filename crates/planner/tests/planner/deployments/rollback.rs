@@ -2,6 +2,7 @@
 
 use swarm_planner::RollbackTarget::{Previous, Revision};
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack};
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
@@ -17,13 +18,15 @@ fn rollback_skips_deployments_that_did_not_complete() {
     let mut rig = Rig::new(2);
     rig.deploy(&release("1", "worker:1"));
     rig.deploy(&release("2", "worker:2"));
-    // More than are kept.
+    // More than the history holds.
     for version in 3..16 {
         let options = DeployOptions { failure_action: FailureAction::Pause, ..Default::default() };
         rig.submit(&release(&version.to_string(), &format!("worker:crash{version}")), options);
         assert_eq!(rig.finish(), Failed);
     }
 
+    let refusal = rig.plan_rollback(Revision(1)).unwrap_err().to_string();
+    assert!(refusal.contains("revision 1 was removed from the history"), "{refusal}");
     assert_eq!(rig.roll_back(Previous), Completed);
 
     assert_eq!(rig.running(), ["app:2", "app:2", "worker:2", "worker:2"]);
@@ -39,7 +42,8 @@ fn revision_must_have_completed_and_a_second_rollback_returns_to_the_newer_state
     assert!(refusal(&mut rig, Previous).contains("`swarm stack rm` removes it"));
     rig.deploy(&release("2", "worker:2"));
     assert_eq!(rig.deploy(&release("3", "worker:crash")), RolledBack);
-    assert!(refusal(&mut rig, Revision(3)).contains("did not complete"));
+    assert!(refusal(&mut rig, Revision(3)).contains("not completed (its state is rolled back)"));
+    assert!(refusal(&mut rig, Revision(4)).contains("revision 4 does not exist"));
 
     assert_eq!(rig.roll_back(Revision(1)), Completed);
     assert_eq!(rig.running(), ["app:1", "app:1"]);
@@ -79,4 +83,18 @@ fn rollback_leaves_a_service_that_was_only_restarted() {
     assert_eq!(rig.roll_back(Previous), Completed);
 
     assert_eq!(rig.started("db").len(), 4);
+}
+
+#[test]
+fn failure_during_the_automatic_rollback_is_marked() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([service("app", "app:1")]));
+    rig.submit(&stack([service("app", "app:crash")]), DeployOptions::default());
+    rig.pass(5);
+    rig.world.set_availability(rig.world.view().nodes().next().unwrap().id, Availability::Drain);
+
+    assert_eq!(rig.finish(), Failed);
+
+    let marks: Vec<bool> = rig.newest().failures.iter().map(|it| it.is_of_rollback).collect();
+    assert_eq!(marks, [false, true]);
 }

@@ -38,7 +38,7 @@ pub(crate) struct Status {
     /// Follow the deployment until it has ended
     #[arg(long, conflicts_with = "stale")]
     wait: bool,
-    /// List all revisions that are kept, the newest first
+    /// List all revisions in the history, the newest first
     #[arg(long, short, conflicts_with_all = ["wait", "revision"])]
     all: bool,
     /// Show this revision [default: the newest]
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     let all = args.read.unwrap(client.deployments(stack, args.read.consistency()).await?, out);
     anyhow::ensure!(
         !all.is_empty(),
-        "no deployment of stack {stack} is kept: `swarm stack deploy` and `swarm up` record one, \
+        "stack {stack} has no deployment: `swarm stack deploy` and `swarm up` record one, \
          and `swarm stack ls` lists the stacks"
     );
     if args.all {
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     }
     let found = all.iter().find(|it| args.revision.is_none_or(|revision| revision == it.revision));
     let deployment = found.with_context(|| {
-        format!("that revision is not kept: `swarm stack status --all {stack}` lists them")
+        format!("that revision is not in the history: see `swarm stack status --all {stack}`")
     })?;
     if args.revision.is_none() && !deployment.drifted_services.is_empty() {
         out.warn(format_args!(
