@@ -27,7 +27,7 @@ pub(crate) fn planner(effort: Effort) -> Outcome {
     }
 }
 
-pub(crate) fn stacks(effort: Effort) -> Outcome {
+pub(crate) fn compose(effort: Effort) -> Outcome {
     repeat("compose-bench", &[], if effort == Effort::Full { 5 } else { 1 })
 }
 

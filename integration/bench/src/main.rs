@@ -18,6 +18,7 @@ mod figure;
 mod library;
 mod networks;
 mod process;
+mod stacks;
 mod start;
 mod tasks;
 mod throughput;
@@ -62,7 +63,7 @@ const BENCHES: [Bench; 17] = [
     Bench { name: "state", run: library::state },
     Bench { name: "raft", run: library::raft },
     Bench { name: "planner", run: library::planner },
-    Bench { name: "stacks", run: library::stacks },
+    Bench { name: "stacks", run: stacks::run },
     Bench { name: "sim", run: library::sim },
 ];
 
