@@ -52,10 +52,19 @@ pub(crate) fn service(cx: &Context<'_>, it: &mut v1::Service) -> Checked {
     show(cx, &stack, it, redact::service)
 }
 
+fn stack_of_listed(it: &v1::ListedService) -> String {
+    let spec = it.service.as_ref().and_then(|it| it.spec.as_ref());
+    stack(spec.and_then(|it| it.annotations.as_ref()))
+}
+
 pub(crate) fn listed_service(cx: &Context<'_>, it: &mut v1::ListedService) -> Checked {
-    let service = it.service.as_ref().and_then(|it| it.spec.as_ref());
-    let stack = stack(service.and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it, |it| it.service.iter_mut().for_each(redact::service))
+    show(cx, &stack_of_listed(it), it, |it| it.service.iter_mut().for_each(redact::service))
+}
+
+pub(crate) fn service_with_progress(cx: &Context<'_>, it: &mut v1::GetServiceResponse) -> Checked {
+    one(cx, &mut it.service, listed_service)?;
+    let stack = it.service.as_ref().map(stack_of_listed).unwrap_or_default();
+    show(cx, &stack, it, redact::progress)
 }
 
 fn stack_of_template(template: &v1::Template) -> String {

@@ -87,6 +87,15 @@ pub(crate) fn deployment(view: &mut v1::DeploymentView) {
     view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
 }
 
+pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {
+    if let Some(v1::ServiceProgress { failure, rolling_back, slots, .. }) = &mut answer.progress {
+        let errors = slots.iter_mut().map(|slot| &mut slot.error);
+        errors.chain(rolling_back).chain([failure]).for_each(health_output);
+    }
+    // The rest of the cursor has numbers, and the caller's own input.
+    answer.cursor.iter_mut().flat_map(|it| &mut it.rollback_message).for_each(health_output);
+}
+
 pub(crate) fn plain_container(container: &mut v1::LocalContainer) {
     container.task.iter_mut().for_each(task);
     container.health.iter_mut().for_each(health);

@@ -30,9 +30,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/RemoveService", Deployer),
     Call::new("Control/RestartTask", Deployer),
     Call::new("Control/GetService", Viewer)
-        .answer(|cx, bytes| filter(bytes, |it: &mut v1::GetServiceResponse| {
-            one(cx, &mut it.service, answers::listed_service)
-        })),
+        .answer(|cx, bytes| filter(bytes, |it| answers::service_with_progress(cx, it))),
     Call::new("Control/ListServices", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListServicesResponse| {
             list(cx, &mut it.services, answers::listed_service)

@@ -223,6 +223,14 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         log: vec![probe],
         ..Default::default()
     };
+    let progress = Some(v1::ServiceProgress {
+        failure: error.clone(),
+        rolling_back: Some(error.clone()),
+        slots: vec![v1::SlotProgress { error: error.clone(), ..Default::default() }],
+        ..Default::default()
+    });
+    let cursor =
+        Some(v1::WaitCursor { rollback_message: Some(error.clone()), ..Default::default() });
     let failure = v1::DeploymentFailure { message: error.clone(), ..Default::default() };
     let view =
         v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
@@ -243,8 +251,13 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         ),
         (
             "Control/GetService",
-            v1::GetServiceResponse { service: Some(listed()), ..Default::default() }
-                .encode_to_vec(),
+            v1::GetServiceResponse {
+                service: Some(listed()),
+                progress,
+                cursor,
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         // A repeated request id makes the manager answer with any service that the request names.
         (
