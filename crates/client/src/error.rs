@@ -188,7 +188,11 @@ pub(crate) struct Broken {
 /// The transport error of a call; `None` if the server answered. Only a status from this side
 /// contains an error.
 pub(crate) fn broken(status: &Status) -> Option<Broken> {
-    let reason = innermost(std::error::Error::source(status)?);
+    let mut reason = innermost(std::error::Error::source(status)?);
+    // The text of rustls for this case is a link to its manual.
+    if reason.contains("close_notify") {
+        "the manager has stopped, or no longer accepts this user's key".clone_into(&mut reason);
+    }
     Some(Broken { connected: !could_not_connect(status), reason })
 }
 

@@ -255,7 +255,7 @@ fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
     assert_eq!(docker("service ls --format {{.Name}}").ok(), "shop_echo");
     let _ = docker("service update -d --label-add by=docker shop_echo").ok();
     assert!(manager.swarm(&["history"]).ok().contains("user dan"));
-    assert!(docker("swarm join-token worker").refusal().contains("admin"));
+    assert!(docker("swarm leave --force").refusal().contains("admin"));
     let logs = dan.stream("logs -f shop_echo");
     let _ = logs.until(&["started"]);
 
