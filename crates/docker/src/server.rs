@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Each connection gets a client of its own, because the node limits the calls of a client.
-    fn router(&self, principal: Principal, stopping: CancellationToken) -> Router {
+    fn router(&self, principal: Principal, closed: CancellationToken) -> Router {
         routes::router(Arc::new(Api {
             client: self.node.client(principal.clone()),
             execs: self.execs.of(&principal),
@@ -75,7 +75,8 @@ impl Server {
             node: self.node.clone(),
             events: self.events.clone(),
             running: self.running.clone(),
-            stopping,
+            stopping: self.stopping.clone(),
+            closed,
         }))
     }
 }

@@ -45,8 +45,10 @@ pub(crate) struct Api {
     pub(crate) events: Arc<events::Events>,
     /// Tasks that outlive their request, such as hijacked connections.
     pub(crate) running: TaskTracker,
-    /// Cancelled when the node stops, or the caller's socket is removed.
+    /// Cancelled when the node stops.
     pub(crate) stopping: CancellationToken,
+    /// Cancelled when the caller's connection has to end.
+    pub(crate) closed: CancellationToken,
 }
 
 impl Api {

@@ -23,9 +23,9 @@ pub(super) fn serve(
             let (stream, principal) = (accepted.stream, Principal::User(accepted.user));
             if !stream.is_docker() {
                 tracker.spawn(api.serve(stream, principal));
-            } else if let Some(docker) = docker.clone() {
-                let stopping = stopping.clone();
-                tracker.spawn(async move { docker.serve(stream, principal, stopping).await });
+            } else if let (Some(docker), Some((_, closed))) = (docker.clone(), stream.user()) {
+                // HTTP/1 does not read during an answer, so it would not notice a revoked connection.
+                tracker.spawn(async move { docker.serve(stream, principal, closed).await });
             }
         }
     });

@@ -120,7 +120,8 @@ pub(crate) async fn start(
         let (output, input) = begin(&api, &command).await?;
         input.send(ExecInput::Background).await;
         let watched = api.clone();
-        spawn(&api, async move { await_exit(&watched, &id, output).await });
+        let exit = async move { await_exit(&watched, &id, output).await };
+        api.running.spawn(api.stopping.clone().run_until_cancelled_owned(exit));
         return reply::done();
     }
     let kind = stream::content_type(command.command.tty, version);
@@ -171,12 +172,9 @@ async fn begin(api: &Api, command: &Command) -> Result<(Exec, Arc<ExecSender>), 
     Ok((output, input))
 }
 
-/// Runs beside the request until it ends or the node stops.
+/// Serves a connection that was taken over, until `work` ends or the connection has to.
 pub(crate) fn spawn(api: &Arc<Api>, work: impl Future<Output = ()> + Send + 'static) {
-    let stopping = api.stopping.clone();
-    api.running.spawn(async move {
-        stopping.run_until_cancelled(work).await;
-    });
+    api.running.spawn(api.closed.clone().run_until_cancelled_owned(work));
 }
 
 /// `ConsoleSize`: lines, then characters per line.
