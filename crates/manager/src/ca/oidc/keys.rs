@@ -25,18 +25,23 @@ const MAX_DOCUMENT: usize = 1 << 20;
 
 /// The keys of the issuers that users have. Only admins add issuers.
 #[derive(Debug, Default)]
-pub(crate) struct Issuers(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Fetched>>>>>);
+pub(crate) struct Issuers(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Cache>>>>);
 
-#[derive(Debug)]
-struct Fetched {
-    at: Instant,
-    keys: Result<Vec<Jwk>, String>,
+#[derive(Debug, Default)]
+struct Cache {
+    /// The result of the last fetch that succeeded, and its time.
+    keys: Option<(Instant, Vec<Jwk>)>,
+    /// When the last fetch began.
+    tried_at: Option<Instant>,
+    /// Why that fetch has no result.
+    failure: Option<String>,
 }
 
-impl Fetched {
-    /// The key with that id. A token may omit the id if the issuer has one key.
+impl Cache {
+    /// The key with that id, unless it is too old. A token may omit the id if the issuer has one key.
     fn find(&self, id: Option<&str>) -> Option<&Jwk> {
-        match (self.keys.as_deref().ok()?, id) {
+        let (_, keys) = self.keys.as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE)?;
+        match (keys.as_slice(), id) {
             ([only], None) => Some(only),
             (keys, id) => {
                 keys.iter().find(|key| id.is_some() && key.common.key_id.as_deref() == id)
@@ -53,18 +58,18 @@ impl Issuers {
             all.entry(issuer.to_owned()).or_default().clone()
         };
         let mut cache = cache.lock().await;
-        let is_fresh =
-            |it: &Fetched| it.at.elapsed() < if it.find(id).is_some() { MAX_AGE } else { MIN_AGE };
-        let fetched = match cache.take().filter(is_fresh) {
-            Some(fetched) => fetched,
-            None => Fetched { keys: fetch(issuer).await, at: Instant::now() },
-        };
-        let fetched = cache.insert(fetched);
-        match &fetched.keys {
-            Ok(_) => Ok(fetched.find(id).cloned()),
-            Err(why) => Err(Status::unavailable(format!(
+        if cache.find(id).is_none() && cache.tried_at.is_none_or(|at| at.elapsed() >= MIN_AGE) {
+            // A caller that hangs up ends the fetch. The attempt counts all the same.
+            cache.tried_at = Some(Instant::now());
+            cache.failure = Some("the last request was cancelled".to_owned());
+            let fetched = fetch(issuer).await;
+            cache.failure = fetched.map(|keys| cache.keys = Some((Instant::now(), keys))).err();
+        }
+        match (cache.find(id), &cache.failure) {
+            (None, Some(why)) => Err(Status::unavailable(format!(
                 "cannot fetch the keys of the OIDC issuer: {why}; managers must reach {issuer}"
             ))),
+            (key, _) => Ok(key.cloned()),
         }
     }
 }
