@@ -32,6 +32,11 @@ pub(super) async fn start(
     let first = timeout(START, requests.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("no start came"))??;
     match first.and_then(|request| request.part) {
+        Some(RequestPart::Start(start))
+            if start.port != 0 && (start.attach || start.tty || !start.args.is_empty()) =>
+        {
+            Err(Status::invalid_argument("port excludes args, attach and tty"))
+        }
         Some(RequestPart::Start(start)) => Ok(start),
         _ => Err(Status::invalid_argument("a command begins with start")),
     }

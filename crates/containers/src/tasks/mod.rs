@@ -79,8 +79,22 @@ struct TasksByNode {
 pub(crate) struct Tasks {
     local: LocalNode,
     callers: Callers,
+    of_admins: Permits,
+    /// Viewers and deployers have their own, so that they cannot lock admins out.
+    of_others: Permits,
+}
+
+/// The calls that may still begin.
+#[derive(Debug)]
+struct Permits {
     execs: Arc<Semaphore>,
     readers: Arc<Semaphore>,
+}
+
+impl Default for Permits {
+    fn default() -> Self {
+        Self { execs: Arc::new(Semaphore::new(EXECS)), readers: Arc::new(Semaphore::new(READERS)) }
+    }
 }
 
 pub(crate) type Answers<T> = ReceiverStream<Result<T, Status>>;
@@ -117,8 +131,14 @@ impl LocalNode {
 
 impl Tasks {
     pub(crate) fn new(local: LocalNode, callers: Callers) -> Self {
-        let [execs, readers] = [EXECS, READERS].map(|most| Arc::new(Semaphore::new(most)));
-        Self { local, callers, execs, readers }
+        Self { local, callers, of_admins: Permits::default(), of_others: Permits::default() }
+    }
+
+    fn permits<T>(&self, request: &Request<T>) -> &Permits {
+        match request.extensions().get::<Arc<swarm_access::Caller>>() {
+            Some(caller) if !caller.is_admin() => &self.of_others,
+            _ => &self.of_admins,
+        }
     }
 
     /// Writes a call to the audit log of the node on which the user made it.
@@ -132,12 +152,13 @@ impl Tasks {
     /// Answers a call that runs tar or restic. It counts as a command.
     fn copy<T: Send + 'static, F>(
         &self,
+        permits: &Permits,
         work: impl FnOnce(LocalNode, Sender<T>) -> F,
     ) -> Result<Response<Answers<T>>, Status>
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let permit = permit(&self.execs, "commands")?;
+        let permit = permit(&permits.execs, "commands")?;
         Ok(Response::new(self.local.answer(|sender| {
             let work = work(self.local.clone(), sender);
             async move {
@@ -221,7 +242,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::LogsRequest>,
     ) -> Result<Response<Self::LogsStream>, Status> {
-        let permit = permit(&self.readers, "readers")?;
+        let permit = permit(&self.permits(&request).readers, "readers")?;
         let request = request.into_inner();
         let (query, after) = (logs::query(&request)?, logs::places(&request)?);
         let places = self.places(&request.tasks).await?;
@@ -246,12 +267,15 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let permit = permit(&self.execs, "commands")?;
+        let permit = permit(&self.permits(&request).execs, "commands")?;
         let mut requests = request.into_inner();
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
         let elsewhere = self.elsewhere(task).await?;
-        self.audit("Exec", &task);
+        match start.port {
+            0 => self.audit("Exec", &task),
+            port => self.audit("PortForward", &format_args!("{task}:{port}")),
+        }
         if let Some(node) = elsewhere {
             let remote = Remote::find(&self.local, node).await?;
             return Ok(Response::new(self.local.answer(|sender| async move {
@@ -294,7 +318,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::StatsRequest>,
     ) -> Result<Response<Self::StatsStream>, Status> {
-        let permit = permit(&self.readers, "readers")?;
+        let permit = permit(&self.permits(&request).readers, "readers")?;
         let request = request.into_inner();
         let follow = request.follow;
         let cluster = if request.tasks.is_empty() { self.cluster().await? } else { None };
@@ -341,7 +365,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListLocalTasksRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
-        let permit = permit(&self.readers, "readers")?;
+        let permit = permit(&self.permits(&request).readers, "readers")?;
         let follow = request.into_inner().follow;
         let tasks = self.local.member().await?.map(|member| member.tasks.clone());
         Ok(Response::new(self.local.answer(|sender| async move {
@@ -381,7 +405,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::CheckNodeRequest>,
     ) -> Result<Response<v1::CheckNodeResponse>, Status> {
-        let _permit = permit(&self.readers, "readers")?;
+        let _permit = permit(&self.permits(&request).readers, "readers")?;
         let request = request.into_inner();
         match self.other_node(&request.node).await? {
             Some(node) => Remote::find(&self.local, node).await?.check(request).await,
@@ -393,7 +417,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListNodeVolumesRequest>,
     ) -> Result<Response<v1::ListLocalVolumesResponse>, Status> {
-        let _permit = permit(&self.readers, "readers")?;
+        let _permit = permit(&self.permits(&request).readers, "readers")?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             return Remote::find(&self.local, node).await?.list_volumes(request).await;
@@ -411,10 +435,11 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ExportVolumeRequest>,
     ) -> Result<Response<Self::ExportVolumeStream>, Status> {
+        let permits = self.permits(&request);
         let request = request.into_inner();
         let node = self.other_node(&request.node).await?;
         self.audit("ExportVolume", &request.name.escape_debug());
-        self.copy(|local, sender| volume_data::export(local, node, request, sender))
+        self.copy(permits, |local, sender| volume_data::export(local, node, request, sender))
     }
 
     type ImportVolumeStream = Answers<v1::ImportVolumeResponse>;
@@ -423,11 +448,14 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ImportVolumeRequest>>,
     ) -> Result<Response<Self::ImportVolumeStream>, Status> {
+        let permits = self.permits(&request);
         let mut parts = request.into_inner();
         let header = volume_data::header(&mut parts).await?;
         let node = self.other_node(&header.node).await?;
         self.audit("ImportVolume", &header.name);
-        self.copy(|local, sender| volume_data::import(local, node, (header, parts), sender))
+        self.copy(permits, |local, sender| {
+            volume_data::import(local, node, (header, parts), sender)
+        })
     }
 
     type ListSnapshotsStream = Answers<v1::ListSnapshotsResponse>;
@@ -436,19 +464,22 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListSnapshotsRequest>,
     ) -> Result<Response<Self::ListSnapshotsStream>, Status> {
+        let permits = self.permits(&request);
         let mut request = request.into_inner();
         if self.callers == Callers::Users {
             volume_data::add_repository(&self.local, &mut request).await?;
         }
         let node = self.other_node(&request.node).await?;
-        self.copy(|local, sender| volume_data::list_snapshots(local, node, request, sender))
+        self.copy(permits, |local, sender| {
+            volume_data::list_snapshots(local, node, request, sender)
+        })
     }
 
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveNodeVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        let _permit = permit(&self.readers, "readers")?;
+        let _permit = permit(&self.permits(&request).readers, "readers")?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             self.audit("RemoveVolume", &format_args!("{} on node {node}", request.name));
@@ -469,7 +500,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::LoadRequest>>,
     ) -> Result<Response<Self::LoadImagesStream>, Status> {
-        let permit = permit(&self.readers, "readers")?;
+        let permit = permit(&self.permits(&request).readers, "readers")?;
         let mut parts = request.into_inner();
         let header = images::header(&mut parts).await?;
         let elsewhere = self.other_node(&header.node).await?;
