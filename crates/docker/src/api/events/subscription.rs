@@ -1,11 +1,13 @@
 //! Answers `GET /events`.
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use swarm_types::Timestamp;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::{Event, Events};
 use crate::api::{Api, Shared};
+use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Sender};
@@ -37,6 +39,10 @@ pub(crate) async fn events(State(api): Shared, query: Query) -> Outcome {
     };
     let until = query.moment("until")?;
     let shared = api.is_admin().then(|| api.events.subscribe(since));
+    if shared.is_none() && until.is_some_and(|it| it <= Timestamp::now()) {
+        let text = "permission denied: past events are for admins; use `swarm events --since`";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
     if shared.is_none() {
         // Fails for a user who was removed.
         api.client.info().await?;
