@@ -103,8 +103,27 @@ async fn runc() -> Finding {
         Ok(version) if numbers(&version).is_some_and(|found| found < RUNC) => {
             lack(format!("runc {version}: too old"), fix)
         }
+        Ok(version) if has_known_escapes(&version) => Finding::Hint {
+            what: format!(
+                "runc {version}: a hostile container can escape (CVE-2025-31133, CVE-2025-52565, \
+                 CVE-2025-52881), unless your distribution has patched this version"
+            ),
+            fix: "install runc 1.2.8, 1.3.3, 1.4.0 or later, before you give anybody the role deployer"
+                .to_owned(),
+        },
         Ok(version) => fine(format!("runc {version}")),
         Err(why) => lack(why, fix),
+    }
+}
+
+/// Whether this release of runc lacks the fixes of November 2025 (runc's advisory GHSA-9493-h29p-rfm2).
+fn has_known_escapes(version: &str) -> bool {
+    let patch = version.split(|it: char| !it.is_ascii_digit()).nth(2);
+    let patch: u32 = patch.and_then(|it| it.parse().ok()).unwrap_or(0);
+    match numbers(version) {
+        Some((1, 2)) => patch < 8,
+        Some((1, 3)) => patch < 3,
+        other => other.is_some_and(|it| it < (1, 2)),
     }
 }
 
@@ -184,6 +203,16 @@ mod tests {
         assert_eq!(numbers("1.10"), Some((1, 10)));
         assert_eq!(numbers("unknown"), None);
         assert!(numbers("1.10").unwrap() > CONTAINERD);
+    }
+
+    #[test]
+    fn each_series_of_runc_has_its_first_fixed_release() {
+        for version in ["1.0.3", "1.1.15+ds1", "1.2.7", "1.3.2"] {
+            assert!(has_known_escapes(version), "{version}");
+        }
+        for version in ["1.2.8", "1.2.10", "1.3.3-0ubuntu1", "1.4.0", "2.0.0"] {
+            assert!(!has_known_escapes(version), "{version}");
+        }
     }
 
     #[test]
