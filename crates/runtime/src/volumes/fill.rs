@@ -60,6 +60,12 @@ fn is_open(dir: &Path, filling: &Filling) -> io::Result<bool> {
 
 fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Result<()> {
     let Some(from) = directory(image, &filling.target)? else { return Ok(()) };
+    // Such a volume would cover the container's top layer with the image's own `/dev`.
+    let (found, root) = (rustix::fs::fstat(&from)?, rustix::fs::fstat(image)?);
+    if (found.st_dev, found.st_ino) == (root.st_dev, root.st_ino) {
+        let text = format!("{} is a link to / in the image: mount it elsewhere", filling.target);
+        return Err(io::Error::other(text));
+    }
     let volume = dir.join(&filling.volume);
     let mark = volume.join(MARK);
     File::create(&mark)?.sync_all()?;

@@ -17,6 +17,7 @@ fn hostile_containers_do_not_reach_their_node() {
     fs::write(victim.path().join("ptmx"), "of the host").unwrap();
     symlink(victim.path(), links.path().join("dev")).unwrap();
     symlink("/dev", links.path().join("to-dev")).unwrap();
+    symlink("/", links.path().join("to-root")).unwrap();
     let mut top = Tree::default();
     top.add_host(links.path(), "/").unwrap();
     let layers = vec![testbed::busybox_tree(), top];
@@ -35,6 +36,9 @@ fn hostile_containers_do_not_reach_their_node() {
     let refused = run(&["--rm", "-v", "devices:/dev"], "true");
     assert!(refused.code != Some(0) && refused.stderr.contains("a volume at /dev"), "{refused}");
     let _ = run(&["--rm", "-v", "devices:/to-dev"], "test -c /dev/null -a ! -L /dev/null").ok();
+    let refused = run(&["--rm", "-v", "/to-root"], "true");
+    assert!(refused.code != Some(0) && refused.stderr.contains("a link to /"), "{refused}");
+    assert_eq!(fs::read_dir(victim.path()).unwrap().count(), 1);
 
     killed_log_writers_are_replaced(&node, &docker);
 }
