@@ -77,6 +77,10 @@ impl Store {
 
     /// Appends whole records.
     pub(super) fn append(&mut self, frames: &[u8], now: i64) {
+        if self.uses_reserve() {
+            // Counts the records as dropped. New segments would take blocks and inodes too.
+            return self.write(frames);
+        }
         if self.owes() {
             self.report_dropped(now);
         }
