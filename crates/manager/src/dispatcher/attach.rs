@@ -10,6 +10,7 @@ use swarm_proto::{field, v1};
 use swarm_raft::Lane;
 use swarm_state::Snapshot;
 use swarm_types::object::task::ContainerRef;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec};
 use swarm_types::{
     Change, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task, TaskId,
@@ -98,6 +99,10 @@ fn check_limits(snapshot: &Snapshot, node: NodeId, spec: &TaskSpec) -> Result<()
     if attached().count() >= MAX_ATTACHMENTS {
         let text = format!("this node has {MAX_ATTACHMENTS} attached containers already");
         return Err(Status::resource_exhausted(text));
+    }
+    // A manager could take the addresses anyway, and may be the only node.
+    if snapshot.node(&node).is_some_and(|it| it.role == NodeRole::Manager) {
+        return Ok(());
     }
     for wanted in &spec.networks {
         let NetworkTarget::Network(id) = wanted.target else { continue };
@@ -209,10 +214,10 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::testing::World;
+    use crate::testing::{World, manager};
 
     #[tokio::test]
-    async fn node_gets_half_of_the_addresses_of_a_network() {
+    async fn worker_gets_half_of_the_addresses_of_a_network() {
         let mut world = World::new().await;
         let mut spec = NetworkSpec { attachable: true, ..NetworkSpec::default() };
         "back".clone_into(&mut spec.annotations.name);
@@ -231,6 +236,10 @@ mod tests {
         }
 
         let view = world.core.raft.snapshot();
+        check_limits(&view, world.node, &spec).unwrap();
+        let successor = Change::CreateNode(Box::new(manager(world.ids.draw())));
+        let view =
+            view.after(&[successor, Change::SetNodeRole(world.node, NodeRole::Worker)]).unwrap();
         let refusal = check_limits(&view, world.node, &spec).unwrap_err();
         assert!(refusal.message().contains("half of its addresses"), "{refusal}");
         check_limits(&view, world.ids.draw(), &spec).unwrap();
