@@ -195,9 +195,10 @@ impl<'v> Health<'v> {
         let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
         let update = self.service.update_status.as_ref();
         if let Some(update) = update.filter(|_| !self.has_earlier_update) {
-            let has_unplaced = update.state == UpdateState::Completed
-                && update.unplaced_tasks > 0
-                && update.completed_at >= Some(since);
+            let has_unplaced =
+                matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)
+                    && update.unplaced_tasks > 0
+                    && update.completed_at >= Some(since);
             if update.state.is_paused() || has_unplaced && stable_at.is_none() {
                 let last =
                     last.filter(|it| update.state.is_paused() && it.status.applied_at >= since);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_planner::{service_progress, update_service};
 use swarm_types::convergence::ConvergenceState::{Converged, Failed, Pending};
 use swarm_types::convergence::{ServiceProgress, WaitCursor};
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
@@ -200,6 +200,24 @@ fn update_and_ordered_rollback_converge_when_no_other_task_is_left() {
     assert!(command.look().rolling_back.is_some());
     assert_eq!(command.wait().state, Converged);
     assert_eq!(command.rig.running(), ["web:1", "web:1"]);
+}
+
+#[test]
+fn ordered_rollback_fails_when_no_node_suits_its_tasks() {
+    let mut command = Command::converged("web:1", |_| {});
+    let spec = command.rig.service("web").spec.clone();
+    let mut unplaced = spec.clone();
+    image("web:2")(&mut unplaced);
+    unplaced.task.placement.constraints = vec!["node.labels.typo==1".to_owned()];
+    for spec in [unplaced, spec] {
+        command.rig.world.change(Change::UpdateService(command.id, Box::new(spec)));
+    }
+    let mut status = UpdateStatus::swapped();
+    (status.state, status.started_at) = (UpdateState::RollbackStarted, Some(command.rig.world.now));
+    command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
+    command.cursor = WaitCursor::after_change(&command.rig.service("web"));
+
+    assert_eq!(command.wait().state, Failed);
 }
 
 #[test]
