@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// All failed steps. The remaining steps were completed. [`StackError::StillRunning`] if a task
+    /// All failed steps. If a service stays, the other objects stay too. [`StackError::StillRunning`] if a task
     /// takes more than 30 s longer than its grace period.
     pub async fn remove_stack(
         &self,
@@ -92,6 +92,10 @@ impl Client {
         let services = self.stack_services(stack).await?;
         for row in &services {
             removal.remove("service", name(row), self.remove_service(row.service.id)).await;
+        }
+        if !removal.failed.is_empty() {
+            // The tasks of such a service do not end, and keep the other objects in use.
+            return Ok(());
         }
         if let StackRemoval::Wait { limit } = removal.how {
             removal.failed.extend(self.await_tasks(stack, limit).await?);
