@@ -27,11 +27,17 @@ pub struct Call {
     pub request: Option<Filter>,
     /// Filters each message of the answer.
     pub answer: Option<Filter>,
+    /// What a caller without the role can do instead, for people.
+    pub alternative: Option<&'static str>,
 }
 
 impl Call {
     const fn new(name: &'static str, role: Role) -> Self {
-        Self { name, role, request: None, answer: None }
+        Self { name, role, request: None, answer: None, alternative: None }
+    }
+
+    const fn alternative(self, text: &'static str) -> Self {
+        Self { alternative: Some(text), ..self }
     }
 
     const fn request(self, filter: Filter) -> Self {

@@ -26,7 +26,8 @@ pub(crate) enum Grant<'a> {
     Stack(&'a str),
     AllStacks,
     Network(&'a str),
-    Port(u16),
+    /// Numbers, separated by commas.
+    Ports(&'a str),
     /// The caller can change its request; the text says how.
     Advice(&'a str),
 }
@@ -53,11 +54,14 @@ impl Caller {
             Grant::Stack(stack) => format!("--stack-add {stack}"),
             Grant::AllStacks => "--all-stacks".to_owned(),
             Grant::Network(network) => format!("--network-add {network}"),
-            Grant::Port(port) => format!("--port-add {port}"),
+            Grant::Ports(ports) => format!("--port-add {ports}"),
         };
         match self.principal {
             Principal::User(_) => {
-                format!("an admin grants that with `swarm user update {} {option}`", self.name)
+                format!(
+                    "an admin can grant the right with `swarm user update {} {option}`",
+                    self.name
+                )
             }
             Principal::Container(_) | Principal::LocalAdmin => {
                 format!("its label {LABEL} sets its role, and without the label it is an admin")

@@ -74,7 +74,8 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
     match action {
         Action::Call(call) if caller.rights.role >= call.role => Ok(()),
         Action::Call(call) => {
-            Err(caller.deny(format!("call {}", call.name), Grant::Role(call.role)))
+            let instead = call.alternative.map(|it| format!("; {it}")).unwrap_or_default();
+            Err(caller.deny(format!("call {}{instead}", call.name), Grant::Role(call.role)))
         }
         Action::Read(stack) if caller.rights.stacks.contains(stack) => Ok(()),
         Action::Read("") => Err(caller.deny("read objects without a stack", Grant::AllStacks)),

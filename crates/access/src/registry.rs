@@ -15,12 +15,14 @@ pub(crate) fn check(caller: &Caller, image: &str) -> Result<(), Denied> {
     let Ok(image) = image.parse::<ImageRef>() else { return Ok(()) };
     let domain = image.domain();
     let with_port = domain.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
-    let (host, port) = with_port.map_or((domain, None), |(host, port)| (host, port.parse().ok()));
+    let (host, port) =
+        with_port.map_or((domain, None), |(host, port)| (host, port.parse::<u16>().ok()));
     if !is_local(host) || port.is_some_and(|port| caller.rights.ports.contains(&port)) {
         return Ok(());
     }
     let action = format!("use registry {domain}, which is a local address of each node");
-    Err(caller.deny(action, port.map_or(ADMIN, Grant::Port)))
+    let port = port.map(|port| port.to_string());
+    Err(caller.deny(action, port.as_deref().map_or(ADMIN, Grant::Ports)))
 }
 
 fn is_local(host: &str) -> bool {

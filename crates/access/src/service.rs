@@ -1,5 +1,7 @@
 //! Which services a deployer may write, remove and enter.
 
+use std::collections::BTreeSet;
+
 use swarm_state::Snapshot;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::spec::service::ServiceSpec;
@@ -164,14 +166,15 @@ fn check_ports(
     spec: &ServiceSpec,
 ) -> Result<(), Denied> {
     let known = granted.map_or(&[][..], |it| &it.endpoint.ports);
-    let mut ports = spec.endpoint.ports.iter().filter(|it| !known.contains(it));
-    match ports.find(|it| !own.caller.rights.ports.contains(&it.published)).map(|it| it.published) {
-        None => Ok(()),
-        Some(0) => {
-            let advice = Grant::Advice("publish a port that an admin has granted, such as 8080:80");
-            Err(own.caller.deny("publish a port that Swarm chooses", advice))
-        }
-        Some(port) => Err(own.caller.deny(format!("publish port {port}"), Grant::Port(port))),
+    let ports = spec.endpoint.ports.iter().filter(|it| !known.contains(it)).map(|it| it.published);
+    let missing: BTreeSet<u16> = ports.filter(|it| !own.caller.rights.ports.contains(it)).collect();
+    if missing.contains(&0) {
+        let advice = Grant::Advice("publish a port that an admin has granted, such as 8080:80");
+        return Err(own.caller.deny("publish a port that Swarm chooses", advice));
+    }
+    match Vec::from_iter(missing.iter().map(u16::to_string)).join(",") {
+        ports if ports.is_empty() => Ok(()),
+        ports => Err(own.caller.deny(format!("publish port {ports}"), Grant::Ports(&ports))),
     }
 }
 

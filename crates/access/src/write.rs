@@ -33,8 +33,8 @@ fn check_object(
     let Some(first) = old.or(new) else { return Ok(()) };
     let object = format!("{} {}", first.id().kind(), first.name());
     if old.is_none() && first.stack().is_empty() && !matches!(first, Object::Volume(_)) {
-        let advice =
-            "begin its name with STACK_, or add the label com.docker.stack.namespace=STACK";
+        let advice = "begin its name with STACK_; with all stacks, also add the label \
+                      com.docker.stack.namespace=STACK";
         return Err(own
             .caller
             .deny(format!("create {object} without a stack"), Grant::Advice(advice)));

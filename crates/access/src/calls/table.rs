@@ -201,7 +201,8 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ListSnapshotsRequest| {
             requests::use_volume(cx, &it.volume)
         })),
-    Call::new("Volumes/Create", Admin),
+    Call::new("Volumes/Create", Admin)
+        .alternative("a volume is created when a service mounts it"),
     // The containers of tasks, and plain containers.
     Call::new("Tasks/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalTasksResponse| answers::local_tasks(cx, it))),
@@ -237,7 +238,8 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Containers/Wait", Viewer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::WaitRequest| requests::read_task(cx, &it.container))),
-    Call::new("Containers/Create", Admin),
+    Call::new("Containers/Create", Admin)
+        .alternative("a deployer runs one-off commands with `swarm run --like SERVICE`"),
     Call::new("Containers/Change", Admin),
     Call::new("Containers/Attach", Admin),
     Call::new("Attachments/List", Viewer)
@@ -260,14 +262,17 @@ pub static CALLS: &[Call] = &[
             cx.authorize(UseImage(&it.reference))
         })),
     Call::new("Tasks/FindImage", Deployer),
-    Call::new("Images/Load", Admin),
-    Call::new("Images/Pull", Admin),
+    Call::new("Images/Load", Admin)
+        .alternative("push the image to a registry"),
+    Call::new("Images/Pull", Admin)
+        .alternative("nodes pull the images of services by themselves"),
     Call::new("Images/Push", Admin),
     Call::new("Images/Tag", Admin),
     Call::new("Images/Remove", Admin),
     Call::new("Images/Save", Admin),
     Call::new("Images/Login", Admin),
-    Call::new("Tasks/LoadImages", Admin),
+    Call::new("Tasks/LoadImages", Admin)
+        .alternative("push the image to a registry"),
     // Nodes and the cluster.
     Call::new("Control/ListNodes", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListNodesResponse| {
@@ -288,7 +293,8 @@ pub static CALLS: &[Call] = &[
     Call::new("NodeLocal/Version", Viewer),
     Call::new("NodeLocal/Metrics", Viewer)
         .request(|cx, bytes| filter(bytes, |_: &mut v1::MetricsRequest| cx.authorize(Read("")))),
-    Call::new("Tasks/CheckNode", Admin),
+    Call::new("Tasks/CheckNode", Admin)
+        .alternative("ask an admin to run `swarm doctor`"),
     Call::new("Control/UpdateNode", Admin),
     Call::new("Control/RemoveNode", Admin),
     Call::new("Control/TransferLeadership", Admin),
