@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use anyhow::Context;
-use swarm_client::{Client, ExecInput, ExecOutput};
+use swarm_client::{Client, ClientError, ExecInput, ExecOutput};
 use swarm_types::{Task, TaskState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -56,6 +56,9 @@ pub(crate) async fn run(
                 connections.spawn(async move { forward(stream, &target, port, &client).await });
             }
             Some(ended) = connections.join_next() => if let Err(error) = ended? {
+                if error.downcast_ref().is_some_and(ClientError::is_denied) {
+                    return Err(error);
+                }
                 out.warn(format_args!("{error:#}"));
             }
         }

@@ -161,7 +161,8 @@ impl Store {
         if docker.exists() {
             fs::remove_dir_all(&docker).with_context(|| format!("remove {}", docker.display()))?;
         }
-        fs::remove_file(&file).map_err(|error| unreadable(name, &file, &error))
+        fs::remove_file(&file).map_err(|error| unreadable(name, &file, &error))?;
+        if self.current() == name { self.set_current(DEFAULT) } else { Ok(()) }
     }
 
     /// The context of `swarm context use`.

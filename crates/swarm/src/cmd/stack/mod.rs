@@ -34,7 +34,7 @@ pub(crate) enum Command {
     Diff(diff::Diff),
     /// Show or follow the newest deployment of a stack, or list its revisions
     Status(status::Status),
-    /// Return to an earlier revision, also of secrets and configs. No job runs
+    /// Return to an earlier revision. No job runs, and secrets rotated by hand stay
     Rollback(rollback::Rollback),
     /// Give up the revisions of a stack, so that their secrets and images can be removed
     Forget(forget::Forget),
