@@ -436,3 +436,44 @@ fn plain_containers_and_images_lose_their_environment() {
     }
     assert_eq!(answer(&world, &ann(), "Containers/List", &containers), Ok(Some(Vec::new())));
 }
+
+#[test]
+fn stats_events_and_images_of_others_are_left_out() {
+    let (world, viewer) = (World::new(), user(Role::Viewer, &["shop"]));
+    let stats = |services: &[&str]| {
+        let sample = |it: &&str| v1::TaskStats {
+            task: field::put_id(world.task(it).id),
+            ..Default::default()
+        };
+        v1::StatsResponse { tasks: services.iter().map(sample).collect(), missing: Vec::new() }
+            .encode_to_vec()
+    };
+    let event = v1::ObjectEvent {
+        kind: v1::ObjectKind::Service.into(),
+        stack: "bank".into(),
+        ..Default::default()
+    };
+    let events = v1::WatchResponse { events: vec![event], ..Default::default() }.encode_to_vec();
+    let images = v1::ListImagesResponse { images: vec![v1::Image::default()] }.encode_to_vec();
+
+    for (caller, name, message, expected) in [
+        (&viewer, "Tasks/Stats", stats(&["shop_web", "bank_db"]), Some(stats(&["shop_web"]))),
+        (&viewer, "Control/Watch", events, None),
+        (&viewer, "Images/List", images.clone(), Some(Vec::new())),
+        (&ann(), "Images/List", images.clone(), Some(images)),
+    ] {
+        assert_eq!(answer(&world, caller, name, &message), Ok(expected), "{name}");
+    }
+}
+
+#[test]
+fn a_network_is_visible_while_an_own_service_is_on_it() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| world.join(it, "bank_data"))]);
+    let networks = world.0.networks().map(|it| it.as_ref().into()).collect();
+    let all = v1::ListNetworksResponse { networks, ..Default::default() }.encode_to_vec();
+
+    let passed = answer(&world, &ann(), "Control/ListNetworks", &all).unwrap().unwrap();
+
+    assert!(contains(&passed, "bank_data") && !contains(&passed, "shop_loose"));
+}

@@ -86,7 +86,7 @@ pub(crate) fn create_network(annotations: Annotations, ingress: bool) -> Change 
     Change::CreateNetwork(Box::new(Network::new(id(), spec)))
 }
 
-fn create_volume(name: &str, stack: &str) -> Change {
+pub(crate) fn create_volume(name: &str, stack: &str) -> Change {
     Change::CreateVolume(Box::new(Volume {
         id: id(),
         meta: Meta::default(),

@@ -6,6 +6,9 @@ use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
 };
 use swarm_types::object::service::UpdateStatus;
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, VolumeActivity,
+};
 use swarm_types::spec::container::{Device, Seccomp, Ulimit};
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
@@ -387,5 +390,85 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
         (deployment("shop_web", DeployAction::Keep, Some(privileged)), "host access"),
     ] {
         assert_verdict(world.write(&ann(), &[change]), expected, expected);
+    }
+}
+
+#[test]
+fn a_refusal_names_the_caller_the_right_and_the_command() {
+    let world = World::new();
+    let update = world.update("shop_web", |it| publish(it, 80, PublishMode::Ingress));
+
+    let refusal = world.write(&ann(), &[update]).unwrap_err().to_string();
+
+    let expected = "permission denied: user ann (deployer of shop) may not publish port 80; an admin \
+                    can grant the right with `swarm user update ann --port-add 80`";
+    assert_eq!(refusal, expected);
+}
+
+#[test]
+fn shared_names_stay_on_the_networks_that_an_admin_has_chosen() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| {
+        it.annotations.labels.insert(SHARED_NAMES_LABEL.into(), "true".into());
+    })]);
+
+    let release = world.update("shop_web", |it| container(it).image = "web:2".into());
+    let wider = world.update("shop_web", |it| world.join(it, "edge"));
+
+    assert_verdict(world.write(&ann(), &[release]), "", "release");
+    assert_verdict(world.write(&ann(), &[wider]), SHARED_NAMES_LABEL, "another network");
+}
+
+#[test]
+fn names_that_an_admin_gave_within_the_stack_stay_usable() {
+    let mut world = World::new();
+    world.apply(&[create_secret(named("key", "shop")), create_volume("pgdata", "shop")]);
+    let mut version = named("key.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "key".into());
+
+    assert_spec(&world, |it| mount(it, "pgdata"), "", "volume");
+    assert_verdict(world.write(&ann(), &[create_secret(version)]), "", "version");
+}
+
+#[test]
+fn an_unused_version_of_a_reserved_secret_can_be_removed() {
+    let mut world = World::new();
+    let mut version = named("shop_script.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    world.apply(&[create_secret(version)]);
+
+    let removal = Change::RemoveSecret(world.0.secret_by_name("shop_script.v1").unwrap().id);
+
+    assert_verdict(world.write(&ann(), &[removal]), "", "version");
+}
+
+#[test]
+fn an_import_takes_only_an_upload_for_that_volume() {
+    let world = World::new();
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    for (kind, copy, expected) in [
+        (OperationKind::Import, "shop_own.incoming-1", ""),
+        (OperationKind::Import, "shop_manual", "import shop_manual"),
+        (OperationKind::RestoreAs, "shop_own.incoming-1", "a new volume"),
+    ] {
+        let operation = Operation {
+            id: id(),
+            kind,
+            phase: OperationPhase::Copying,
+            node: world.0.nodes().next().unwrap().id,
+            copy: copy.to_owned(),
+            snapshot: String::new(),
+            new_volume: String::new(),
+            is_scheduled: false,
+            force: false,
+            started_at: Timestamp::default(),
+            stopping_since: None,
+            progress: Default::default(),
+        };
+        let activity = VolumeActivity { operation: Some(operation), ..VolumeActivity::default() };
+
+        let start = Change::SetVolumeActivity(volume, Box::new(activity));
+
+        assert_verdict(world.write(&ann(), &[start]), expected, copy);
     }
 }
