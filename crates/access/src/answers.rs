@@ -1,7 +1,7 @@
-//! Removes from answers what the caller may not see.
+//! Filters answers by the caller's rights.
 //!
-//! A list loses the objects of other stacks, and the answer about one such object is refused. A deployer
-//! sees the objects of its stacks whole. All other objects pass [`redact`].
+//! Lists omit the objects of other stacks, and a request for one such object is denied. A deployer gets
+//! the objects of its stacks unredacted. [`redact`] handles all other visible objects.
 
 use std::sync::Arc;
 
@@ -121,8 +121,8 @@ pub(crate) fn config(cx: &Context<'_>, it: &mut v1::Config) -> Checked {
     show(cx, &stack, it, |it| it.spec.iter_mut().for_each(|spec| spec.data.clear()))
 }
 
-/// A caller also sees the ingress network, the networks that it was granted, and those that the services
-/// of its stacks have joined.
+/// Visible are the networks of the caller's stacks, the ingress network, granted networks, and networks
+/// that its services use.
 pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
     let annotations = it.spec.as_ref().and_then(|it| it.annotations.as_ref());
     let is_granted = annotations.is_some_and(|it| cx.caller.rights.networks.contains(&it.name));

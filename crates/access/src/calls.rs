@@ -27,7 +27,7 @@ pub struct Call {
     pub request: Option<Filter>,
     /// Filters each message of the answer.
     pub answer: Option<Filter>,
-    /// What a caller without the role can do instead, for people.
+    /// Advice in the refusal: another command that needs no higher role.
     pub alternative: Option<&'static str>,
 }
 

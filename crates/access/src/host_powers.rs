@@ -1,7 +1,6 @@
-//! The one list of settings by which a container reaches its host. Only an admin may write them.
+//! Host powers: the settings that give a container access to its host. Only an admin may write them.
 //!
-//! The functions take the specs apart field by field, so a new field does not compile without a
-//! decision here.
+//! The functions destructure each spec, so the compiler reports a new field that is not classified here.
 
 use swarm_types::spec::container::{ContainerSpec, Privileges, Seccomp};
 use swarm_types::spec::mount::{Mount, MountKind};
@@ -43,7 +42,7 @@ fn power(setting: impl Into<String>, effect: &'static str) -> HostPower {
     HostPower { setting: setting.into(), effect }
 }
 
-/// The host powers of a service: those of its tasks, and ports of the host.
+/// Returns the [`host_powers`] of the task spec, and the ports that the service publishes in host mode.
 #[must_use]
 pub fn service_host_powers(spec: &ServiceSpec) -> Vec<HostPower> {
     let ServiceSpec {

@@ -1,13 +1,12 @@
-//! Authorization: what each role may call, see and write. Does no I/O.
+//! Authorization of calls, reads and writes by role. This crate does no I/O.
 //!
-//! [`authorize`] decides every [`Action`]. What it does not allow is refused. It has two callers:
+//! [`authorize`] decides every [`Action`], and denies by default. It has two callers:
 //!
-//! - The gate of a node looks each gRPC call up with [`call`]. That checks the request (`requests`),
-//!   and removes from the answers what the caller may not see (`answers`, `redact`).
-//! - A manager checks each write as a whole, by its effect on the state (`write`). So no call can
-//!   reach further than another one.
+//! - The node's gate finds each gRPC call with [`call`]. It then checks the request (`requests`), and
+//!   filters the answers (`answers`, `redact`).
+//! - The manager checks each write by its effect on the state (`write`). So all calls have the same rules.
 //!
-//! `ownership` says which objects are a deployer's, and `service` which specs it may write.
+//! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
 //! `docs/decisions/0030-access.md` has the reasons.
 
 #![warn(missing_docs)]
@@ -37,13 +36,13 @@ use ownership::Ownership;
 /// Something that a caller wants to do, with its object.
 #[derive(Clone, Copy, Debug)]
 pub enum Action<'a> {
-    /// To make a call, whatever its objects are.
+    /// To call a gRPC method. Other actions check the objects of the request.
     Call(&'a Call),
     /// To see the objects of a stack. The empty name stands for objects without a stack.
     Read(&'a str),
     /// To deploy a stack or roll it back. The write is checked too.
     Change(&'a str),
-    /// To give a secret or config other data or labels, or to remove it.
+    /// To give a secret or config other data or labels.
     ChangePayload(&'a Object, &'a Snapshot),
     /// To run commands in a task, send it signals, or copy its files.
     Enter(&'a Template, &'a Snapshot),

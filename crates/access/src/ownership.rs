@@ -19,9 +19,9 @@ use crate::{Caller, Denied, service, service_host_powers};
 
 /// Begins a placeholder in the name of a volume.
 const PLACEHOLDER: &str = "{{";
-/// The only placeholder for a deployer. Others could later stand for a volume that no check has seen.
+/// The only placeholder that a deployer may use. Others could expand to the name of a reserved volume.
 const SLOT: &str = "{{.Task.Slot}}";
-/// What follows the name of a volume and a dot in the names of its copies.
+/// Copies of a volume are named `VOLUME.`, one of these prefixes, and an id.
 const COPY_ROLES: [&str; 3] = ["stale-", "incoming-", "standby-"];
 
 /// Whether the caller is a deployer of the stack. Objects without a stack are no deployer's.

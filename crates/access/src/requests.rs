@@ -58,8 +58,8 @@ fn no_header() -> Denied {
     Denied::unreadable("its first message names no object")
 }
 
-/// A change to the same data writes nothing, and succeeds. That would tell whether a guess is right, so the
-/// secret is checked before the manager compares.
+/// Checks the owner of the secret before the manager compares the data. Equal data causes no write and no
+/// write check, so a caller could test guesses of the secret.
 pub(crate) fn change_secret(cx: &Context<'_>, id: &[u8]) -> Checked {
     let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);
     let secret = state.secret(&id).cloned().map(Object::Secret);

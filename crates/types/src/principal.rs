@@ -26,7 +26,7 @@ pub struct ContainerPrincipal {
     pub rights: Rights,
 }
 
-/// A role, and what it applies to. An admin has everything, whatever the other fields say.
+/// A role with its stacks and grants. The role `Admin` ignores the other fields.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rights {
     /// The role.

@@ -128,7 +128,7 @@ fn a_rollback_does_not_bring_host_powers_back() {
     let status = Box::new(UpdateStatus::swapped());
     let rollback = Change::RollbackService(world.service("shop_web").id, status);
     assert_verdict(world.write(&ann(), &[rollback]), "host access (privileged)", "rollback");
-    // An admin's rollback would run what the volume has by then.
+    // After an admin's rollback, the privileged service would run the deployer's files.
     assert_spec(&world, |it| mount(it, "shop_script"), "a rollback can restore", "volume");
 }
 

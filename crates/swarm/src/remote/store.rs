@@ -154,8 +154,8 @@ impl Store {
         }
     }
 
-    /// Removes a context with all copies of its key. It stays the current one, so that the next
-    /// command fails and does not change another cluster.
+    /// Removes a context with all copies of its key. If it was the current context, later commands use
+    /// the socket of this host.
     pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
         let (file, docker) = (self.file(name)?, self.docker_folder(name));
         if docker.exists() {

@@ -93,8 +93,8 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     conclude(&stack, &outcome, args.wait, client, out).await
 }
 
-/// Sends a stack to the managers, and prints what they change. While a migration of an earlier deployment
-/// runs, the managers write nothing, and this asks again until the progress deadline.
+/// Submits a stack, and prints the changes. The managers reject the write while an earlier migration
+/// runs, so this function retries until the progress deadline.
 pub(crate) async fn submit(
     stack: &StackSpec,
     options: &DeployOptions,
