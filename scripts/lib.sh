@@ -93,6 +93,26 @@ take_package() {
         dpkg-deb --fsys-tarfile "$name"_*.deb | tar -x "$path" && rm "$name"_*.deb)
 }
 
+# need_dockerd SUITE: unpacks the Docker Engine of that Debian release and the programs that it calls, for the
+# suite `parity`. Installing the package would start the engine in this host's network.
+need_dockerd() {
+    local dir=$TARGET/dockerd/$1 keys=/usr/share/keyrings/debian-archive-keyring.gpg mirror package
+    [ ! -e "$dir" ] || return 0
+    say "fetching the Docker Engine of Debian $1"
+    rm -rf "$dir.new"
+    mkdir -p "$dir.new/lists/partial"
+    mirror=$(debian_mirror)
+    echo "deb [signed-by=$keys] $mirror $1 main" >"$dir.new/sources.list"
+    local release=(-o "Dir::State::lists=$dir.new/lists" -o "Dir::Cache=$dir.new/lists"
+        -o "Dir::Etc::sourcelist=$dir.new/sources.list" -o Dir::Etc::sourceparts=-)
+    apt-get update -qq "${release[@]}"
+    (cd "$dir.new" && apt-get download -qq "${release[@]}" docker.io &&
+        apt-get download -qq iptables libxtables12 libip4tc2 libip6tc2 libnetfilter-conntrack3 libnfnetlink0 tini)
+    for package in "$dir.new"/*.deb; do dpkg-deb -x "$package" "$dir.new/root"; done
+    mv "$dir.new/root" "$dir"
+    rm -rf "$dir.new"
+}
+
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
     export PATH="$PATH:$TARGET/prometheus/usr/bin"

@@ -62,6 +62,9 @@ fn the_documentation_has_every_endpoint() {
     }
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/docker-compatibility.md");
+    // The suite `parity` makes the rest of the page.
+    let page = std::fs::read_to_string(&path).unwrap_or_default();
+    expected += page.find("\n## Differences on purpose\n").map_or("", |start| &page[start..]);
     if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
     }
