@@ -113,6 +113,18 @@ need_dockerd() {
     rm -rf "$dir.new"
 }
 
+# need_clients: clients of the Docker API that Debian lacks, from conda-forge and PyPI.
+need_clients() {
+    local dir=$TARGET/clients
+    export PATH="$dir/conda/bin:$dir/python/bin:$PATH"
+    need_packages curl python3-venv
+    [ -e "$dir/conda/bin/tofu" ] || micromamba create -y -q -p "$dir/conda" -c conda-forge \
+        'docker-compose>=5' opentofu terraform-provider-docker traefik >/dev/null
+    [ -e "$dir/python/bin/ansible-playbook" ] || {
+        python3 -m venv "$dir/python" && "$dir/python/bin/pip" install --quiet --no-compile ansible requests
+    }
+}
+
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
     export PATH="$PATH:$TARGET/prometheus/usr/bin"

@@ -86,13 +86,16 @@ pub(crate) fn of_case(case: &str, swarm: &[Answer], docker: &[Answer]) -> Vec<Di
             let text = format!("{} {path}: {ours} != {theirs}", docker.call);
             differences.push(Difference { case: case.to_owned(), text });
         };
-        if swarm.status == docker.status {
+        // A script that fails on both daemons would compare nothing.
+        if docker.headers.is_null() && docker.status != 0 {
+            add(("fails on Docker".to_owned(), outcome(swarm), outcome(docker)));
+        } else if swarm.status == docker.status {
             let headers = of_values("header", Some(&swarm.headers), Some(&docker.headers));
             let body = of_values("", Some(&swarm.body), Some(&docker.body));
             headers.into_iter().chain(body).for_each(&mut add);
-            continue;
+        } else {
+            add(("status".to_owned(), outcome(swarm), outcome(docker)));
         }
-        add(("status".to_owned(), outcome(swarm), outcome(docker)));
         // Only one daemon made the change, so the later steps would repeat this difference.
         if (swarm.status < 400) != (docker.status < 400) && !docker.call.starts_with("GET") {
             break;
@@ -131,6 +134,15 @@ pub(crate) fn of_values(
             }
             let below = |(one, other)| of_values(&format!("{path}.#"), Some(one), Some(other));
             one.iter().zip(other).flat_map(below).collect()
+        }
+        (Some(Value::String(one)), Some(Value::String(other)))
+            if path == ".message" && one.starts_with(other.trim_end()) =>
+        {
+            vec![(
+                format!("{path} adds"),
+                format!("{:?}", &one[other.trim_end().len()..]),
+                "nothing".into(),
+            )]
         }
         _ => vec![(here, show(one), show(other))],
     }

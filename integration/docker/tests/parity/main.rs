@@ -29,6 +29,8 @@ use crate::lists::Lists;
 
 /// The file with the cases for [`Release::Newer`].
 const NEWER: &str = "newer/";
+/// The file with the cases of real clients, which need programs from conda-forge and PyPI.
+const CLIENTS: &str = "clients/";
 
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity").join(name)
@@ -48,6 +50,7 @@ fn selected() -> Vec<Block> {
     let mut blocks = case::read_all(&file("cases"));
     blocks.retain(|block| match &wanted {
         Some(wanted) => block.cases.iter().any(|case| wanted.is_match(&case.name)),
+        None if block.cases[0].name.starts_with(CLIENTS) => false,
         None => !block.is_long || is_set("SWARM_PARITY_LONG"),
     });
     blocks.sort_by_key(|block| block.is_long);

@@ -23,17 +23,17 @@ const PATTERNS: [(&str, &str); 12] = [
     ),
     (r"(?-u:\b)[0-9a-f]{12}(?-u:\b)", "<short id>"),
     (r"2[0-9]{3}-[0-9]{2}-[0-9]{2}T[0-9:.]{8,}(?:Z|[+-][0-9:]{5})", "<time>"),
+    (r"(?-u:\b)(?:[1-9a-f][0-9a-f]|0[0-9b-f])(?::[0-9a-f]{2}){5}(?-u:\b)", "<mac>"),
     (r"Less than a second|About a minute|[0-9]+ (?:seconds?|minutes)", "<duration>"),
     (r"(?-u:\b)[0-9]{2}:[0-9]{2}(?::[0-9]{2})?( |$)", "<time>$1"),
     (r"(?-u:\b)(?:10|172|192)(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?", "<address>"),
-    (r"(?-u:\b)(?:[1-9a-f][0-9a-f]|0[0-9b-f])(?::[0-9a-f]{2}){5}(?-u:\b)", "<mac>"),
     (r"(?-u:\b)fe80::[0-9a-f:]+", "<address>"),
 ];
 static RULES: LazyLock<Vec<(Regex, &str)>> =
     LazyLock::new(|| PATTERNS.iter().map(|(from, to)| (Regex::new(from).unwrap(), *to)).collect());
 static HEX: LazyLock<Regex> = LazyLock::new(|| Regex::new("[0-9a-z]{12,64}").unwrap());
 
-/// Linux takes the ports that nobody chose from here on.
+/// Docker and Swarm choose free ports from here on.
 const FIRST_EPHEMERAL_PORT: u64 = 30_000;
 /// A larger number of seconds or nanoseconds is a time of this run; the images are from 1970.
 const RECENT: u64 = 1_600_000_000;
@@ -86,7 +86,7 @@ impl Mask {
             |what: &str| format!("<{what}{}>", if value.is_string() { " as text" } else { "" });
         match (key, value) {
             ("Created" | "time" | "timeNano", _) if number > RECENT => masked("time").into(),
-            ("Pid" | "Index", _) if number > 0 => masked("id").into(),
+            ("Pid" | "PID" | "Index", _) if number > 0 => masked("id").into(),
             ("HostPort" | "PublicPort" | "PublishedPort", _) if number >= FIRST_EPHEMERAL_PORT => {
                 masked("port").into()
             }

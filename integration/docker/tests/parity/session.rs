@@ -14,6 +14,9 @@ use crate::diff;
 use crate::http::{Request, TIMEOUT};
 use crate::mask::Mask;
 
+/// How long a shell may run. Ansible needs 20 s on a busy machine.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
+
 static VARIABLE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"@\{([A-Za-z0-9.]+)(?::([0-9]+))?\}").unwrap());
 /// The name of an object in a path.
@@ -29,7 +32,7 @@ const VERBS: &str = "create df get init join json leave load prune search unlock
 pub(crate) struct Answer {
     /// Such as `GET /containers/ID/json`, or `shell` and the name of the case.
     pub(crate) call: String,
-    /// Of HTTP, or the exit code of a shell; 0 if there was no answer.
+    /// Of HTTP, 0 if there was no answer. Of `shell` and `until`, the exit code.
     pub(crate) status: i32,
     pub(crate) headers: Value,
     pub(crate) body: Value,
@@ -74,6 +77,9 @@ fn pick(value: &Value, paths: &str) -> Value {
 
 fn route(method: &str, target: &str) -> String {
     let path = target.split('?').next().unwrap_or_default();
+    // An older version in the path does not make another call.
+    let version = path.strip_prefix("/v1.").and_then(|rest| rest.find('/'));
+    let path = version.map_or(path, |length| &path["/v1.".len() + length..]);
     let last = path.splitn(3, '/').nth(2).unwrap_or_default();
     if VERBS.split(' ').any(|verb| verb == last) {
         return format!("{method} {path}");
@@ -131,6 +137,7 @@ impl<'a> Session<'a> {
             let value = match &found[1] {
                 "dir" => self.daemon.scratch().display().to_string(),
                 "registry" => self.daemon.registry.host(),
+                "clients" => crate::file("clients").display().to_string(),
                 "mark" => self.mark.clone(),
                 "now" => now(),
                 path => {
@@ -173,6 +180,12 @@ impl<'a> Session<'a> {
         }
         self.bodies.push(body.clone());
         let call = route(method, target);
+        let body = match body {
+            // A stream is a list, also with one message or none.
+            Value::String(text) if call == "GET /events" && text.is_empty() => json!([]),
+            Value::Object(_) if call == "GET /events" && status == 200 => json!([body]),
+            other => other,
+        };
         let mut body = self.mask.value("", &body);
         diff::sort_sets(&call, &mut body);
         let body = if fields.is_empty() || status >= 300 { body } else { pick(&body, fields) };
@@ -218,8 +231,8 @@ impl<'a> Session<'a> {
             let answer = self.http(&format!("GET {target}"));
             let is_found = answer.body.to_string().contains(text);
             if is_found || started.elapsed() > TIMEOUT {
-                let call = format!("until {text}");
-                return Answer { call, status: 0, headers: Value::Null, body: is_found.into() };
+                let (call, status) = (format!("until {text}"), i32::from(!is_found));
+                return Answer { call, status, headers: Value::Null, body: Value::Null };
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -227,7 +240,13 @@ impl<'a> Session<'a> {
 
     fn shell(&self, case: &str, script: &str) -> Answer {
         let mut command = Command::new("timeout");
-        command.args(["--kill-after=2", &TIMEOUT.as_secs().to_string(), "bash", "-c", script]);
+        command.args([
+            "--kill-after=2",
+            &SCRIPT_TIMEOUT.as_secs().to_string(),
+            "bash",
+            "-c",
+            script,
+        ]);
         command.env("DOCKER_HOST", format!("unix://{}", self.daemon.socket().display()));
         command.env("DOCKER_API_VERSION", self.daemon.api).env_remove("DOCKER_CONTEXT");
         command.env("DOCKER_CONFIG", self.daemon.scratch().join(".docker"));
