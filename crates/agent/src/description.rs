@@ -14,6 +14,7 @@ use swarm_types::spec::task::Platform;
 use tokio::sync::watch;
 
 use crate::executor::template::NodeFacts;
+use crate::network::held_ports::HeldPorts;
 
 /// Drivers of a node, as (type, name).
 const PLUGINS: &[(&str, &str)] = &[
@@ -41,6 +42,7 @@ pub(crate) struct Identity {
     pub(crate) peer_port: u16,
     /// Reports obstacles on the host, such as a closed port; `None` without networks.
     pub(crate) net: Option<Net>,
+    pub(crate) held_ports: HeldPorts,
     /// Reports full disks.
     pub(crate) runtime: Option<Runtime>,
     /// A warning about images that fill the disk.
@@ -73,7 +75,7 @@ pub(crate) fn describe(
         underlay_mtu: underlay_mtu(identity, manager).unwrap_or_default(),
         warnings: warnings(identity),
         generic: Vec::new(),
-        host: identity.net.as_ref().map(Net::facts).unwrap_or_default(),
+        host: identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default()),
         peer_port: identity.peer_port,
     }
 }

@@ -231,6 +231,7 @@ impl Agent {
         let Opened { store, stored, closed } = Store::open(&state_dir).await?;
         let data_path_addr = source.map(IpAddr::V4).or(addr);
         let (images, image_warning) = ImageCleanup::new(runtime.clone());
+        let held_ports = networks.held_ports();
         let identity = description::Identity {
             hostname,
             engine_version,
@@ -238,6 +239,7 @@ impl Agent {
             data_path_addr,
             peer_port,
             net: Some(net.clone()),
+            held_ports: held_ports.clone(),
             runtime: Some(runtime.clone()),
             image_warning: Some(image_warning),
         };
@@ -292,6 +294,7 @@ impl Agent {
                 })
             },
             tls,
+            held_ports,
             boot_id: description::boot_id(),
             addr: addr.map(|addr| addr.to_string()).unwrap_or_default(),
             managers,

@@ -34,7 +34,12 @@ async fn main() -> Result<(), Failure> {
     };
     let net = Net::open(options.clone()).await?;
     let port = HostPort { target: 80, ..HostPort::default() };
-    let request = AttachRequest { mode: Mode::Gateway, ports: vec![port], networks: Vec::new() };
+    let request = AttachRequest {
+        mode: Mode::Gateway,
+        ports: vec![port],
+        networks: Vec::new(),
+        avoids_mesh: false,
+    };
 
     let mark = Mark::now()?;
     let mut work = JoinSet::new();
@@ -69,6 +74,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
     let address = |number: u32| Ipv4Addr::from(0x0a01_0100 + number);
     let endpoint = |number: u32| Endpoint {
         node_addr: Ipv4Addr::UNSPECIFIED,
+        mac: None,
         task: Some(format!("c{number}")),
         service: Some("web".to_owned()),
         names: Vec::new(),
@@ -107,7 +113,12 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
     let mut work = JoinSet::new();
     for number in 0..count {
         let on = NetworkAttachment { network: network.id.clone(), address: address(number) };
-        let request = AttachRequest { mode: Mode::Gateway, ports: Vec::new(), networks: vec![on] };
+        let request = AttachRequest {
+            mode: Mode::Gateway,
+            ports: Vec::new(),
+            networks: vec![on],
+            avoids_mesh: false,
+        };
         let net = net.clone();
         work.spawn(async move { net.attach(&format!("c{number}"), &request).await.map(drop) });
     }

@@ -84,8 +84,8 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             }
             route::isolate(link)
         }
-        Op::Pin(link, address) => {
-            let (bridge, mac) = (bridge(kernel, scope)?, names::mac(*address));
+        Op::Pin(link, address, mac) => {
+            let (bridge, mac) = (bridge(kernel, scope)?, *mac);
             let link = index(&mut kernel.route, link)?;
             let entry = Forwarding { mac, link, remote: None };
             let neighbour = Neighbour { address: *address, link: bridge, mac };
@@ -165,7 +165,7 @@ pub(crate) fn message(change: &Change) -> Message {
     match change {
         Change::AddTable => nft::add_table(TABLE),
         Change::DeleteTable => nft::delete_table(TABLE),
-        Change::AddMap(map, key) => nft::add_map(TABLE, map, *key),
+        Change::AddMap(map) => nft::add_map(TABLE, map),
         Change::AddChain(chain) => nft::add_chain(TABLE, chain),
         Change::ClearChain(chain) => nft::delete_rules(Family::Inet, TABLE, chain, None),
         Change::AddRule(chain, rule) => nft::append_rule(TABLE, chain, rule),

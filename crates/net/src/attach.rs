@@ -7,6 +7,7 @@ use ipnetwork::Ipv4Network;
 
 use crate::cluster::NetworkAttachment;
 use crate::host_port::HostPort;
+use crate::mac::MacAddress;
 use crate::mesh::Balancer;
 
 /// Paths, names and addresses of a node's network.
@@ -31,7 +32,7 @@ pub struct Options {
 }
 
 /// Network settings of one task.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AttachRequest {
     /// How the task reaches other hosts.
     pub mode: Mode,
@@ -40,18 +41,34 @@ pub struct AttachRequest {
     /// Cluster networks in the order of the task's links. The first one is `eth0`. The ingress
     /// network comes last, followed by the link to the gateway bridge. None with [`Mode::None`].
     pub networks: Vec<NetworkAttachment>,
+    /// Whether the ports of the routing mesh count as taken. Managers check that for tasks, whose
+    /// predecessor may still have the port in the mesh.
+    pub avoids_mesh: bool,
 }
 
 /// How a task reaches other hosts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// The task has an address on the gateway bridge. Outgoing packets get the node's address. A task
     /// whose networks are all internal gets no such address.
+    #[default]
     Gateway,
-    /// As [`Mode::Gateway`], also if all networks of the task are internal.
-    Bridge,
+    /// As [`Mode::Gateway`], also if all networks of the container are internal. Containers with this
+    /// mode reach each other by their addresses on the gateway bridge.
+    Bridge {
+        /// Hardware address on the gateway bridge; `None` for [`MacAddress::of`] the address.
+        mac: Option<MacAddress>,
+    },
     /// Loopback only.
     None,
+}
+
+impl Mode {
+    /// Whether this is [`Mode::Bridge`].
+    #[must_use]
+    pub const fn is_bridge(self) -> bool {
+        matches!(self, Self::Bridge { .. })
+    }
 }
 
 /// Addresses and ports of one task.

@@ -160,7 +160,7 @@ fn pair() -> io::Result<()> {
 fn chain_of(chain: &nft::Chain) -> io::Result<()> {
     let subnet = ipnetwork::Ipv4Network::from(std::net::Ipv4Addr::new(172, 29, 0, 0));
     let mut changes = vec![nft::add_table(TABLE)];
-    changes.extend(ruleset::MAPS.map(|(map, key)| nft::add_map(TABLE, map, key)));
+    changes.extend(ruleset::MAPS.map(|map| nft::add_map(TABLE, &map)));
     changes.push(nft::add_chain(TABLE, chain));
     let rules = ruleset::rules(chain.name, "swarm0", subnet);
     changes.extend(rules.iter().map(|rule| nft::append_rule(TABLE, chain.name, rule)));

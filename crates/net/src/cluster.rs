@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use swarm_types::defaults;
 use swarm_types::spec::service::Protocol;
 
+use crate::mac::MacAddress;
+
 /// First [`ClusterNetwork::vni`] of local networks. VXLAN identifiers have 24 bits.
 pub const FIRST_LOCAL: u32 = 1 << 24;
 
@@ -27,7 +29,7 @@ pub struct ClusterNetwork {
     pub vni: u32,
     /// Addresses of the network.
     pub subnet: Ipv4Network,
-    /// Reserved in the subnet; no container has it.
+    /// Reserved in the subnet; no container has it. On a local network the host has it.
     pub gateway: Ipv4Addr,
     /// Largest packet of a container, in bytes: the MTU of the underlay minus the headers of VXLAN
     /// and encryption.
@@ -60,6 +62,13 @@ impl ClusterNetwork {
     pub const fn is_local(&self) -> bool {
         self.vni >= FIRST_LOCAL
     }
+
+    /// The hardware address that belongs to an address of the network.
+    #[must_use]
+    pub fn mac(&self, address: Ipv4Addr) -> MacAddress {
+        let chosen = self.endpoints.get(&address).and_then(|endpoint| endpoint.mac);
+        chosen.unwrap_or(MacAddress::of(address))
+    }
 }
 
 /// Address and port of a node for the VXLAN packets between nodes.
@@ -80,8 +89,7 @@ impl Default for DataPath {
 
 /// One address of a cluster network.
 ///
-/// It is listed from the assignment of its task until the end of the task is confirmed. Its
-/// hardware address consists of 02:42 and the four bytes of the address.
+/// It is listed from the assignment of its task until the end of the task is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Data-path address of its node.
@@ -105,6 +113,10 @@ pub struct Endpoint {
     /// During an update, tasks of one service can have different ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<MeshPort>,
+    /// The hardware address that a user chose, only on local networks. `None` means 02:42 and the
+    /// four bytes of the address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddress>,
 }
 
 impl Endpoint {
@@ -182,6 +194,7 @@ mod tests {
     fn a_network_survives_its_file() {
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            mac: None,
             task: Some("t".to_owned()),
             service: Some("s".to_owned()),
             names: vec!["web.1.t".to_owned()],

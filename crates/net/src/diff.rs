@@ -5,17 +5,21 @@
 //! input gives equal steps, and after these steps a comparison returns none. The daemon may die
 //! after any step; the next comparison then returns the remaining ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod tables;
+
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnetwork::Ipv4Network;
 use swarm_types::spec::service::Protocol;
 
+pub(crate) use self::tables::guests;
+use self::tables::{added, tables};
 use crate::lease::Lease;
 use crate::links::LINK_DEFAULTS;
 use crate::names::{self, link as link_of};
 use crate::netlink::neighbour::{Forwarding, Neighbour};
-use crate::netlink::nft::{Chain, Element, Family, FoundChain, FoundRule, Rule, Type};
+use crate::netlink::nft::{Chain, Element, Family, Map, Rule};
 use crate::netlink::route::{Link, Mac};
 use crate::observe::{ObservedHost, Task};
 use crate::ruleset;
@@ -33,7 +37,7 @@ pub(crate) enum Op {
     Enslave(String),
     Isolate(String),
     /// Adds permanent entries that bind an address of the gateway bridge to this port.
-    Pin(String, Ipv4Addr),
+    Pin(String, Ipv4Addr, Mac),
     /// Removes the entries that [`Op::Pin`] added.
     Unpin(Ipv4Addr),
     DeleteLink(String),
@@ -59,7 +63,7 @@ pub(crate) enum Op {
 pub(crate) enum Change {
     AddTable,
     DeleteTable,
-    AddMap(&'static str, Type),
+    AddMap(Map),
     AddChain(Chain),
     ClearChain(&'static str),
     AddRule(&'static str, Rule),
@@ -92,12 +96,15 @@ pub(crate) const BRIDGE_RULES: &str = "net/bridge/bridge-nf-call-iptables";
 pub(crate) const HOST_SETTINGS: [(&str, &str); 2] = [(FORWARD, "1"), (BRIDGE_RULES, "0")];
 
 /// [`HOST_SETTINGS`], and the settings of the bridge itself.
-pub(crate) fn settings(bridge: &str) -> [(String, &'static str); 4] {
+pub(crate) fn settings(bridge: &str) -> [(String, &'static str); 6] {
     let [forward, bridge_rules] = HOST_SETTINGS.map(|(name, value)| (name.to_owned(), value));
     [
         forward,
         bridge_rules,
         (format!("net/ipv4/conf/{bridge}/route_localnet"), "1"),
+        // The host answers ARP requests for other containers at once, see `ruleset`.
+        (format!("net/ipv4/conf/{bridge}/proxy_arp_pvlan"), "1"),
+        (format!("net/ipv4/neigh/{bridge}/proxy_delay"), "0"),
         (format!("net/ipv6/conf/{bridge}/disable_ipv6"), "1"),
     ]
 }
@@ -119,13 +126,13 @@ pub(crate) fn host(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
     let index = seen.bridge.as_ref().map_or(0, |bridge| bridge.index);
     let leased = desired.leases.iter();
     let leased: BTreeMap<String, _> =
-        leased.map(|(id, lease)| (link_of(id), lease.address)).collect();
+        leased.map(|(id, lease)| (link_of(id), lease.on_bridge())).collect();
     for link in &seen.ports {
         let Some(address) = leased.get(&link.name) else { continue };
         let mended = port(link, index, *address);
         let pinned = address.is_none_or(|address| is_pinned(link, index, address, seen));
         if mended.is_empty() && !pinned {
-            ops.extend(address.map(|address| Op::Pin(link.name.clone(), address)));
+            ops.extend(address.map(|(ip, mac)| Op::Pin(link.name.clone(), ip, mac)));
         }
         ops.extend(mended);
     }
@@ -153,15 +160,19 @@ fn bridge(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
     ops
 }
 
-fn is_pinned(link: &Link, bridge: u32, address: Ipv4Addr, seen: &ObservedHost) -> bool {
-    let mac = names::mac(address);
+fn is_pinned(
+    link: &Link,
+    bridge: u32,
+    (address, mac): (Ipv4Addr, Mac),
+    seen: &ObservedHost,
+) -> bool {
     seen.neighbours.contains(&Neighbour { address, link: bridge, mac })
         && seen.forwardings.contains(&Forwarding { mac, link: link.index, remote: None })
 }
 
 /// Isolates a task's port, so that the task reaches only the host. No other port can use the task's
 /// address.
-fn port(link: &Link, bridge: u32, address: Option<Ipv4Addr>) -> Vec<Op> {
+fn port(link: &Link, bridge: u32, address: Option<(Ipv4Addr, Mac)>) -> Vec<Op> {
     let enslaved = bridge != 0 && link.master == bridge;
     let mut ops = Vec::new();
     if !enslaved {
@@ -169,96 +180,9 @@ fn port(link: &Link, bridge: u32, address: Option<Ipv4Addr>) -> Vec<Op> {
     }
     if !enslaved || !link.isolated || link.open || !link.up {
         ops.push(Op::Isolate(link.name.clone()));
-        ops.extend(address.map(|address| Op::Pin(link.name.clone(), address)));
+        ops.extend(address.map(|(ip, mac)| Op::Pin(link.name.clone(), ip, mac)));
     }
     ops
-}
-
-fn tables(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Change> {
-    let wanted: Vec<Element> = desired.leases.values().flat_map(ruleset::elements).collect();
-    let known = |found: &FoundChain| ruleset::CHAINS.iter().any(|chain| is(found, chain));
-    if !seen.chains.iter().all(|(chain, _)| known(chain)) {
-        // Another version created these chains, so replace the whole table.
-        let mut changes = vec![Change::AddTable, Change::DeleteTable];
-        changes.extend(repair(desired, &[], None, &wanted));
-        return changes;
-    }
-    repair(desired, &seen.chains, seen.elements.as_deref(), &wanted)
-}
-
-fn is(found: &FoundChain, chain: &Chain) -> bool {
-    found.name == chain.name
-        && found.kind == chain.kind
-        && found.hook == Some((chain.hook as u32, chain.priority))
-        && !found.drops
-}
-
-fn repair(
-    desired: &DesiredHost<'_>,
-    chains: &[(FoundChain, Vec<String>)],
-    elements: Option<&[Element]>,
-    wanted: &[Element],
-) -> Vec<Change> {
-    let mut changes = Vec::new();
-    if elements.is_none() {
-        changes.push(Change::AddTable);
-        changes.extend(ruleset::MAPS.map(|(map, key)| Change::AddMap(map, key)));
-    }
-    for chain in &ruleset::CHAINS {
-        let rules = ruleset::rules(chain.name, desired.bridge, desired.subnet);
-        let comments: Vec<String> = rules.iter().map(Rule::comment).collect();
-        match chains.iter().find(|(found, _)| found.name == chain.name) {
-            Some((_, found)) if *found == comments => continue,
-            Some(_) => changes.push(Change::ClearChain(chain.name)),
-            None => changes.push(Change::AddChain(*chain)),
-        }
-        changes.extend(rules.into_iter().map(|rule| Change::AddRule(chain.name, rule)));
-    }
-    let found = elements.unwrap_or_default();
-    let (have, want): (BTreeSet<_>, BTreeSet<_>) =
-        (found.iter().collect(), wanted.iter().collect());
-    let surplus = found.iter().filter(|element| !want.contains(element));
-    changes.extend(surplus.map(|(key, _)| Change::DeleteElement(key.clone())));
-    let missing: Vec<Element> =
-        wanted.iter().filter(|element| !have.contains(element)).cloned().collect();
-    changes.extend(added(&missing));
-    changes
-}
-
-/// Maximum number of elements in one message: the kernel accepts lists of at most 64 KiB.
-const PART: usize = 1000;
-
-fn added(missing: &[Element]) -> Vec<Change> {
-    let of = |map: &str| {
-        let own = missing.iter().filter(move |(key, _)| ruleset::map_of(key) == map);
-        own.cloned().collect::<Vec<Element>>()
-    };
-    let maps = ruleset::MAPS.map(|(map, _)| of(map));
-    let parts = maps.iter().flat_map(|elements| elements.chunks(PART));
-    parts.map(|part| Change::AddElements(part.to_vec())).collect()
-}
-
-/// Adds `rules` to the chain `FORWARD` of `iptables` or `ip6tables` if its policy is DROP. They come
-/// last, so that the operator's rules and the chain `DOCKER-USER` decide first.
-pub(crate) fn guests(
-    family: Family,
-    rules: Vec<Rule>,
-    iptables: Option<&(FoundChain, Vec<FoundRule>)>,
-) -> Vec<Change> {
-    let Some((chain, found)) = iptables else { return Vec::new() };
-    let last = found.iter().position(|rule| rule.drops_all);
-    let wanted = if chain.drops || last.is_some() { rules } else { Vec::new() };
-    let ours = found.iter().filter(|rule| Rule::is_ours(&rule.comment));
-    // Rules after a rule that drops all packets have no effect.
-    let reached = &found[..last.unwrap_or(found.len())];
-    let end = &reached[reached.len().saturating_sub(wanted.len())..];
-    let is_last = end.iter().map(|rule| rule.comment.clone()).eq(wanted.iter().map(Rule::comment));
-    if is_last && ours.clone().count() == wanted.len() {
-        return Vec::new();
-    }
-    let before = last.map(|last| found[last].handle);
-    let removals = ours.map(|rule| Change::Withdraw(family, rule.handle));
-    removals.chain(wanted.into_iter().map(|rule| Change::Admit(family, rule, before))).collect()
 }
 
 /// Wanted state of one task's network.
@@ -288,7 +212,7 @@ pub(crate) fn namespace(seen: &Task) -> Vec<Op> {
 /// Steps that bring one task's network to its desired state.
 pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
     let mut ops = namespace(seen);
-    match desired.lease.address {
+    match desired.lease.on_bridge() {
         Some(address) => ops.extend(pair(desired, address, seen)),
         None if seen.port.is_some() => ops.push(Op::DeleteLink(link_of(desired.id))),
         None => {}
@@ -313,9 +237,8 @@ pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
 }
 
 /// Creates the pair of links, and sets up its end in the namespace.
-fn pair(desired: &DesiredTask<'_>, address: Ipv4Addr, seen: &Task) -> Vec<Op> {
+fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task) -> Vec<Op> {
     let mut ops = Vec::new();
-    let mac = names::mac(address);
     let whole = seen.port.is_some() && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));
     let fresh = Task::default();
     let seen =
@@ -333,7 +256,7 @@ fn pair(desired: &DesiredTask<'_>, address: Ipv4Addr, seen: &Task) -> Vec<Op> {
     }
     let created = Link { name: link_of(desired.id), master: seen.bridge, ..Link::default() };
     let end = seen.port.as_ref().filter(|_| whole).unwrap_or(&created);
-    ops.extend(port(end, seen.bridge, Some(address)));
+    ops.extend(port(end, seen.bridge, Some((address, mac))));
     let wanted = Ipv4Network::new(address, desired.gateway.prefix()).ok();
     let wrong = seen.addresses.iter().filter(|one| Some(**one) != wanted);
     ops.extend(wrong.map(|one| Op::DeleteAddress(*one)));

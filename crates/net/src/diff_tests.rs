@@ -1,5 +1,7 @@
+use std::collections::BTreeSet;
+
 use super::*;
-use crate::netlink::nft::Hook;
+use crate::netlink::nft::{FoundChain, FoundRule, Hook};
 
 fn lease() -> Lease {
     Lease { address: Some(Ipv4Addr::new(172, 29, 0, 2)), ..Lease::default() }
@@ -57,7 +59,10 @@ fn a_port_of_a_new_bridge_is_isolated_again() {
 
     assert_eq!(ops.first(), Some(&Op::Enslave(link_of("a"))));
     let address = Ipv4Addr::new(172, 29, 0, 2);
-    assert_eq!(ops[1..], [Op::Isolate(link_of("a")), Op::Pin(link_of("a"), address)]);
+    assert_eq!(
+        ops[1..],
+        [Op::Isolate(link_of("a")), Op::Pin(link_of("a"), address, names::mac(address))]
+    );
 }
 
 #[test]

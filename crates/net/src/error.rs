@@ -7,6 +7,8 @@ use ipnetwork::Ipv4Network;
 use swarm_types::object::host_facts::ENCRYPTION_REMEDY;
 use swarm_types::spec::service::Protocol;
 
+use crate::mac::MacAddress;
+
 /// Why the network of a host or task could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
@@ -20,9 +22,12 @@ pub enum NetError {
         protocol: &'static str,
         /// The published port.
         port: u16,
-        /// Owner of the port: `task ID` or `a process of this host`.
+        /// Owner of the port: `task ID`, `a service` or `a process of this host`.
         owner: String,
     },
+    /// Another link on the same network has the hardware address.
+    #[error("MAC address {0} is already in use on this network: choose another one")]
+    MacTaken(MacAddress),
     /// Every port of the range for chosen ones is taken.
     #[error("no {protocol} port of {first}-{last} is free on this host")]
     NoPortLeft {

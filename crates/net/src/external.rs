@@ -97,7 +97,12 @@ impl HostNetwork {
             return Ok(Cow::Borrowed(request));
         }
         let networks = request.networks.clone();
-        Ok(Cow::Owned(AttachRequest { mode: Mode::None, ports: Vec::new(), networks }))
+        Ok(Cow::Owned(AttachRequest {
+            mode: Mode::None,
+            ports: Vec::new(),
+            networks,
+            avoids_mesh: false,
+        }))
     }
 
     pub(crate) fn external_links(&self, id: &str) -> Vec<ExternalLink> {

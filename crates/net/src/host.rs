@@ -1,22 +1,26 @@
 //! The network and the leases of one host. All methods block the calling thread. [`crate::Net`]
 //! calls them on threads of its own and coordinates them.
 
+mod removal;
+
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnetwork::Ipv4Network;
-use tracing::{info, warn};
+use tracing::info;
 
+pub(crate) use self::removal::purge;
+use self::removal::{clear, remove_networks, strays};
 use crate::apply::{Scope, apply};
 use crate::attach::{AttachRequest, Attached, Mode, Options};
 use crate::check::Lack;
 use crate::cluster::{ClusterNetwork, FIRST_LOCAL, MeshPort, NetworkAttachment};
 use crate::diff::{self, DesiredHost, DesiredTask};
-use crate::encryption::{self, Encryption};
+use crate::encryption::Encryption;
 use crate::error::NetError;
 use crate::host_facts::ListeningPorts;
 use crate::lease::{Ipam, Lease};
@@ -24,10 +28,7 @@ use crate::mesh::Balancer;
 use crate::netlink::route;
 use crate::networks::Networks;
 use crate::observe::{self, Kernel};
-use crate::{
-    data_port, external, firewall, host_settings, mesh, names, netns, overlay, ports, ruleset,
-    subnet,
-};
+use crate::{datagrams, external, firewall, host_settings, names, netns, ports, ruleset, subnet};
 
 #[derive(Debug)]
 pub(crate) struct HostNetwork {
@@ -149,7 +150,12 @@ impl HostNetwork {
         if !ops.is_empty() {
             info!(bridge = self.bridge, steps = ops.len(), "repair the gateway network");
         }
-        apply(kernel, self.scope("", Path::new(""), ""), &ops)
+        apply(kernel, self.scope("", Path::new(""), ""), &ops)?;
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let receivers = datagrams::receivers(self.leases().all().values());
+        datagrams::redirect(kernel, &receivers)
     }
 
     /// A new route of this host that overlaps the bridge's subnet.
@@ -160,15 +166,19 @@ impl HostNetwork {
         })
     }
 
-    /// Published ports on which a process of this host listens. The process gets no connections
-    /// there.
+    /// Published ports on which a process of this host listens, or that a container publishes too.
     pub(crate) fn shadowed(&self) -> BTreeSet<MeshPort> {
         let mut ports = self.networks.published();
         // Clients use ports of this range for a moment. They are no obstacle.
         let clients = ports::FIRST..=ports::LAST;
+        let leases = self.leases();
+        let held = leases.all().values().flat_map(|lease| &lease.ports);
+        let held: BTreeSet<_> = held.map(|port| (port.protocol, port.published)).collect();
+        drop(leases);
         ports.retain(|port| {
             let at = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port.published);
-            !clients.contains(&port.published) && !ports::is_free(port.protocol, at)
+            held.contains(&(port.protocol, port.published))
+                || !clients.contains(&port.published) && !ports::is_free(port.protocol, at)
         });
         ports
     }
@@ -185,11 +195,8 @@ impl HostNetwork {
         let request = self.external_request(id, &netns, request)?;
         let request = gateway_or_none(&request, &networks)?;
         self.unlink_task(id, &self.left(id, &request.networks))?;
-        let (before, lease) = {
-            let mut leases = self.leases();
-            let before = leases.get(id).map(ruleset::elements).unwrap_or_default();
-            (before, leases.lease(id, &request, ports::is_free)?)
-        };
+        let before = self.leases().get(id).map(ruleset::elements).unwrap_or_default();
+        let lease = self.lease(id, &request)?;
         let elements = ruleset::elements(&lease);
         let dropped: Vec<_> =
             before.into_iter().filter(|(key, _)| !elements.iter().any(|(k, _)| k == key)).collect();
@@ -209,16 +216,34 @@ impl HostNetwork {
                 (seen.netns, seen.loopback_up) = (true, true);
                 self.link_task(kernel, id, &lease, &links)?;
             }
-            apply(kernel, scope, &diff::task(&task, &seen))
+            apply(kernel, scope, &diff::task(&task, &seen))?;
+            datagrams::redirect(kernel, &datagrams::receivers([&lease]))
         })?;
         if !links.is_empty() {
             self.networks.distrust(id);
             self.sync_task(id, &lease)?;
         }
         let first = links.first().filter(|(network, _)| !network.ingress);
-        let first = first.filter(|_| request.mode != Mode::Bridge);
+        let first = first.filter(|_| !request.mode.is_bridge());
         let first = first.map(|(_, address)| IpAddr::V4(*address));
         Ok(self.attached(netns, first, lease))
+    }
+
+    /// Leases the address and the ports of a request.
+    fn lease(&self, id: &str, request: &AttachRequest) -> Result<Lease, NetError> {
+        let mesh = if request.avoids_mesh { self.networks.published() } else { BTreeSet::new() };
+        let is_in_mesh = |protocol: &str, port| {
+            mesh.iter().any(|it| (it.protocol.as_str(), it.published) == (protocol, port))
+        };
+        let leased = self.leases().lease(id, request, |protocol, at| {
+            !is_in_mesh(protocol.as_str(), at.port()) && ports::is_free(protocol, at)
+        });
+        leased.map_err(|error| match error {
+            NetError::PortTaken { protocol, port, .. } if is_in_mesh(protocol, port) => {
+                NetError::PortTaken { protocol, port, owner: "a service".to_owned() }
+            }
+            other => other,
+        })
     }
 
     /// The networks that a task is on and no longer asks for. The names of its other links depend on
@@ -297,7 +322,7 @@ fn gateway_or_none(
 ) -> Result<AttachRequest, NetError> {
     let mut users = networks.iter().filter(|network| !network.ingress).peekable();
     let internal = users.peek().is_some() && users.all(|network| network.internal);
-    if !internal || request.mode == Mode::Bridge {
+    if !internal || request.mode.is_bridge() {
         return Ok(request.clone());
     }
     if !request.ports.is_empty() {
@@ -306,76 +331,6 @@ fn gateway_or_none(
         ));
     }
     Ok(AttachRequest { mode: Mode::None, ..request.clone() })
-}
-
-/// Removes everything that nodes with these options have created. Leaves all other objects alone.
-pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
-    let (namespaces, state) = (namespaces(options), state(options));
-    netns::await_unused(&namespaces)?;
-    let mut kernel = Kernel::open()?;
-    for id in strays(&mut kernel, &namespaces)? {
-        let netns = namespaces.join(names::netns(&id));
-        external::leave(&netns)?;
-        clear(&mut kernel, &options.bridge, &id, &netns, None)?;
-    }
-    let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
-    remove_networks(&mut kernel, &namespaces, |_| true)?;
-    let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
-    apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
-    host_settings::restore(&state, seen.other_bridges)?;
-    netns::unprepare(&namespaces)?;
-    match fs::remove_dir_all(&state) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(NetError::file("remove", state, error))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Removes the routing mesh, and the overlays whose identifier is meant.
-fn remove_networks(
-    kernel: &mut Kernel,
-    namespaces: &Path,
-    is_meant: impl Fn(u32) -> bool,
-) -> Result<(), NetError> {
-    mesh::remove(kernel, &namespaces.join(names::ingress()))?;
-    let files = netns::list(namespaces)?;
-    let is_meant = |file: &&String| names::vni_of_overlay(file).is_some_and(&is_meant);
-    for file in files.iter().filter(is_meant) {
-        overlay::remove(&kernel.route, &namespaces.join(file))?;
-    }
-    encryption::remove(kernel)?;
-    let guard = data_port::none().sync(&mut kernel.nft);
-    guard.map(drop).map_err(|source| NetError::kernel("open the data path port", source))
-}
-
-/// Removes all kernel objects of one id.
-fn clear(
-    kernel: &mut Kernel,
-    bridge: &str,
-    id: &str,
-    netns: &Path,
-    lease: Option<&Lease>,
-) -> Result<(), NetError> {
-    let keys = lease.map(ruleset::elements).unwrap_or_default();
-    let seen = observe::outside(kernel, id, bridge, keys.into_iter().map(|(key, _)| key))?;
-    apply(kernel, Scope { bridge, id, netns, inside: "" }, &diff::gone(id, lease, &seen))
-}
-
-/// Ids of namespace files and of links.
-fn strays(kernel: &mut Kernel, namespaces: &Path) -> Result<BTreeSet<String>, NetError> {
-    let files = netns::list(namespaces)?;
-    let mut ids: BTreeSet<String> =
-        files.iter().filter_map(|file| names::id_of_netns(file)).map(str::to_owned).collect();
-    let links =
-        route::links(&mut kernel.route).map_err(|source| NetError::kernel("list links", source))?;
-    let ours = links.into_iter().filter(|link| names::link(&link.alias) == link.name);
-    ids.extend(ours.map(|link| link.alias));
-    for id in ids.iter().filter(|id| names::checked(id).is_err()) {
-        warn!(id, "leave alone what carries a name that is not ours");
-    }
-    ids.retain(|id| names::checked(id).is_ok());
-    Ok(ids)
 }
 
 fn namespaces(options: &Options) -> PathBuf {

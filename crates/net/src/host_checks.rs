@@ -85,7 +85,7 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
         let (protocol, port) = (port.protocol.as_str(), port.published);
         format!(
             "port {port}/{protocol} is published by a service: connections no longer reach the \
-             process of this host that listens on it; move one of them to another port"
+             process or container of this host that uses it; move one of them to another port"
         )
     }));
     let networks = host.networks.all();

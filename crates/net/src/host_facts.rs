@@ -135,7 +135,9 @@ fn inode(file: &str) -> Option<u32> {
 /// subnet of the gateway bridge: if a cluster network had the same addresses, its containers could
 /// not reach hosts outside.
 fn subnets(socket: &mut RouteSocket) -> io::Result<Vec<Ipv4Network>> {
-    let is_own = |name: &str| name == names::INGRESS_LINK || names::is_link(name);
+    let is_own = |name: &str| {
+        name == names::INGRESS_LINK || names::is_link(name) || names::is_local_link(name)
+    };
     let links = route::links(socket)?;
     let own: BTreeSet<u32> =
         links.iter().filter(|link| is_own(&link.name)).map(|link| link.index).collect();

@@ -14,13 +14,19 @@ use std::net::Ipv4Addr;
 
 use crate::cluster::NetworkAttachment;
 use crate::host_port::HostPort;
+use crate::mac::MacAddress;
 use crate::names;
+use crate::netlink::route::Mac;
 
 /// Addresses and ports of one task. The managers choose its addresses on cluster networks.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Lease {
     /// Address on the gateway bridge; `None` for a task without a link to it.
     pub(crate) address: Option<Ipv4Addr>,
+    /// Whether it reaches the other containers with this flag on the gateway bridge.
+    pub(crate) is_peer: bool,
+    /// The hardware address on the gateway bridge, if a user chose it.
+    pub(crate) mac: Option<MacAddress>,
     /// Published ports in the order of the request, with the chosen numbers.
     pub(crate) ports: Vec<HostPort>,
     /// Its cluster networks in the order of its links.
@@ -39,6 +45,11 @@ pub(crate) struct External {
 }
 
 impl Lease {
+    /// Its address and hardware address on the gateway bridge.
+    pub(crate) fn on_bridge(&self) -> Option<(Ipv4Addr, Mac)> {
+        self.address.map(|address| (address, self.mac.unwrap_or(MacAddress::of(address)).0))
+    }
+
     /// Name of link number `place` in the task's namespace. The link to the gateway bridge comes after
     /// those on cluster networks.
     pub(crate) fn link(&self, place: usize) -> String {

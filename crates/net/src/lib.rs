@@ -16,6 +16,7 @@
 //! - `data_port`: limits the senders of VXLAN packets; `encryption`: encrypted networks.
 //! - `overlay`: the namespace of a cluster network; `links`: a task's links to them; `networks`:
 //!   applies the networks that managers send; `scope`: finds the parts that a change affects.
+//! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
 //! - `external`: containers of other programs on cluster networks.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.
@@ -28,6 +29,7 @@ mod balance;
 mod check;
 mod cluster;
 mod data_port;
+mod datagrams;
 mod diff;
 pub mod dns;
 mod encryption;
@@ -41,6 +43,8 @@ mod host_port;
 mod host_settings;
 mod lease;
 mod links;
+mod local;
+mod mac;
 mod mesh;
 mod names;
 mod net;
@@ -73,6 +77,7 @@ pub use cluster::{
 pub use error::NetError;
 pub use external::ExternalLink;
 pub use host_port::HostPort;
+pub use mac::{InvalidMac, MacAddress};
 pub use mesh::Balancer;
 pub use net::Net;
 pub use on_demand::NetOnDemand;

@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 use ipnetwork::Ipv4Network;
 
 use crate::error::NetError;
-use crate::netlink::route::{self, Address, Link, Pair, RouteSocket};
+use crate::netlink::route::{self, Address, Link, Mac, Pair, RouteSocket};
 use crate::overlay::BRIDGE;
 use crate::{apply, names, sysctl};
 
@@ -18,6 +18,7 @@ pub(crate) struct TaskLink<'a> {
     /// Name of the link in the task's namespace.
     pub(crate) name: String,
     pub(crate) address: Ipv4Network,
+    pub(crate) mac: Mac,
     pub(crate) mtu: u32,
 }
 
@@ -34,8 +35,7 @@ enum Op {
 /// Compares the link with its desired state. If the hardware address differs, the link belongs to
 /// an earlier request.
 fn diff(wanted: &TaskLink<'_>, link: Option<&Link>, addresses: &[Address]) -> Vec<Op> {
-    let mac = Some(names::mac(wanted.address.ip()));
-    let Some(link) = link.filter(|link| link.mac == mac) else {
+    let Some(link) = link.filter(|link| link.mac == Some(wanted.mac)) else {
         return vec![Op::Create, Op::AddAddress, Op::Up];
     };
     let own = addresses.iter().filter(|one| one.link == link.index).map(|one| one.network);
@@ -104,7 +104,7 @@ fn create(
         master: bridge.index,
         netns,
         inside: &link.name,
-        mac: names::mac(link.address.ip()),
+        mac: link.mac,
         mtu: Some(link.mtu),
     };
     overlay.send(route::create_pair(&pair))
@@ -135,7 +135,7 @@ mod tests {
 
     fn wanted() -> TaskLink<'static> {
         let address = "10.0.1.3/24".parse().unwrap();
-        TaskLink { id: "a", name: "eth0".to_owned(), address, mtu: 1450 }
+        TaskLink { id: "a", name: "eth0".to_owned(), address, mac: [2, 66, 10, 0, 1, 3], mtu: 1450 }
     }
 
     #[test]

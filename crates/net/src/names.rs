@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use crate::cluster::FIRST_LOCAL;
 use crate::error::NetError;
 use crate::netlink::route::Mac;
 
@@ -16,6 +17,9 @@ pub(crate) const INGRESS_LINK: &str = "sw-ing";
 /// Link of an external container to the gateway bridge. Names like `eth1` stay free for the program
 /// that runs the container.
 pub(crate) const EXTERNAL_GATEWAY: &str = "swarm-gw";
+/// Id of the host on the bridge of a local network.
+pub(crate) const HOST: &str = "host";
+const LOCAL_LINK: &str = "sw-net";
 const OVERLAY: &str = "ov-";
 const LINK_DIGITS: usize = 13;
 
@@ -35,6 +39,16 @@ pub(crate) fn is_link(name: &str) -> bool {
     let digits = name.strip_prefix("sw").unwrap_or_default();
     digits.len() == LINK_DIGITS
         && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// The host's link to the local network with this number.
+pub(crate) fn local_link(vni: u32) -> String {
+    format!("{LOCAL_LINK}{}", vni.saturating_sub(FIRST_LOCAL))
+}
+
+/// Whether [`local_link`] made the name.
+pub(crate) fn is_local_link(name: &str) -> bool {
+    name.strip_prefix(LOCAL_LINK).is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 /// The file that the ingress namespace is bound to.

@@ -81,6 +81,11 @@ pub fn number(path: &Path) -> Option<u64> {
     Some(find(path).ok()??.metadata().ok()?.ino())
 }
 
+/// Opens the calling thread's namespace.
+pub(crate) fn own() -> io::Result<File> {
+    File::open(OWN)
+}
+
 /// The number of the calling thread's namespace.
 pub(crate) fn own_number() -> Option<u64> {
     number(Path::new(OWN))

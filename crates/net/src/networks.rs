@@ -1,11 +1,11 @@
 //! The cluster networks and local networks of this host. Brings them to overlays, links and rules of
 //! tasks.
 
+mod overlays;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,13 +16,10 @@ use crate::cluster::{ClusterNetwork, MeshPort, NetworkAttachment};
 use crate::error::{NetError, Outcome};
 use crate::host::HostNetwork;
 use crate::lease::Lease;
-use crate::links::{self, TaskLink};
 use crate::mesh::{self, GatewayLink, HostSide, Mesh, TaskSide};
 use crate::netlink::conntrack::Connection;
-use crate::netlink::route::{self, RouteSocket, Vxlan};
+use crate::netlink::route::{self, RouteSocket};
 use crate::netlink::{Socket, nft};
-use crate::observe::Kernel;
-use crate::overlay::{self, Overlay, OverlayNetns};
 use crate::scope::{Named, Scope, Stale};
 use crate::{diff, host_settings, names, netns, reset, sysctl, virtual_ip};
 
@@ -78,6 +75,12 @@ impl Networks {
     /// The networks that other nodes have as well.
     pub(crate) fn of_cluster(&self) -> Vec<Arc<ClusterNetwork>> {
         self.all().into_iter().filter(|network| !network.is_local()).collect()
+    }
+
+    /// Whether this is the name of the host's link to a local network that is in use.
+    pub(crate) fn has_link(&self, name: &str) -> bool {
+        let has = |it: &Arc<ClusterNetwork>| it.is_local() && names::local_link(it.vni) == name;
+        names::is_local_link(name) && self.all().iter().any(has)
     }
 
     /// Keeps only the local networks.
@@ -137,15 +140,21 @@ impl HostNetwork {
     ) -> (Result<(), NetError>, BTreeSet<Ipv4Addr>) {
         let before = self.networks.named().replace(networks.clone());
         let whole = self.networks.whole.swap(false, Ordering::Relaxed);
-        let mut scope = match before {
-            Some(before) => Scope::between(&before, networks),
+        let mut scope = match &before {
+            Some(before) => Scope::between(before, networks),
             None => Scope::first(networks),
         };
         if !whole {
             scope.changed = scope.named.keys().cloned().collect();
+            scope.has_local_changes = true;
         }
         self.networks.right().values_mut().for_each(|right| *right = None);
-        let applied = self.sync_networks(&scope);
+        let mut applied = self.sync_networks(&scope);
+        for before in before.iter().flat_map(BTreeMap::values).filter(|it| it.is_local()) {
+            if let Some(network) = scope.named.get(&before.id) {
+                applied = applied.and(self.forget_neighbours(before, network));
+            }
+        }
         self.networks.stale().extend(scope.stale);
         (applied, scope.leaving_mesh)
     }
@@ -191,6 +200,9 @@ impl HostNetwork {
             let network = &scope.named[id];
             outcome.note(self.with(|kernel| self.sync_overlay(kernel, network).map(drop)));
         }
+        if scope.has_local_changes {
+            outcome.note(self.sync_local(&scope.named, &scope.changed));
+        }
         let is_same = |it: &Arc<ClusterNetwork>| it.ingress && !scope.changed.contains(&it.id);
         if !scope.named.values().any(is_same) {
             outcome.note(self.sync_mesh());
@@ -206,7 +218,7 @@ impl HostNetwork {
     }
 
     /// The tasks with links to cluster networks.
-    fn connected(&self) -> Vec<(String, Lease)> {
+    pub(crate) fn connected(&self) -> Vec<(String, Lease)> {
         let leases = self.leases();
         let connected = leases.all().iter().filter(|(_, lease)| !lease.networks.is_empty());
         connected.map(|(id, lease)| (id.clone(), lease.clone())).collect()
@@ -334,132 +346,6 @@ impl HostNetwork {
             netns::visit(&netns, || sync(&kernel.route)).map_err(failed)
         })?;
         self.networks.right().insert(id.to_owned(), right);
-        Ok(())
-    }
-
-    /// Removes overlays that managers no longer name and that no task of this host uses.
-    pub(crate) fn remove_unnamed(&self) -> Result<(), NetError> {
-        let named = self
-            .networks
-            .named()
-            .as_ref()
-            .map(|named| named.values().map(|network| network.vni).collect::<BTreeSet<u32>>());
-        let Some(named) = named else { return Ok(()) };
-        let found = netns::list(&self.namespaces)?;
-        let found = found.iter().filter_map(|file| names::vni_of_overlay(file));
-        let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        for vni in found.filter(|vni| !named.contains(vni)) {
-            let file = self.namespaces.join(names::overlay(vni));
-            self.with(|kernel| {
-                if overlay::is_used(&kernel.route, &file)? {
-                    return Ok(());
-                }
-                info!(vni, "remove an overlay");
-                overlay::remove(&kernel.route, &file)
-            })?;
-        }
-        Ok(())
-    }
-
-    fn overlay_file(&self, network: &ClusterNetwork) -> PathBuf {
-        self.namespaces.join(names::overlay(network.vni))
-    }
-
-    fn sync_overlay(
-        &self,
-        kernel: &mut Kernel,
-        network: &ClusterNetwork,
-    ) -> Result<OverlayNetns, NetError> {
-        if network.encrypted {
-            self.encryption.check()?;
-        }
-        let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let vxlan = match network.is_local() {
-            true => None,
-            false => Some(Vxlan {
-                vni: network.vni,
-                local: self.data_path_source(&mut kernel.route, network)?,
-                port: network.data_path.port,
-            }),
-        };
-        let segment = vxlan.and_then(|_| self.segment_size(network));
-        let overlay = Overlay { network, ports: self.ports_on(network), vxlan, segment };
-        overlay::sync(&mut kernel.route, &self.overlay_file(network), &overlay)
-    }
-
-    /// The links of this host's tasks on a network. If managers have given an address to another
-    /// task, the link of the old task is excluded.
-    fn ports_on(&self, network: &ClusterNetwork) -> BTreeMap<Ipv4Addr, String> {
-        let leases = self.leases();
-        let mut ports = BTreeMap::new();
-        for (id, lease) in leases.all() {
-            let on = lease.networks.iter().filter(|one| one.network == network.id);
-            let own = on.filter(|one| {
-                let holder = network.endpoints.get(&one.address);
-                holder.is_none_or(|endpoint| endpoint.task.as_ref() == Some(id))
-            });
-            ports.extend(own.map(|one| (one.address, names::link(id))));
-        }
-        ports.extend(network.own_address.map(|own| (own, names::link(names::INGRESS))));
-        ports
-    }
-
-    /// Creates a task's links to cluster networks. The calling thread is in the task's namespace.
-    pub(crate) fn link_task(
-        &self,
-        kernel: &mut Kernel,
-        id: &str,
-        lease: &Lease,
-        networks: &[(Arc<ClusterNetwork>, Ipv4Addr)],
-    ) -> Result<(), NetError> {
-        // TCP takes its segment size from the link of the first route. Replies may leave through
-        // another link, so all links get the smallest MTU.
-        let mtu = networks.iter().map(|(network, _)| network.mtu).min().unwrap_or_default();
-        for (place, (network, address)) in networks.iter().enumerate() {
-            let file = self.overlay_file(network);
-            let mut overlay = match overlay::connected(&kernel.route, &file, network)? {
-                Some(place) => place,
-                None => self.sync_overlay(kernel, network)?,
-            };
-            let prefix = if network.ingress { 32 } else { network.subnet.prefix() };
-            let link = TaskLink {
-                id,
-                name: lease.link(place),
-                address: Ipv4Network::new(*address, prefix).unwrap_or(network.subnet),
-                mtu,
-            };
-            let inside = kernel.inside.as_mut().ok_or_else(|| {
-                NetError::kernel("enter the task's namespace", io::ErrorKind::NotFound.into())
-            })?;
-            if links::sync(&mut inside.route, inside.netns.as_fd(), &mut overlay.route, &link)? {
-                let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
-                overlay::join(&mut overlay, &names::link(id), *address)?;
-            }
-            links::await_port(&mut overlay.route, id)?;
-        }
-        Ok(())
-    }
-
-    /// Removes a task's links, so that its addresses are no longer reachable.
-    pub(crate) fn unlink_task(
-        &self,
-        id: &str,
-        networks: &[NetworkAttachment],
-    ) -> Result<(), NetError> {
-        if networks.is_empty() {
-            return Ok(());
-        }
-        let files = match self.networks.resolve(networks) {
-            Ok(named) => named.iter().map(|network| names::overlay(network.vni)).collect(),
-            // The network and its identifier are no longer known, so search all overlays.
-            Err(_) => netns::list(&self.namespaces)?,
-        };
-        for file in files.iter().filter(|file| names::is_overlay(file)) {
-            self.with(|kernel| {
-                let place = OverlayNetns::find(&kernel.route, &self.namespaces.join(file))?;
-                place.map_or(Ok(()), |mut place| links::remove(&mut place.route, id))
-            })?;
-        }
         Ok(())
     }
 }

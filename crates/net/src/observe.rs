@@ -105,8 +105,8 @@ pub(crate) fn host(
 /// The elements of all maps; `None` if a map is missing.
 fn elements(socket: &mut Socket) -> io::Result<Option<Vec<Element>>> {
     let mut all = Vec::new();
-    for (map, _) in ruleset::MAPS {
-        let Some(found) = nft::elements(socket, TABLE, map)? else { return Ok(None) };
+    for map in ruleset::MAPS {
+        let Some(found) = nft::elements(socket, TABLE, map.name)? else { return Ok(None) };
         all.extend(found);
     }
     Ok(Some(all))

@@ -20,6 +20,8 @@ pub(crate) struct Scope {
     pub(crate) named: Named,
     /// Ids of the networks to compare with the kernel.
     pub(crate) changed: BTreeSet<String>,
+    /// Whether a local network is among them, or was removed.
+    pub(crate) has_local_changes: bool,
     pub(crate) stale: Stale,
     /// Tasks that stopped serving and receive datagrams through a published port.
     pub(crate) leaving_mesh: BTreeSet<Ipv4Addr>,
@@ -123,7 +125,8 @@ impl Scope {
     /// Compares all networks, although they have not changed.
     pub(crate) fn same(named: Named) -> Self {
         let changed = named.keys().cloned().collect();
-        Self { named, changed, stale: Stale::default(), leaving_mesh: BTreeSet::new() }
+        let (stale, leaving_mesh) = Default::default();
+        Self { named, changed, has_local_changes: true, stale, leaving_mesh }
     }
 
     pub(crate) fn between(before: &Named, named: Named) -> Self {
@@ -147,7 +150,11 @@ impl Scope {
             }
         }
         let stale = Stale { ended, leaving, ..Stale::default() };
-        Self { named, changed, stale, leaving_mesh }
+        let local = |all: &Named| -> Vec<Arc<ClusterNetwork>> {
+            all.values().filter(|network| network.is_local()).cloned().collect()
+        };
+        let has_local_changes = local(before) != local(&named);
+        Self { named, changed, has_local_changes, stale, leaving_mesh }
     }
 }
 

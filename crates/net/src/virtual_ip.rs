@@ -96,6 +96,7 @@ mod tests {
     fn network(serving: [bool; 2]) -> Arc<ClusterNetwork> {
         let endpoint = |serving| Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            mac: None,
             task: Some("t".to_owned()),
             service: Some("web".to_owned()),
             names: Vec::new(),

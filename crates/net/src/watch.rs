@@ -180,7 +180,8 @@ fn breaks(news: &RouteNetlinkMessage, host: &HostNetwork) -> bool {
     let gone = matches!(news, RouteNetlinkMessage::DelLink(_));
     let link = Link::from(link.clone());
     let shared = [host.bridge(), INGRESS_LINK, overlay::BRIDGE, overlay::VXLAN];
-    whole && (gone || !link.up) && shared.contains(&link.name.as_str())
+    let is_shared = shared.contains(&link.name.as_str()) || host.networks.has_link(&link.name);
+    whole && (gone || !link.up) && is_shared
 }
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ impl Attachments {
         wanted: &v1::ContainerNetwork,
     ) -> Result<NetworkAttachment, AttachError> {
         let session = self.session.borrow().clone().ok_or(AttachError::NoManager)?;
-        let v1::ContainerNetwork { network, mut aliases, address } = wanted.clone();
+        let v1::ContainerNetwork { network, mut aliases, address, .. } = wanted.clone();
         aliases.push(container.short_hex());
         let request = v1::AttachContainerRequest {
             container: container.to_string(),

@@ -2,29 +2,53 @@
 
 use std::net::IpAddr;
 
-use swarm_net::netns;
+use ipnetwork::IpNetwork;
+use sha2::{Digest, Sha256};
+use swarm_net::{MacAddress, Mode, netns};
 use swarm_proto::v1::local_container::Phase;
-use swarm_proto::v1::{ContainerNetwork, NetworkAttachmentConfig};
+use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, NetworkAttachmentConfig};
 use swarm_proto::{DecodeError, field};
 use swarm_types::TaskId;
 use swarm_types::spec::task::{self, NetworkTarget};
 use tracing::warn;
 
 use super::owner::Owner;
-use super::{ContainerError, Parts, records};
+use super::{ContainerError, Parts, links, peers, records};
 use crate::executor::ExecError;
-use crate::executor::plain::NetworkOf;
+use crate::executor::plain::{ConnectOptions, NetworkOf, OnBridge};
+use crate::network::{Member, mac_of};
 
 /// The network that a container has without others. It is no object that others could join.
-const BRIDGE: &str = "bridge";
+pub(super) const BRIDGE: &str = "bridge";
 
 impl Parts {
     /// The name of the network that a container asks for by name or id.
-    pub(super) fn network_name(&self, wanted: &str) -> Result<String, ContainerError> {
+    fn network_name(&self, wanted: &str) -> Result<String, ContainerError> {
         if wanted == BRIDGE {
             return Ok(BRIDGE.to_owned());
         }
         self.networks.name_of(wanted).ok_or_else(|| ContainerError::NoNetwork(wanted.to_owned()))
+    }
+
+    /// A network that a container asks for, by its name. Refuses settings that cannot work.
+    pub(super) fn checked(
+        &self,
+        wanted: ContainerNetwork,
+    ) -> Result<ContainerNetwork, ContainerError> {
+        let network = self.network_name(&wanted.network)?;
+        mac_of(&wanted).map_err(|error| ContainerError::Invalid(error.to_string()))?;
+        if network == BRIDGE {
+            if !wanted.address.is_empty() {
+                let why = "user specified IP address is supported on user defined networks only";
+                return Err(ContainerError::Invalid(why.to_owned()));
+            }
+            let mut linked = wanted.links.iter().map(|link| links::split(link).0);
+            if let Some(name) = linked.find(|it| peers::find(&self.peers.borrow(), it).is_none()) {
+                let why = format!("could not get container for {name}: No such container: {name}");
+                return Err(ContainerError::Invalid(why));
+            }
+        }
+        Ok(ContainerNetwork { network, ..wanted })
     }
 }
 
@@ -35,23 +59,87 @@ impl Owner {
         let (networks, executor) = (&self.parts.networks, &self.parts.executor);
         if let Some(of) = self.network_of() {
             let is_there = netns::number(&networks.netns(of.container)).is_some();
-            let why = format!(
-                "cannot join network of a non running container: {}",
-                of.container.to_hex()
-            );
-            return if is_there { Ok(()) } else { Err(ExecError::Spec { field: "Network", why }) };
+            return if is_there { Ok(()) } else { Err(not_running(of.container)) };
         }
         let (bridge, others): (Vec<_>, Vec<_>) =
             self.networks().into_iter().partition(|it| it.network == BRIDGE);
-        self.task.networks = networks.join(self.id(), &request.name, &others).await?;
-        let (ports, on_bridge) =
-            executor.connect_plain(&self.task, &request.port_ranges, !bridge.is_empty()).await?;
+        self.task.networks = networks.join(&self.member(), &others).await?;
+        let hosts = self.hosts_of_links();
+        let options = ConnectOptions {
+            ranges: &request.port_ranges,
+            bridge: bridge.first().map(|it| Mode::Bridge { mac: mac_of(it).ok().flatten() }),
+            hosts: hosts.clone(),
+            aliases: self.aliases_of_links(),
+        };
+        let (ports, on_bridge) = executor.connect_plain(&self.task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;
-        self.live.ports = ports;
-        let text = |address: Option<IpAddr>| address.map(|it| it.to_string()).unwrap_or_default();
+        self.live.endpoints = self.endpoints(on_bridge).await?;
+        (self.live.ports, self.live.hosts) = (ports, hosts);
         self.live.address = text(on_bridge.address);
         self.live.gateway = text(on_bridge.gateway);
         Ok(())
+    }
+
+    fn member(&self) -> Member {
+        let peers = self.parts.peers.borrow();
+        let others = peers.iter().filter(|(id, _)| **id != self.id());
+        let hostname = self.task.spec().container().map(|spec| spec.hostname.clone());
+        Member {
+            id: self.id(),
+            name: self.task.template.service_annotations.name.clone(),
+            hostname: hostname.unwrap_or_default(),
+            reserved: others.flat_map(|(_, peer)| peer.fixed.clone()).collect(),
+        }
+    }
+
+    /// The links of the container, which has just been connected.
+    async fn endpoints(&self, on_bridge: OnBridge) -> Result<Vec<ContainerEndpoint>, ExecError> {
+        let (networks, mut attachments) = (&self.parts.networks, self.task.networks.iter());
+        let mut endpoints = Vec::new();
+        for wanted in self.networks() {
+            let chosen = mac_of(&wanted).ok().flatten();
+            let (id, address, prefix, gateway, chosen) = if wanted.network == BRIDGE {
+                let prefix = networks.subnet().await?.prefix();
+                (None, on_bridge.address, prefix, on_bridge.gateway, chosen)
+            } else {
+                let Some(attachment) = attachments.next() else { break };
+                let (id, own) = (attachment.network, attachment.addresses.first());
+                let (address, prefix) = (own.map(IpNetwork::ip), own.map_or(0, IpNetwork::prefix));
+                let chosen = chosen.filter(|_| networks.is_local(id));
+                (Some(id), address, prefix, networks.gateway_of(id), chosen)
+            };
+            let Some(IpAddr::V4(address)) = address else { continue };
+            let run = format!("{} {} {}", self.id(), wanted.network, self.record.started_at_ns);
+            endpoints.push(ContainerEndpoint {
+                network: wanted.network,
+                network_id: id.map(field::put_id).unwrap_or_default(),
+                id: Sha256::digest(run)
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect::<Vec<_>>()
+                    .concat(),
+                mac_address: chosen.unwrap_or(MacAddress::of(address)).to_string(),
+                address: address.to_string(),
+                prefix_length: prefix.into(),
+                gateway: text(gateway),
+            });
+        }
+        Ok(endpoints)
+    }
+
+    /// Refuses a start while a container that this one needs does not run, and passes on their settings.
+    pub(super) async fn prepare_peers(&mut self) -> Result<(), ContainerError> {
+        if let Some((of, parent)) = self.network_of().zip(self.parent()) {
+            if parent.pid == 0 {
+                return Err(not_running(of.container).into());
+            }
+            self.live.parent_pid = parent.pid;
+        }
+        if self.bridge_links().is_empty() {
+            return Ok(());
+        }
+        self.check_links()?;
+        self.set_env_of_links().await
     }
 
     /// The container whose network this one shares.
@@ -86,9 +174,9 @@ impl Owner {
         wanted: ContainerNetwork,
     ) -> Result<(), ContainerError> {
         let mut networks = self.networks();
-        let network = self.parts.network_name(&wanted.network)?;
-        networks.retain(|it| it.network != network);
-        networks.push(ContainerNetwork { network, ..wanted });
+        let wanted = self.parts.checked(wanted)?;
+        networks.retain(|it| it.network != wanted.network);
+        networks.push(wanted);
         self.set_networks(networks, Vec::new()).await
     }
 
@@ -135,7 +223,7 @@ impl Owner {
                 "container cannot be disconnected from host network or connected to host network";
             return Err(ContainerError::State(why.to_owned()));
         }
-        let before = self.record.clone();
+        let (before, had_links) = (self.record.clone(), !self.bridge_links().is_empty());
         let request = self.record.request.get_or_insert_default();
         request.networks = networks;
         request.spec.get_or_insert_default().networks = others;
@@ -150,6 +238,9 @@ impl Owner {
                 warn!(container = %self.id(), error, "a container lost its networks");
             }
         }
+        if had_links && self.bridge_links().is_empty() {
+            self.set_env_of_links().await?;
+        }
         changed
     }
 
@@ -161,7 +252,7 @@ impl Owner {
         self.keep()
     }
 
-    fn runs(&self) -> bool {
+    pub(super) fn runs(&self) -> bool {
         matches!(self.record.phase(), Phase::Running | Phase::Paused)
     }
 
@@ -172,4 +263,13 @@ impl Owner {
         self.task.networks = networks;
         Ok(())
     }
+}
+
+fn not_running(parent: TaskId) -> ExecError {
+    let why = format!("cannot join network of a non running container: {}", parent.to_hex());
+    ExecError::Spec { field: "Network", why }
+}
+
+fn text(address: Option<IpAddr>) -> String {
+    address.map(|it| it.to_string()).unwrap_or_default()
 }

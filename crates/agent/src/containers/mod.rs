@@ -2,6 +2,7 @@
 //!
 //! - [`owner`]: one task for each container, which carries out orders. [`run`] starts and ends the
 //!   container, and [`connect`] connects it to networks.
+//! - [`peers`], [`links`]: what a container needs of other containers.
 //! - [`health`]: probes a running container.
 //! - [`restart`]: decides whether a container that has ended starts again.
 //! - [`records`]: what the next daemon has to know of a container.
@@ -12,7 +13,9 @@
 
 mod connect;
 mod health;
+mod links;
 mod owner;
+mod peers;
 mod records;
 mod restart;
 mod run;
@@ -40,10 +43,11 @@ use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::owner::{Asked, Live, Order, Owner, Shown, WrittenBy};
+use self::peers::{Peer, Peers};
 use self::records::Records;
-use crate::executor::ExecError;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
+use crate::executor::{ExecError, resolv};
 use crate::network::Networks;
 use crate::payloads::Payloads;
 
@@ -80,6 +84,8 @@ struct Inner {
     all: Mutex<BTreeMap<TaskId, Entry>>,
     /// Names that a container is about to get.
     reserved: Arc<Mutex<BTreeMap<String, TaskId>>>,
+    /// Passes the host's `resolv.conf` on to all containers, also those of tasks.
+    _resolv: AbortOnDropHandle<()>,
 }
 
 /// Keeps a name free for a container until it is dropped.
@@ -104,6 +110,7 @@ struct Parts {
     records: Records,
     /// Counts the changes of all containers.
     changes: watch::Sender<u64>,
+    peers: watch::Sender<Peers>,
 }
 
 impl Parts {
@@ -225,10 +232,17 @@ impl Containers {
         // A daemon that was killed may have left addresses of containers that do not run.
         networks.keep_only(&run);
         let files_of_tasks = agent_dir.join("files");
-        let changes = watch::Sender::default();
-        let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, changes });
+        let dirs = [executor.files.clone(), files_of_tasks.clone()];
+        let resolv = AbortOnDropHandle::new(tokio::spawn(resolv::follow(networks.clone(), dirs)));
+        // Each container must find all others, and their fixed addresses, when it starts.
+        let peers = known.iter().filter_map(|record| {
+            let task = records::task(record).ok()?;
+            Some((task.id, Peer::of(record, &task)))
+        });
+        let (changes, peers) = (watch::Sender::default(), watch::Sender::new(peers.collect()));
+        let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, changes, peers });
         let (all, reserved) = (Mutex::default(), Arc::default());
-        let containers = Self(Arc::new(Inner { parts, all, reserved }));
+        let containers = Self(Arc::new(Inner { parts, all, reserved, _resolv: resolv }));
         for record in known {
             let id = record.id.clone();
             if let Err(error) = containers.spawn(record, WrittenBy::EarlierDaemon) {
@@ -289,7 +303,7 @@ impl Containers {
             return Err(ContainerError::NoImage(image));
         }
         for network in &mut request.networks {
-            network.network = self.0.parts.network_name(&network.network)?;
+            *network = self.0.parts.checked(std::mem::take(network))?;
         }
         let record = ContainerRecord { request: Some(request.clone()), ..record };
         let reserved = self.reserve(&request.name, id)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_proto::v1::change_container_request::Update;
 use swarm_proto::v1::local_container::Phase;
-use swarm_proto::v1::{ContainerNetwork, ContainerRecord, LocalContainer};
+use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, ContainerRecord, LocalContainer};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use super::health::Probing;
+use super::peers::Peers;
 use super::{ContainerError, Parts, Reserved, restart};
 use crate::executor::{ExecError, Executor, Exit};
 use crate::store::LocalHealth;
@@ -90,6 +91,11 @@ pub(super) struct Live {
     pub(super) address: String,
     pub(super) gateway: String,
     pub(super) ports: Vec<PortConfig>,
+    pub(super) endpoints: Vec<ContainerEndpoint>,
+    /// The lines that its `/etc/hosts` has for its links.
+    pub(super) hosts: Vec<String>,
+    /// Process of the container whose network it shares, at its last start.
+    pub(super) parent_pid: u32,
     /// The pause before the last restart.
     pub(super) pause: Duration,
     /// When the next restart is due.
@@ -102,6 +108,8 @@ enum Event {
     Asked(Asked),
     Ended(Result<Exit, ExecError>),
     Due,
+    /// Another container has changed, which this one may need.
+    Peers,
     /// Nobody reads the output any more.
     Unread,
     /// The daemon stops.
@@ -115,13 +123,15 @@ impl Owner {
 
     /// Carries the container until it is removed, or the daemon stops.
     pub(super) async fn run(mut self, written_by: WrittenBy) {
+        let mut peers = self.parts.peers.subscribe();
+        peers.mark_changed();
         if written_by == WrittenBy::EarlierDaemon {
             self.adopt().await;
         }
         loop {
             self.show();
             self.probe();
-            match self.event().await {
+            match self.event(&mut peers).await {
                 Event::Asked((order, answer)) => {
                     let done = self.obey(order).await;
                     self.show();
@@ -144,6 +154,7 @@ impl Owner {
                         self.try_later();
                     }
                 }
+                Event::Peers => self.follow_peers().await,
                 Event::Unread => {
                     if let Err(error) = self.remove().await {
                         warn!(container = %self.id(), %error, "a container is not removed yet");
@@ -153,20 +164,23 @@ impl Owner {
                 Event::Closed => return,
             }
             if self.record.phase() == Phase::Unspecified {
+                self.show_to_peers();
                 return;
             }
         }
     }
 
-    async fn event(&mut self) -> Event {
+    async fn event(&mut self, peers: &mut watch::Receiver<Peers>) -> Event {
         let (phase, due) = (self.record.phase(), self.live.due.unwrap_or_else(Instant::now));
+        let (needs_peers, may_start) = (self.needs_peers(), !self.waits_for_peer());
         let ended = self.parts.executor.wait(&self.task);
         tokio::select! {
             biased;
             asked = self.asked.recv() => asked.map_or(Event::Closed, Event::Asked),
             ended = ended, if matches!(phase, Phase::Running | Phase::Paused) => Event::Ended(ended),
-            () = sleep_until(due), if phase == Phase::Restarting => Event::Due,
+            () = sleep_until(due), if phase == Phase::Restarting && may_start => Event::Due,
             _ = self.readers.write(), if phase == Phase::Removing => Event::Unread,
+            Ok(()) = peers.changed(), if needs_peers => Event::Peers,
         }
     }
 
@@ -322,8 +336,10 @@ impl Owner {
                 request: self.record.request.clone(),
                 address: self.live.address.clone(),
                 gateway: self.live.gateway.clone(),
+                endpoints: self.live.endpoints.clone(),
             };
         });
+        self.show_to_peers();
         self.parts.changed();
     }
 }

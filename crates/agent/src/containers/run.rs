@@ -55,6 +55,7 @@ impl Owner {
     /// daemon completes the start in [`Self::adopt_process`].
     async fn try_start(&mut self) -> Result<(), ContainerError> {
         self.allow_start().await?;
+        self.prepare_peers().await?;
         self.record.set_phase(Phase::Running);
         self.record.started_at_ns = Timestamp::now().0;
         self.record.finished_at_ns = 0;
@@ -86,6 +87,7 @@ impl Owner {
     /// Takes over a container that an earlier daemon started, or began to start. The owner's next wait
     /// notices a process that has ended.
     pub(super) async fn adopt_process(&mut self) {
+        self.await_adoption().await;
         if let Err(error) = self.connect().await {
             warn!(container = %self.id(), error = error.in_full(), "a container has no network");
         }
@@ -103,6 +105,7 @@ impl Owner {
     /// Frees the ports and addresses of a container that does not run.
     pub(super) async fn release(&mut self) {
         self.task.networks.clear();
+        self.live.endpoints.clear();
         if let Err(error) = self.parts.executor.free(self.id()).await {
             let error = error.in_full();
             warn!(container = %self.id(), error, "a container that does not run keeps its ports");
@@ -153,6 +156,7 @@ impl Owner {
         self.live.exits += 1;
         (self.live.pid, self.live.address) = (0, String::new());
         self.task.networks.clear();
+        self.live.endpoints.clear();
         let request = self.record.request.as_ref();
         let phase = match restart::pause(&self.record, self.live.pause) {
             Some(pause) => {

@@ -6,7 +6,7 @@ use swarm_types::{Task, TaskId};
 
 use super::config::{self, host_port};
 use super::containerd::Containerd;
-use super::{ExecError, Exit, files};
+use super::{ExecError, Exit, resolv};
 
 impl Containerd {
     /// Connects the container to the networks of the task.
@@ -25,8 +25,9 @@ impl Containerd {
             mode: Mode::Gateway,
             ports: ports.map_err(|error| config::wrong("Ports", &error))?,
             networks: config::networks(task),
+            avoids_mesh: true,
         };
-        networks.attach(task.id, &request, Vec::new(), files::host_servers()).await.map(drop)
+        networks.attach(task.id, &request, resolv::resolver(task)).await.map(drop)
     }
 
     /// Resolves when the container is gone, or when its runtime detached it.

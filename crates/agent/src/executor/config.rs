@@ -142,17 +142,23 @@ pub(super) fn place(task: &Task) -> Result<NetworkMode, ExecError> {
         }
     };
     let ports = match mode {
-        Mode::Gateway | Mode::Bridge => ports(task).into_iter().map(host_port),
+        Mode::Gateway | Mode::Bridge { .. } => ports(task).into_iter().map(host_port),
         // A container without a network has no address, so it cannot publish ports.
         Mode::None => {
             return Ok(NetworkMode::Own(AttachRequest {
                 mode,
                 ports: Vec::new(),
                 networks: Vec::new(),
+                avoids_mesh: false,
             }));
         }
     };
-    Ok(NetworkMode::Own(AttachRequest { mode, ports: ports.collect(), networks: networks(task) }))
+    Ok(NetworkMode::Own(AttachRequest {
+        mode,
+        ports: ports.collect(),
+        networks: networks(task),
+        avoids_mesh: false,
+    }))
 }
 
 /// A port that leads to the task, as the network of this node knows it.

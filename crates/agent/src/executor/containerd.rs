@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
+use swarm_net::dns::TaskResolver;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::service::PortConfig;
@@ -16,10 +17,10 @@ use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
 
 use super::config::{self, NetworkMode};
-use super::files;
 use super::image::{fetch_image, refresh_image};
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid};
+use super::{files, resolv};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::attachments::Records;
 use crate::containers::Containers;
@@ -59,19 +60,18 @@ impl Containerd {
         if task.desired < TaskState::Running {
             request.ports.retain(|port| port.published == 0);
         }
-        self.attach_to(task, &request).await.map(Some)
+        self.attach_to(task, &request, resolv::resolver(task)).await.map(Some)
     }
 
     pub(super) async fn attach_to(
         &self,
         task: &Task,
         request: &AttachRequest,
+        names: TaskResolver,
     ) -> Result<Connected, ExecError> {
         let field = "TaskTemplate.Networks";
         let networks = self.networks.as_ref().ok_or(ExecError::Unsupported { field })?;
-        let named = task.spec().container().map(|spec| spec.dns.nameservers.as_slice());
-        let servers = named.unwrap_or_default().iter().filter_map(|it| it.parse().ok()).collect();
-        networks.attach(task.id, request, servers, files::host_servers()).await
+        networks.attach(task.id, request, names).await
     }
 
     /// Releases the task's links, ports and addresses.

@@ -9,6 +9,7 @@ mod files;
 pub(crate) mod image;
 mod mounts;
 pub(crate) mod plain;
+pub(crate) mod resolv;
 pub(crate) mod template;
 
 use std::error::Error;
@@ -16,7 +17,7 @@ use std::future::Future;
 use std::time::Duration;
 
 pub(crate) use config::grace;
-pub use files::host_servers;
+pub use resolv::host_servers;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
 use swarm_types::{Task, TaskId, Timestamp};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
 use swarm_runtime::{Error, Network};
 use swarm_types::spec::service::PortConfig;
@@ -11,7 +12,7 @@ use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
 use super::containerd::{Containerd, local, read};
-use super::{ExecError, Pid, files};
+use super::{ExecError, Pid, files, resolv};
 use crate::network::Connected;
 
 /// A container whose network, host name and files in `/etc` another container shares.
@@ -31,6 +32,18 @@ pub(crate) struct OnBridge {
 
 /// The last port of each range, by its first port.
 pub(crate) type PortRanges = BTreeMap<u32, u32>;
+
+/// The settings of a container's network that a task does not have.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectOptions<'a> {
+    pub(crate) ranges: &'a PortRanges,
+    /// [`Mode::Bridge`] if it is on the network `bridge`.
+    pub(crate) bridge: Option<Mode>,
+    /// Lines of `/etc/hosts` for its links on `bridge`.
+    pub(crate) hosts: Vec<String>,
+    /// Its links on other networks, see [`TaskResolver::links`].
+    pub(crate) aliases: BTreeMap<String, String>,
+}
 
 impl Containerd {
     /// Makes a container without starting or connecting it.
@@ -55,7 +68,7 @@ impl Containerd {
                 let netns = netns(task.id).unwrap_or_default();
                 config.network = Network::Netns(netns.clone());
                 let attached = Attached { netns, address: None, gateway: None, ports: Vec::new() };
-                Some(Connected { attached, address: None, has_names: false })
+                Some(Connected { attached, address: None, has_names: false, links: Vec::new() })
             }
         };
         // The next start writes the addresses into them.
@@ -72,21 +85,21 @@ impl Containerd {
     pub(crate) async fn connect_plain(
         &self,
         task: &Task,
-        ranges: &PortRanges,
-        is_on_bridge: bool,
+        options: ConnectOptions<'_>,
     ) -> Result<(Vec<PortConfig>, OnBridge), ExecError> {
         let config = config::container(task, &self.node)?;
+        let ConnectOptions { ranges, bridge, hosts, aliases } = options;
         let connected = match config::place(task)? {
             NetworkMode::Host => None,
             NetworkMode::Own(mut request) => {
-                if is_on_bridge {
-                    request.mode = Mode::Bridge;
-                }
+                request.mode = bridge.unwrap_or(request.mode);
+                request.avoids_mesh = true;
                 for port in &mut request.ports {
                     let last = ranges.get(&u32::from(port.published));
                     port.last = last.and_then(|last| u16::try_from(*last).ok()).unwrap_or_default();
                 }
-                Some(self.attach_to(task, &request).await?)
+                let names = TaskResolver { links: aliases, ..resolv::resolver(task) };
+                Some(Connected { links: hosts, ..self.attach_to(task, &request, names).await? })
             }
         };
         let wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
@@ -94,7 +107,7 @@ impl Containerd {
         let on_bridge = OnBridge {
             address: connected
                 .as_ref()
-                .and_then(|it| if is_on_bridge { it.attached.address } else { it.address }),
+                .and_then(|it| if bridge.is_some() { it.attached.address } else { it.address }),
             gateway: connected.as_ref().and_then(|it| it.attached.gateway),
         };
         Ok((config::bound(task, connected.as_ref().map(|it| &it.attached)), on_bridge))

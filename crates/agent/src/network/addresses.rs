@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
-use swarm_net::Endpoint;
+use swarm_net::{Endpoint, MacAddress};
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 
 use super::local::LocalNetworkError;
@@ -46,11 +46,12 @@ fn pool() -> impl Iterator<Item = Ipv4Network> {
     starts.filter_map(|start| Ipv4Network::new(Ipv4Addr::from_bits(start), PREFIX).ok())
 }
 
-/// Returns `fixed` if it is given, otherwise the first free address.
+/// Returns `fixed` if it is given, otherwise the first free address that is not in `reserved`.
 pub(super) fn free_address(
     config: &IpamConfig,
     fixed: Option<Ipv4Addr>,
     taken: &BTreeMap<Ipv4Addr, Endpoint>,
+    reserved: &[Ipv4Addr],
 ) -> Option<Ipv4Addr> {
     let subnet = ipv4(config)?;
     let range = match config.range {
@@ -63,13 +64,26 @@ pub(super) fn free_address(
             && ![subnet.network(), subnet.broadcast()].contains(address)
             && config.gateway != Some(IpAddr::V4(*address))
     };
-    let is_reserved =
-        |address: Ipv4Addr| config.reserved.values().any(|it| *it == IpAddr::V4(address));
+    let is_reserved = |address: Ipv4Addr| {
+        reserved.contains(&address)
+            || config.reserved.values().any(|it| *it == IpAddr::V4(address))
+            || taken.values().any(|it| it.mac == Some(MacAddress::of(address)))
+    };
     match fixed {
         // A container may ask for a reserved address.
         Some(fixed) => is_free(&fixed).then_some(fixed),
         None => range.iter().find(|address| is_free(address) && !is_reserved(*address)),
     }
+}
+
+/// Whether the host or another container has the hardware address on a network.
+pub(super) fn is_mac_taken(
+    config: &IpamConfig,
+    taken: &BTreeMap<Ipv4Addr, Endpoint>,
+    mac: MacAddress,
+) -> bool {
+    let of_gateway = mac.address().is_some_and(|it| config.gateway == Some(IpAddr::V4(it)));
+    of_gateway || taken.iter().any(|(ip, it)| it.mac.unwrap_or(MacAddress::of(*ip)) == mac)
 }
 
 pub(super) fn ipv4(config: &IpamConfig) -> Option<Ipv4Network> {

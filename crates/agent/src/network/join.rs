@@ -3,11 +3,11 @@
 //! The node gives them addresses on local networks. For a network of the cluster, the managers make an
 //! attachment task, which has the address. The link belongs to the container all the same.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use ipnetwork::{IpNetwork, Ipv4Network};
-use swarm_net::Endpoint;
+use swarm_net::{Endpoint, InvalidMac, MacAddress};
 use swarm_proto::v1;
 use swarm_types::lookup::Match;
 use swarm_types::object::task::NetworkAttachment;
@@ -20,6 +20,31 @@ use super::model::ClusterNetworks;
 use super::{Networks, Shared};
 use crate::attachments::AttachError;
 use crate::executor::ExecError;
+
+/// A container that joins networks.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) id: TaskId,
+    pub(crate) name: String,
+    /// Empty if it has none of its own.
+    pub(crate) hostname: String,
+    /// The addresses that other containers ask for, running or not, each with its network's name.
+    pub(crate) reserved: Vec<(String, Ipv4Addr)>,
+}
+
+impl Member {
+    /// Its aliases on a network. The host name is one of them, if DNS can have that name.
+    fn aliases(&self, network: &v1::ContainerNetwork) -> Vec<String> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+        let hostname = Some(&self.hostname).filter(|it| !it.is_empty() && it.bytes().all(is_plain));
+        network.aliases.iter().chain(hostname).cloned().collect()
+    }
+}
+
+/// The hardware address that a container asks for on a network.
+pub(crate) fn mac_of(wanted: &v1::ContainerNetwork) -> Result<Option<MacAddress>, InvalidMac> {
+    Some(wanted.mac_address.as_str()).filter(|it| !it.is_empty()).map(str::parse).transpose()
+}
 
 impl Networks {
     /// The networks that exist only on this node.
@@ -81,20 +106,26 @@ impl Networks {
     /// [`ExecError::Spec`] if a network does not exist or does not take the container.
     pub(crate) async fn join(
         &self,
-        container: TaskId,
-        name: &str,
+        member: &Member,
         wanted: &[v1::ContainerNetwork],
     ) -> Result<Vec<NetworkAttachment>, ExecError> {
         let mut joined = Vec::new();
         for network in wanted {
             joined.push(match self.find_local(&network.network) {
                 Some(local) => {
-                    let names = [name.to_owned(), container.short_hex()];
-                    let names = names.into_iter().chain(network.aliases.iter().cloned()).collect();
-                    let joined = self.shared.local.join(local.id, container, network, names);
+                    let names = [member.name.clone(), member.id.short_hex()];
+                    let names = names.into_iter().chain(member.aliases(network)).collect();
+                    let reserved = member.reserved.iter().filter(|(of, _)| *of == network.network);
+                    let reserved: Vec<_> = reserved.map(|(_, address)| *address).collect();
+                    let joined =
+                        self.shared.local.join(local.id, member.id, network, names, &reserved);
                     joined.map_err(|error| spec(&error))?
                 }
-                None => self.join_cluster(container, name, network).await?,
+                None => {
+                    let attachment = self.join_cluster(member, network).await?;
+                    check_cluster_mac(network, &attachment)?;
+                    NetworkAttachment { aliases: network.aliases.clone(), ..attachment }
+                }
             });
         }
         if !joined.is_empty() {
@@ -105,20 +136,31 @@ impl Networks {
 
     async fn join_cluster(
         &self,
-        container: TaskId,
-        name: &str,
+        member: &Member,
         wanted: &v1::ContainerNetwork,
     ) -> Result<NetworkAttachment, ExecError> {
-        if let Some(known) = self.shared.known(container, wanted) {
+        if let Some(known) = self.shared.known(member.id, wanted) {
             return Ok(known);
         }
         let attachments = self.shared.attachments().clone();
         let missing = || spec(&LocalNetworkError::Missing(wanted.network.clone()));
-        let joined = attachments.ok_or_else(missing)?.join(container, name, wanted).await;
+        let named = v1::ContainerNetwork { aliases: member.aliases(wanted), ..wanted.clone() };
+        let joined = attachments.ok_or_else(missing)?.join(member.id, &member.name, &named).await;
         joined.map_err(|error| match error {
             AttachError::Refused(status) => spec(&status.message()),
             error => ExecError::Later { verb: "connect", source: Box::new(error) },
         })
+    }
+
+    /// Whether the network exists only on this node.
+    pub(crate) fn is_local(&self, id: NetworkId) -> bool {
+        self.shared.local.find(id.as_str()).is_some()
+    }
+
+    /// The host's address on a local network that is not internal.
+    pub(crate) fn gateway_of(&self, id: NetworkId) -> Option<IpAddr> {
+        let (network, _) = self.shared.local.find(id.as_str())?;
+        network.ipam.first()?.gateway.filter(|_| !network.spec.internal)
     }
 
     /// Releases the addresses of a container on all networks but `retained`.
@@ -190,6 +232,23 @@ impl Shared {
             }
         }
     }
+}
+
+/// Other nodes compute hardware addresses from IP addresses, so a container cannot choose one. Tools
+/// that create a container again copy the one that the earlier container had: that is no choice.
+fn check_cluster_mac(
+    wanted: &v1::ContainerNetwork,
+    attachment: &NetworkAttachment,
+) -> Result<(), ExecError> {
+    let Some(mac) = mac_of(wanted).map_err(|error| spec(&error))? else { return Ok(()) };
+    let is_within = |ip: Ipv4Addr| attachment.addresses.iter().any(|it| it.contains(ip.into()));
+    if mac.address().is_some_and(is_within) {
+        return Ok(());
+    }
+    Err(spec(&format!(
+        "--mac-address is not supported on {}, a network of the cluster: use a network of this node",
+        wanted.network
+    )))
 }
 
 fn spec(why: &dyn ToString) -> ExecError {

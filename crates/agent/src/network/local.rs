@@ -10,14 +10,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
-use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL};
+use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MacAddress, NetError};
 use swarm_proto::v1;
 use swarm_types::lookup::{self, Match};
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
 
-use super::addresses::{choose_subnet, free_address, ipv4};
+use super::addresses::{choose_subnet, free_address, ipv4, is_mac_taken};
+use super::join::mac_of;
 use super::model::ClusterNetworks;
 use crate::record_files::RecordFiles;
 
@@ -68,6 +69,9 @@ pub enum LocalNetworkError {
         /// The address that the container asks for; `any` without one.
         address: String,
     },
+    /// Another container has the hardware address, or no link can have it.
+    #[error("{0}")]
+    Mac(String),
     /// The record cannot be written or removed.
     #[error("write the record of the network")]
     Record(#[source] io::Error),
@@ -164,13 +168,14 @@ impl LocalNetworks {
     }
 
     /// Assigns a container an address, or returns its existing address. `names` resolve to that
-    /// address.
+    /// address. A container gets an address in `reserved` only by asking for it.
     pub(super) fn join(
         &self,
         id: NetworkId,
         container: TaskId,
         wanted: &v1::ContainerNetwork,
         names: Vec<String>,
+        reserved: &[Ipv4Addr],
     ) -> Result<NetworkAttachment, LocalNetworkError> {
         let mut all = self.all();
         let missing = || LocalNetworkError::Missing(wanted.network.clone());
@@ -189,10 +194,19 @@ impl LocalNetworks {
         let own = endpoints.iter().find(|(_, endpoint)| is_own(endpoint)).map(|(own, _)| *own);
         let own = own.filter(|own| fixed.is_none_or(|fixed| fixed == *own));
         let config = network.ipam.first().ok_or_else(refused)?;
-        let address = own.or_else(|| free_address(config, fixed, endpoints)).ok_or_else(refused)?;
-        endpoints.retain(|_, endpoint| !is_own(endpoint));
+        let mut others = endpoints.clone();
+        others.retain(|_, endpoint| !is_own(endpoint));
+        let address = own.or_else(|| free_address(config, fixed, &others, reserved));
+        let address = address.ok_or_else(refused)?;
+        let mac = mac_of(wanted).map_err(|error| LocalNetworkError::Mac(error.to_string()))?;
+        let used = mac.unwrap_or(MacAddress::of(address));
+        if is_mac_taken(config, &others, used) {
+            return Err(LocalNetworkError::Mac(NetError::MacTaken(used).to_string()));
+        }
+        *endpoints = others;
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::UNSPECIFIED,
+            mac,
             task: Some(container.to_string()),
             service: None,
             names,
@@ -316,77 +330,4 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use swarm_types::spec::Annotations;
-    use swarm_types::spec::network::{IpamConfig, IpamSpec};
-
-    use super::*;
-
-    fn spec(name: &str, subnet: &str) -> NetworkSpec {
-        let config = |subnet: &str| IpamConfig {
-            subnet: subnet.parse().unwrap(),
-            range: None,
-            gateway: None,
-            reserved: BTreeMap::new(),
-        };
-        let configs = (!subnet.is_empty()).then(|| config(subnet)).into_iter().collect();
-        NetworkSpec {
-            annotations: Annotations { name: name.to_owned(), ..Annotations::default() },
-            ipam: Some(IpamSpec { configs, ..IpamSpec::default() }),
-            ..NetworkSpec::default()
-        }
-    }
-
-    #[test]
-    fn networks_share_no_addresses_and_survive_a_restart() {
-        let dir = tempfile::tempdir().unwrap();
-        let networks = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
-        let used = ["172.18.0.0/16".parse().unwrap()];
-        let back = networks.create(spec("back", ""), &used).unwrap();
-        let front = networks.create(spec("front", "10.9.0.0/29"), &used).unwrap();
-
-        assert_eq!(subnet(&back), "172.19.0.0/20".parse().ok());
-        assert_ne!(back.vnis, front.vnis);
-        for (name, subnet) in [("back", ""), ("other", "10.9.0.0/16"), ("a b", ""), ("-", "")] {
-            assert!(networks.create(spec(name, subnet), &used).is_err(), "{name} {subnet}");
-        }
-        let again = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
-        assert_eq!(again.list().len(), 2);
-        assert_eq!(again.find(&front.id.as_str()[..20]), Some((front.clone(), Match::IdPrefix)));
-        again.remove(back.id).unwrap();
-        assert_eq!(
-            LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap().list(),
-            [front]
-        );
-    }
-
-    #[test]
-    fn a_container_keeps_its_address_until_it_leaves() {
-        let dir = tempfile::tempdir().unwrap();
-        let networks = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
-        let back = networks.create(spec("back", "10.9.0.0/29"), &[]).unwrap().id;
-        let mut ids = IdSource::seeded(1);
-        let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
-        let join = |networks: &LocalNetworks, container, address: &str| {
-            let address = address.to_owned();
-            let wanted = v1::ContainerNetwork { address, ..v1::ContainerNetwork::default() };
-            let joined = networks.join(back, container, &wanted, vec!["web".to_owned()]);
-            joined.ok().map(|it| it.addresses[0].ip().to_string())
-        };
-
-        assert_eq!(join(&networks, a, "").as_deref(), Some("10.9.0.2"));
-        assert_eq!(join(&networks, b, "").as_deref(), Some("10.9.0.3"));
-        assert_eq!(join(&networks, b, "10.9.0.2"), None, "it is taken");
-        assert_eq!(join(&networks, b, "10.9.0.6").as_deref(), Some("10.9.0.6"));
-        assert!(matches!(networks.remove(back), Err(LocalNetworkError::InUse(_))));
-
-        // The next daemon finds the addresses in the files of the resolver.
-        let again = LocalNetworks::open(dir.path(), &networks.used()).unwrap();
-        again.keep_only(&[b]);
-        assert_eq!(join(&again, b, "").as_deref(), Some("10.9.0.6"));
-        assert_eq!(join(&again, a, "").as_deref(), Some("10.9.0.2"));
-        assert!(again.leave(a, &[]) && again.leave(b, &[]) && !again.leave(b, &[]));
-        assert!(again.used().is_empty());
-        again.remove(back).unwrap();
-    }
-}
+mod tests;

@@ -9,6 +9,8 @@
 //! containers keep their networks while the managers are unreachable.
 
 mod addresses;
+mod attach;
+pub(crate) mod held_ports;
 mod join;
 mod local;
 mod model;
@@ -21,15 +23,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use swarm_net::dns::{self, TaskResolver};
-use swarm_net::{AttachRequest, Attached, Net, NetError, NetOnDemand, NetworkAttachment};
+use ipnetwork::Ipv4Network;
+use swarm_net::{Attached, Net, NetError, NetOnDemand, dns};
 use swarm_types::TaskId;
 use swarm_types::object::cluster::DataPathKey;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
+use self::held_ports::HeldPorts;
+pub(crate) use self::join::{Member, mac_of};
 pub use self::local::LocalNetworkError;
 use self::local::LocalNetworks;
 use self::model::{ClusterNetworks, merge};
@@ -58,6 +62,8 @@ pub(crate) struct Connected {
     pub(crate) address: Option<IpAddr>,
     /// Whether the task uses the cluster's resolver.
     pub(crate) has_names: bool,
+    /// Lines of `/etc/hosts` for the containers that it has links to.
+    pub(crate) links: Vec<String>,
 }
 
 /// Where the networks of a node are, and what of them is kept.
@@ -102,6 +108,7 @@ struct Shared {
     /// Locked while networks are applied.
     names: tokio::sync::Mutex<Names>,
     progress: Progress,
+    held_ports: HeldPorts,
 }
 
 /// The networks as managers sent them.
@@ -146,6 +153,7 @@ impl Networks {
             applied: watch::Sender::default(),
             names: tokio::sync::Mutex::new(Names::new(program, run_dir, written)),
             progress: Progress::default(),
+            held_ports: HeldPorts::default(),
         });
         let applier = tokio::spawn(Arc::clone(&shared).apply_changes());
         Ok(Self { shared, _applier: Arc::new(AbortOnDropHandle::new(applier)) })
@@ -188,6 +196,10 @@ impl Networks {
         Ok(())
     }
 
+    pub(crate) fn held_ports(&self) -> HeldPorts {
+        self.shared.held_ports.clone()
+    }
+
     pub(crate) fn records(&self) -> Records {
         self.shared.records.clone()
     }
@@ -223,71 +235,6 @@ impl Networks {
         self.shared.changed.notify_one();
     }
 
-    /// Connects a task, and returns once its names resolve. `servers` are the name servers in the
-    /// task's spec, `host_servers` the host's.
-    ///
-    /// # Errors
-    ///
-    /// [`ExecError::Later`] while the kernel lacks a network of the task.
-    pub(crate) async fn attach(
-        &self,
-        task: TaskId,
-        request: &AttachRequest,
-        servers: Vec<IpAddr>,
-        host_servers: Vec<IpAddr>,
-    ) -> Result<Connected, ExecError> {
-        let mut applied = self.shared.applied.subscribe();
-        // The ports that are published for the task arrive together with its address. Other nodes
-        // send clients as soon as the task runs, so the rules for its ports must exist before.
-        let is_known = |applied: &ClusterNetworks| {
-            let has = |needed: &NetworkAttachment| {
-                let network = applied.get(&needed.network);
-                let endpoint = network.and_then(|network| network.endpoints.get(&needed.address));
-                // Another container may have had the address.
-                endpoint.is_some_and(|it| it.task.as_ref().is_none_or(|it| it == task.as_str()))
-            };
-            request.networks.iter().all(has)
-        };
-        let known = timeout(APPLY_TIMEOUT, applied.wait_for(is_known)).await;
-        let known = known.is_ok_and(|applied| applied.is_ok());
-        let mut needed = request.networks.iter();
-        // While managers consider this node down, they do not send the address.
-        if !known && !needed.all(|it| applied.borrow().contains_key(&it.network)) {
-            let source = "its networks have not arrived on this node yet".into();
-            return Err(ExecError::Later { verb: "connect", source });
-        }
-        let attached = async { self.net().await?.attach(task.as_str(), request).await };
-        let attached = attached.await.map_err(|error| refused("connect", error))?;
-        let Some(resolver) = self.resolver(request, &attached) else {
-            // It may have left its last network.
-            let removed = dns::remove_task(&self.shared.run_dir, task.as_str());
-            removed.map_err(|error| refused("connect", error))?;
-            let address = attached.address;
-            return Ok(Connected { attached, address, has_names: false });
-        };
-        let resolver = TaskResolver { servers, host_servers, ..resolver };
-        let written = dns::write_task(&self.shared.run_dir, task.as_str(), &resolver).await;
-        written.map_err(|error| refused("resolve names for", error))?;
-        let first = request.networks.iter().find(|it| resolver.networks.contains(&it.network));
-        let address = first.map(|it| IpAddr::V4(it.address));
-        Ok(Connected { attached, address, has_names: true })
-    }
-
-    /// The resolver's settings for a task; `None` if the task has no cluster network except
-    /// ingress.
-    fn resolver(&self, request: &AttachRequest, attached: &Attached) -> Option<TaskResolver> {
-        let applied = self.shared.applied.borrow();
-        let known = request.networks.iter().filter_map(|it| applied.get(&it.network));
-        let named: Vec<_> = known.filter(|network| !network.ingress).collect();
-        (!named.is_empty()).then(|| TaskResolver {
-            netns: attached.netns.clone(),
-            networks: named.iter().map(|network| network.id.clone()).collect(),
-            internal_only: request.mode != swarm_net::Mode::Bridge
-                && named.iter().all(|network| network.internal),
-            ..TaskResolver::default()
-        })
-    }
-
     async fn net(&self) -> Result<Net, NetError> {
         self.shared.net.get().await
     }
@@ -296,6 +243,11 @@ impl Networks {
     pub(crate) async fn gateway(&self) -> Result<Ipv4Addr, ExecError> {
         let net = self.net().await.map_err(|error| refused("connect", error))?;
         Ok(net.gateway())
+    }
+
+    /// The subnet of the bridge between this node and its containers.
+    pub(crate) async fn subnet(&self) -> Result<Ipv4Network, ExecError> {
+        Ok(self.net().await.map_err(|error| refused("connect", error))?.subnet())
     }
 
     /// The file of a container's namespace, also before it is attached.
@@ -319,6 +271,7 @@ impl Networks {
         removed.map_err(|error| refused("disconnect", error))?;
         let detached = async { self.net().await?.detach(task.as_str()).await };
         detached.await.map_err(|error| refused("disconnect", error))?;
+        self.shared.held_ports.set(task, Vec::new());
         self.leave(task, &[])
     }
 
@@ -393,6 +346,7 @@ pub(crate) fn refused(verb: &'static str, error: NetError) -> ExecError {
     let source = Box::new(error);
     match *source {
         NetError::PortTaken { .. }
+        | NetError::MacTaken(_)
         | NetError::NoPortLeft { .. }
         | NetError::NoAddressLeft(_)
         | NetError::External { .. }

@@ -91,6 +91,7 @@ fn read_endpoint(endpoint: v1::NetworkEndpoint) -> Result<Endpoint, DecodeError>
     let id = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok().filter(|id| !id.is_empty());
     Ok(Endpoint {
         node_addr: ipv4(&endpoint.node_addr, "node_addr")?,
+        mac: None,
         task: id(&endpoint.task),
         service: id(&endpoint.service),
         names: endpoint.names,

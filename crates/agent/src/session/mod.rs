@@ -38,6 +38,7 @@ use crate::backoff::Backoff;
 use crate::executor::{Cause, Executor};
 use crate::image_cleanup::ImageCleanup;
 use crate::managers::Managers;
+use crate::network::held_ports::HeldPorts;
 use crate::network::progress::Progress;
 use crate::reporter::Reporter;
 use crate::store::{Change, Store};
@@ -72,6 +73,8 @@ pub(crate) struct Sessions<E> {
     pub(crate) describe: Describe,
     /// Trusted root and issuer of the node's certificate. The agent reports a change at once.
     pub(crate) tls: watch::Receiver<TlsInfo>,
+    /// The agent reports a change of these at once, too.
+    pub(crate) held_ports: HeldPorts,
     pub(crate) boot_id: String,
     /// Address for other nodes; empty means the address that the managers see.
     pub(crate) addr: String,
@@ -233,7 +236,13 @@ impl<E: Executor> Sessions<E> {
         let streams = SessionStreams { client, id, epoch };
         self.present.send_replace(Some(streams.clone()));
         let host_stops = streams.clone().announce_host_stop(self.host_stops.clone());
-        let changes = redescribe(&self.describe, self.tls.clone(), description, streams.clone());
+        let changes = redescribe(
+            &self.describe,
+            self.tls.clone(),
+            &self.held_ports,
+            description,
+            streams.clone(),
+        );
         let (managers, state, store) = (&mut self.managers, &self.state, &self.store);
         let mut on_message = |message| learn(manager, message, managers, (state, store));
         on_message(first);

@@ -4,17 +4,21 @@ use std::time::Duration;
 
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::Describe;
 use super::open::Ended;
 use super::streams::SessionStreams;
+use crate::network::held_ports::HeldPorts;
 
 /// Interval between comparisons of the host with the description that the managers have.
 const COMPARE: Duration = Duration::from_secs(5);
 /// Longest pause between two reports, for a host that changes constantly.
 const LONGEST_PAUSE: Duration = Duration::from_secs(120);
+/// Number of reports that changed ports of containers may cause within [`COMPARE`]. Managers accept 8
+/// descriptions and new sessions within 4 s.
+const URGENT_REPORTS: u32 = 4;
 
 /// The pause after a report. `since` is the time since the previous report. Each report is an entry
 /// in the replicated log, so the pause doubles while the host keeps changing.
@@ -24,31 +28,52 @@ fn next_pause(pause: Duration, since: Duration) -> Duration {
 
 /// Reports changes of the description that opened the session. Ends the session when the node's
 /// certificates have changed, because its connection uses the old ones.
+///
+/// Ports of containers are reported at once: the user's next command may create a service with one.
 pub(super) async fn redescribe(
     describe: &Describe,
     mut tls: watch::Receiver<TlsInfo>,
+    held_ports: &HeldPorts,
     mut reported: NodeDescription,
     mut session: SessionStreams,
 ) -> Ended {
     let (mut pause, mut last) = (COMPARE, Instant::now());
+    let mut ports = held_ports.subscribe();
+    // The ports may have changed while the session was opened.
+    let (mut is_urgent, mut budget) = (true, URGENT_REPORTS);
+    let mut compare = std::pin::pin!(sleep(COMPARE));
     loop {
         let present = describe();
         if present.tls != reported.tls {
             return Ended::Redescribed;
         }
-        if present != reported && last.elapsed() >= pause {
+        is_urgent &= (&present.host.tcp_ports, &present.host.udp_ports)
+            != (&reported.host.tcp_ports, &reported.host.udp_ports);
+        if is_urgent && budget > 0 || present != reported && last.elapsed() >= pause {
+            budget = budget.saturating_sub(1);
             match session.describe(&present).await {
                 Ok(()) => {
                     reported = present;
-                    pause = next_pause(pause, last.elapsed());
-                    last = Instant::now();
+                    if !std::mem::take(&mut is_urgent) {
+                        pause = next_pause(pause, last.elapsed());
+                        last = Instant::now();
+                    }
                 }
-                Err(status) => debug!(%status, "the description is sent again"),
+                Err(status) => {
+                    debug!(%status, "the description is sent again");
+                    if is_urgent {
+                        continue;
+                    }
+                }
             }
         }
-        if matches!(timeout(COMPARE, tls.changed()).await, Ok(Err(_))) {
-            // The sender was dropped, so the certificates will not change. Compare only the rest.
-            sleep(COMPARE).await;
+        tokio::select! {
+            Ok(()) = tls.changed() => {}
+            Ok(()) = ports.changed() => is_urgent = true,
+            () = &mut compare => {
+                compare.set(sleep(COMPARE));
+                budget = URGENT_REPORTS;
+            }
         }
     }
 }

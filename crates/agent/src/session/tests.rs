@@ -84,6 +84,7 @@ impl Agent {
             state,
             calls: tokio::sync::mpsc::channel(1).0,
             applied,
+            held_ports: HeldPorts::default(),
             progress: Progress::default(),
             images: None,
             backoff: Backoff::default(),

@@ -75,6 +75,7 @@ pub(crate) fn endpoint(mut network: String, settings: &Object<'_>) -> Result<Con
         network,
         aliases: settings.texts("Aliases")?,
         address: ipam.text("IPv4Address")?,
+        ..ContainerNetwork::default()
     })
 }
 

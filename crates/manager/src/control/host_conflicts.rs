@@ -14,8 +14,9 @@ use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use tonic::Status;
 
-/// Rejects a published port if a process of any node listens on it. Otherwise that process, such as
-/// sshd, would lose its clients. Ports that `stored` already publishes are allowed.
+/// Rejects a published port if a process of any node listens on it, or a container without a
+/// service publishes it. Otherwise that process, such as sshd, would lose its clients.
+/// Ports that `stored` already publishes are allowed.
 pub(super) fn check_ports(
     snapshot: &Snapshot,
     spec: &ServiceSpec,
@@ -32,8 +33,8 @@ pub(super) fn check_ports(
             return Ok(());
         }
         Err(Status::invalid_argument(format!(
-            "port {number}/{} is used by a process of {nodes}, which would lose its clients: \
-             publish another port, or add --allow-port-conflict{}",
+            "port {number}/{} is used by a process or container of {nodes}, which would lose its \
+             clients: publish another port, or add --allow-port-conflict{}",
             protocol.as_str(),
             unless_gone(snapshot, listens)
         )))

@@ -1,5 +1,6 @@
 //! Computes the answer to a query from the task's networks. Pure: no socket, clock or file.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
@@ -41,12 +42,21 @@ pub(super) enum Reply {
     Ignore,
 }
 
-/// Answers the query of a task. `zones` are the task's networks in its order. `random` shuffles the
-/// addresses of an answer.
+/// The task that sent a query.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asker<'a> {
+    pub(super) task: &'a str,
+    /// Its networks in its order.
+    pub(super) zones: &'a [Rc<Zone>],
+    /// See [`super::TaskResolver::links`].
+    pub(super) links: &'a BTreeMap<String, String>,
+}
+
+/// Answers the query of a task. `random` shuffles the addresses of an answer.
 pub(super) fn reply(
     query: &[u8],
     transport: Transport,
-    (task, zones): (&str, &[Rc<Zone>]),
+    asker: Asker<'_>,
     random: &mut impl Rng,
 ) -> Reply {
     let Ok(message) = Message::from_vec(query) else { return malformed(query) };
@@ -64,7 +74,7 @@ pub(super) fn reply(
     }
     let mut answer = response(&message, ResponseCode::NoError);
     answer.metadata.authoritative = true;
-    match find(question, task, zones) {
+    match find(question, asker) {
         Found::Unknown => return Reply::Forward,
         Found::Unnamed => answer.metadata.response_code = ResponseCode::NXDomain,
         Found::Addresses(mut addresses) => {
@@ -97,13 +107,17 @@ pub(super) fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-fn find(question: &Query, task: &str, zones: &[Rc<Zone>]) -> Found {
+fn find(question: &Query, Asker { task, zones, links }: Asker<'_>) -> Found {
     if question.query_type == RecordType::PTR
         && let Some(address) = reversed(&question.name)
     {
         return by_address(zones, address);
     }
-    by_name(zones, task, &text(&question.name))
+    let name = text(&question.name);
+    match links.get(&name).map(|container| by_name(zones, task, container)) {
+        None | Some(Found::Unknown) => by_name(zones, task, &name),
+        Some(found) => found,
+    }
 }
 
 /// A name in lower case, without the final dot.

@@ -3,6 +3,7 @@
 //! `networks/ID.json` is a [`ClusterNetwork`], `dns/ID.json` the [`TaskResolver`] of a task. Each
 //! file is replaced atomically. A reboot deletes them together with the state of the kernel.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io;
@@ -38,6 +39,9 @@ pub struct TaskResolver {
     pub host_servers: Vec<IpAddr>,
     /// Whether the task only has internal networks. Then it must not use the host's servers.
     pub internal_only: bool,
+    /// Names of containers by the aliases that only this task has for them, all in lower case.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<String, String>,
 }
 
 /// Where the files are.

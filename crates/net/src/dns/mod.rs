@@ -26,8 +26,9 @@ pub(crate) mod tests;
 mod zone;
 
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub use files::TaskResolver;
@@ -90,7 +91,7 @@ pub fn networks(run_dir: &Path) -> Result<Vec<ClusterNetwork>, NetError> {
 pub async fn write_task(run_dir: &Path, id: &str, task: &TaskResolver) -> Result<(), NetError> {
     let files = Files::below(run_dir);
     files.create()?;
-    files.write_task(id, task)?;
+    with_task_files(|| files.write_task(id, task))?;
     let path = task.netns.clone();
     sockets::inside(path.clone(), move || {
         await_answer(Instant::now() + START)
@@ -105,7 +106,35 @@ pub async fn write_task(run_dir: &Path, id: &str, task: &TaskResolver) -> Result
 ///
 /// The file cannot be removed.
 pub fn remove_task(run_dir: &Path, id: &str) -> Result<(), NetError> {
-    files::remove(&Files::below(run_dir).tasks, id)
+    with_task_files(|| files::remove(&Files::below(run_dir).tasks, id))
+}
+
+/// Replaces the host's name servers for all tasks.
+///
+/// # Errors
+///
+/// A file cannot be read or written.
+pub fn set_host_servers(run_dir: &Path, servers: &[IpAddr]) -> Result<(), NetError> {
+    let files = Files::below(run_dir);
+    let ids = match files::ids(&files.tasks) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        ids => ids.map_err(|source| NetError::file("read", &files.tasks, source))?,
+    };
+    let set = |id: &str| match files::read::<TaskResolver>(&files.tasks, id)? {
+        Some(task) if task.host_servers != servers => {
+            files.write_task(id, &TaskResolver { host_servers: servers.to_vec(), ..task })
+        }
+        _ => Ok(()),
+    };
+    ids.iter().try_for_each(|id| with_task_files(|| set(id)))
+}
+
+/// Runs one change of the tasks' files at a time. Otherwise [`set_host_servers`] could bring back a
+/// file that was just removed or replaced.
+fn with_task_files<T>(change: impl FnOnce() -> T) -> T {
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    change()
 }
 
 /// Sends queries until there is an answer, each from a new port. The kernel remembers where it sent

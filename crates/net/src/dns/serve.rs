@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::answer::{Reply, Transport, reply, server_failure};
+use super::answer::{Asker, Reply, Transport, reply, server_failure};
 use super::backlog::{Backlog, BacklogPermit};
 use super::backoff;
 use super::files::TaskResolver;
@@ -152,7 +152,8 @@ impl Client {
         let all = self.shared.zones.borrow();
         let zones: Vec<Rc<Zone>> =
             resolver.networks.iter().filter_map(|id| all.get(id)).cloned().collect();
-        reply(query, transport, (&self.task, &zones), &mut rand::rng())
+        let asker = Asker { task: &self.task, zones: &zones, links: &resolver.links };
+        reply(query, transport, asker, &mut rand::rng())
     }
 
     /// Adds a forwarded query to the backlog.

@@ -11,9 +11,14 @@ use proptest::prelude::*;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::answer::{Reply, Transport, reply, server_failure};
+use super::answer::{Asker, Reply, Transport, reply, server_failure};
 use super::zone::{Found, Zone, by_name};
 use crate::cluster::{ClusterNetwork, DataPath, Endpoint, NetworkService};
+
+fn asker<'a>(task: &'a str, zones: &'a [Rc<Zone>]) -> Asker<'a> {
+    static NO_LINKS: BTreeMap<String, String> = BTreeMap::new();
+    Asker { task, zones, links: &NO_LINKS }
+}
 
 /// Network `10.0.NUMBER.0/24` without endpoints.
 pub(crate) fn network(name: &str, number: u8) -> ClusterNetwork {
@@ -60,6 +65,7 @@ pub(crate) fn add_task(
 ) {
     let endpoint = Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, 1),
+        mac: None,
         task: Some(format!("task-{}", address[3])),
         service: Some(format!("id-{service}")),
         names: vec![format!("{service}.{}", address[3])],
@@ -105,7 +111,7 @@ fn reply_to_task(
 ) -> Option<Message> {
     let zones: Vec<_> = networks.iter().map(|network| Rc::new(Zone::new(network))).collect();
     let mut random = StdRng::seed_from_u64(7);
-    match reply(&query.to_vec().unwrap(), transport, (task, &zones), &mut random) {
+    match reply(&query.to_vec().unwrap(), transport, asker(task, &zones), &mut random) {
         Reply::Answer(answer) => Some(Message::from_vec(&answer).unwrap()),
         Reply::Forward => None,
         Reply::Ignore => panic!("a query was ignored"),
@@ -385,7 +391,7 @@ fn each_task_comes_first_at_times() {
     let mut random = StdRng::seed_from_u64(7);
 
     let firsts: BTreeSet<String> = (0..50)
-        .map(|_| match reply(&query, Transport::Udp, ("", &zones), &mut random) {
+        .map(|_| match reply(&query, Transport::Udp, asker("", &zones), &mut random) {
             Reply::Answer(answer) => {
                 Message::from_vec(&answer).unwrap().answers[0].data.to_string()
             }
@@ -408,7 +414,7 @@ fn non_standard_query_is_refused() {
     assert_eq!(code(double), ResponseCode::FormErr);
     // Ignore answers. Otherwise two resolvers could answer each other forever.
     let answer = query("web", RecordType::A).into_response().to_vec().unwrap();
-    assert_eq!(reply(&answer, Transport::Udp, ("", &[]), &mut rand::rng()), Reply::Ignore);
+    assert_eq!(reply(&answer, Transport::Udp, asker("", &[]), &mut rand::rng()), Reply::Ignore);
 }
 
 #[test]
@@ -432,7 +438,7 @@ proptest! {
         query.truncate(cut);
         query.extend(&bytes);
         for bytes in [&bytes, &query] {
-            let answer = reply(bytes, Transport::Udp, ("", &zones), &mut rand::rng());
+            let answer = reply(bytes, Transport::Udp, asker("", &zones), &mut rand::rng());
             if let Reply::Answer(answer) = answer {
                 prop_assert!(answer.len() >= 12 && answer.len() <= 65_000);
                 prop_assert_eq!(&answer[..2], &bytes[..2]);

@@ -1,6 +1,7 @@
 //! The text format of a lease: `address A`, then a line `port PROTOCOL TARGET PUBLISHED [ADDRESS]`
 //! for each port and a line `network ID ADDRESS` for each cluster network. A container of another
 //! program has a line `external INTERFACE`, followed by `routed` if it has its own default route.
+//! A container on the network `bridge` has a line `peer`, and may have a line `mac ADDRESS`.
 //!
 //! The files are not synced. The kernel objects that belong to a lease are also lost in a power
 //! failure, and after the boot the node gets new tasks. A file may then be missing or empty. That
@@ -29,7 +30,9 @@ pub(super) fn render(lease: &Lease) -> String {
         let routed = if it.has_route { " routed" } else { "" };
         format!("external {}{routed}\n", it.interface)
     });
-    address + &ports.chain(networks).chain(external).collect::<String>()
+    let peer = lease.is_peer.then(|| "peer\n".to_owned());
+    let mac = lease.mac.map(|mac| format!("mac {mac}\n"));
+    address + &ports.chain(networks).chain(external).chain(peer).chain(mac).collect::<String>()
 }
 
 /// `None` if [`render`] did not write the text. A power failure can leave such a file.
@@ -39,6 +42,8 @@ pub(super) fn parse(text: &str) -> Option<Lease> {
         let words: Vec<&str> = line.split(' ').collect();
         match words.as_slice() {
             ["address", address] => lease.address = Some(address.parse().ok()?),
+            ["peer"] => lease.is_peer = true,
+            ["mac", mac] => lease.mac = Some(mac.parse().ok()?),
             ["port", protocol, target, published, address @ ..] => lease.ports.push(HostPort {
                 protocol: protocol_of(protocol)?,
                 target: target.parse().ok()?,
@@ -114,13 +119,16 @@ mod tests {
             ports in prop::collection::vec(any_port(), 0..5),
             networks: std::collections::BTreeMap<u32, std::net::Ipv4Addr>,
             external in proptest::option::of(("[a-z]{1,15}", any::<bool>())),
+            is_peer: bool,
+            mac: Option<std::net::Ipv4Addr>,
         ) {
             let networks = networks.into_iter();
             let networks = networks
                 .map(|(id, address)| NetworkAttachment { network: id.to_string(), address })
                 .collect();
             let external = external.map(|(interface, has_route)| External { interface, has_route });
-            let lease = Lease { address, ports, networks, external };
+            let mac = mac.map(crate::MacAddress::of);
+            let lease = Lease { address, is_peer, mac, ports, networks, external };
             prop_assert_eq!(parse(&render(&lease)), Some(lease));
         }
 

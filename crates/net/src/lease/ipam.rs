@@ -14,6 +14,7 @@ use super::{External, Lease, file};
 use crate::attach::{AttachRequest, Mode};
 use crate::error::NetError;
 use crate::host_port::HostPort;
+use crate::mac::MacAddress;
 use crate::{ports, private};
 
 /// Number of new addresses after which the position is written to disk.
@@ -116,13 +117,16 @@ impl Ipam {
         let (networks, external) = (request.networks.clone(), had.external.clone());
         let lease = match request.mode {
             Mode::None => Lease { networks, external, ..Lease::default() },
-            Mode::Gateway | Mode::Bridge => {
+            Mode::Gateway | Mode::Bridge { .. } => {
+                let mac = if let Mode::Bridge { mac } = request.mode { mac } else { None };
+                mac.map_or(Ok(()), |mac| self.check_mac(id, mac))?;
                 let ports = self.choose_ports(id, &had.ports, &request.ports, free)?;
                 let address = match had.address {
                     Some(address) => address,
                     None => self.choose_address()?,
                 };
-                Lease { address: Some(address), ports, networks, external }
+                let is_peer = request.mode.is_bridge();
+                Lease { address: Some(address), is_peer, mac, ports, networks, external }
             }
         };
         if old.as_ref() == Some(&lease) {
@@ -156,6 +160,14 @@ impl Ipam {
 
     fn path(&self, id: &str) -> PathBuf {
         self.dir.join("leases").join(id)
+    }
+
+    /// Refuses the hardware address of another link on the bridge, which would lose its frames.
+    fn check_mac(&self, id: &str, mac: MacAddress) -> Result<(), NetError> {
+        let others = self.held.iter().filter(|(other, _)| *other != id).map(|(_, lease)| lease);
+        let mut used = others.flat_map(|lease| [lease.mac, lease.address.map(MacAddress::of)]);
+        let is_used = mac == MacAddress::of(self.gateway()) || used.any(|used| used == Some(mac));
+        if is_used { Err(NetError::MacTaken(mac)) } else { Ok(()) }
     }
 
     fn choose_ports(
@@ -200,7 +212,8 @@ impl Ipam {
                 self.written = self.next + STRIDE;
                 private::write(&self.dir.join("next"), self.written.to_string().as_bytes())?;
             }
-            if !self.addresses.contains(&address) {
+            let has_mac = |lease: &Lease| lease.mac == Some(MacAddress::of(address));
+            if !self.addresses.contains(&address) && !self.held.values().any(has_mac) {
                 return Ok(address);
             }
         }

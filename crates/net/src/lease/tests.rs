@@ -9,7 +9,7 @@ fn subnet(prefix: u8) -> Ipv4Network {
 fn request(ports: &[u16]) -> AttachRequest {
     let port = |published| HostPort { target: 80, published, ..HostPort::default() };
     let ports = ports.iter().map(|port_| port(*port_)).collect();
-    AttachRequest { mode: Mode::Gateway, ports, networks: Vec::new() }
+    AttachRequest { mode: Mode::Gateway, ports, networks: Vec::new(), avoids_mesh: false }
 }
 
 #[test]

@@ -62,7 +62,8 @@ pub(crate) fn sync(
         // The link may lead to an earlier ingress network with the same subnet.
         apply::absent(inside.send([route::delete_link(TO_TASKS)])).map_err(failed)?;
     }
-    let link = TaskLink { id: INGRESS, name: TO_TASKS.to_owned(), address: mesh.own, mtu };
+    let (address, mac) = (mesh.own, names::mac(mesh.own.ip()));
+    let link = TaskLink { id: INGRESS, name: TO_TASKS.to_owned(), address, mac, mtu };
     let is_linked_anew = netns::visit(&netns, || {
         Ok(links::sync(&mut inside, netns.as_fd(), &mut overlay.route, &link))
     })

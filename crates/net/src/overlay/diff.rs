@@ -90,7 +90,7 @@ fn wanted(overlay: &Overlay<'_>, links: &[Link]) -> (BTreeSet<Forwarding>, BTree
         is_away.then_some((*ip, link, Some(endpoint.node_addr)))
     });
     for (address, link, remote) in here.chain(away) {
-        let mac = names::mac(address);
+        let mac = overlay.network.mac(address).0;
         forwardings.insert(Forwarding { mac, link, remote: None });
         forwardings.extend(remote.map(|_| Forwarding { mac, link, remote }));
         neighbours.insert(Neighbour { address, link: bridge, mac });

@@ -12,6 +12,7 @@ const AWAY: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 fn network() -> ClusterNetwork {
     let endpoint = |node| Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, node),
+        mac: None,
         task: None,
         service: None,
         names: Vec::new(),

@@ -117,6 +117,7 @@ pub(crate) fn connected(
 pub(crate) fn join(
     place: &mut OverlayNetns,
     link: &str,
+    network: &ClusterNetwork,
     address: Ipv4Addr,
 ) -> Result<(), NetError> {
     let failed = |source| NetError::kernel(format!("connect {link} to an overlay"), source);
@@ -125,7 +126,7 @@ pub(crate) fn join(
         Ok(route::link(route, name)?.ok_or(std::io::ErrorKind::NotFound)?.index)
     };
     let (port, bridge) = (index(link).map_err(failed)?, index(BRIDGE).map_err(failed)?);
-    let mac = names::mac(address);
+    let mac = network.mac(address).0;
     let messages = [
         neighbour::add_forwarding(&Forwarding { mac, link: port, remote: None }),
         neighbour::add_neighbour(&Neighbour { address, link: bridge, mac }),

@@ -67,7 +67,12 @@ fn a_second_attach_changes_nothing_and_a_daemon_that_comes_back_adopts() {
 fn a_task_without_network_has_loopback_only() {
     host(|world| async move {
         let net = world.net().await;
-        let request = AttachRequest { mode: Mode::None, ports: Vec::new(), networks: Vec::new() };
+        let request = AttachRequest {
+            mode: Mode::None,
+            ports: Vec::new(),
+            networks: Vec::new(),
+            avoids_mesh: false,
+        };
 
         let attached = net.attach("task", &request).await.unwrap();
 

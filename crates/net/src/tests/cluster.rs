@@ -182,7 +182,8 @@ impl Node {
             address: *address,
         };
         let networks = on.iter().map(attachment).collect();
-        let request = AttachRequest { mode: Mode::Gateway, ports: Vec::new(), networks };
+        let request =
+            AttachRequest { mode: Mode::Gateway, ports: Vec::new(), networks, avoids_mesh: false };
         let id = id.to_owned();
         self.run(|net| async move { net.attach(&id, &request).await }).unwrap()
     }
@@ -233,6 +234,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
 pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
     Endpoint {
         node_addr: node.address,
+        mac: None,
         task: Some(task.to_owned()),
         service: Some(service.to_owned()),
         names: Vec::new(),

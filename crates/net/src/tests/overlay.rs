@@ -139,7 +139,12 @@ fn a_task_may_be_on_several_networks_and_off_the_world() {
     let refused = one.run(|net| async move {
         let port = HostPort { target: 80, published: 8080, ..HostPort::default() };
         let on = NetworkAttachment { network: "net1".to_owned(), address: C };
-        let request = AttachRequest { mode: Mode::Gateway, ports: vec![port], networks: vec![on] };
+        let request = AttachRequest {
+            mode: Mode::Gateway,
+            ports: vec![port],
+            networks: vec![on],
+            avoids_mesh: false,
+        };
         net.attach("c", &request).await
     });
     assert!(matches!(refused, Err(NetError::Unsupported(_))), "{refused:?}");

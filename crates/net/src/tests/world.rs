@@ -132,7 +132,12 @@ impl Drop for World {
 }
 
 pub(super) fn gateway(ports: &[HostPort]) -> AttachRequest {
-    AttachRequest { mode: Mode::Gateway, ports: ports.to_vec(), networks: Vec::new() }
+    AttachRequest {
+        mode: Mode::Gateway,
+        ports: ports.to_vec(),
+        networks: Vec::new(),
+        avoids_mesh: false,
+    }
 }
 
 pub(super) fn port(protocol: Protocol, target: u16, published: u16) -> HostPort {

@@ -25,7 +25,7 @@ pub(crate) fn refused(error: &LocalNetworkError) -> Status {
         E::Missing(_) => Status::not_found(text),
         E::NameTaken(_) => Status::already_exists(text),
         E::Spec { .. } => Status::invalid_argument(text),
-        E::Overlap(_) | E::NoSubnet | E::InUse(_) | E::Address { .. } => {
+        E::Overlap(_) | E::NoSubnet | E::InUse(_) | E::Address { .. } | E::Mac(_) => {
             Status::failed_precondition(text)
         }
         E::Record(_) => Status::internal(text),

@@ -19,6 +19,7 @@
 //! container that lost its process, by a reboot or a killed shim, is never started again. The exit
 //! status is also written to the record, before containerd forgets the process.
 
+mod added_env;
 mod api_sockets;
 mod config;
 mod control;

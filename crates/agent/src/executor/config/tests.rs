@@ -114,8 +114,12 @@ fn a_task_has_a_network_of_its_own_unless_it_names_the_hosts() {
 
     let own = on(None, publish);
     let published = HostPort { target: 80, published: 8080, ..HostPort::default() };
-    let request =
-        AttachRequest { mode: Mode::Gateway, ports: vec![published], networks: Vec::new() };
+    let request = AttachRequest {
+        mode: Mode::Gateway,
+        ports: vec![published],
+        networks: Vec::new(),
+        avoids_mesh: false,
+    };
     assert_eq!(place(&own).unwrap(), NetworkMode::Own(request));
     assert_eq!(translated(&own).hostname, Some(own.id.short_hex()));
 
@@ -140,7 +144,12 @@ fn a_task_has_a_network_of_its_own_unless_it_names_the_hosts() {
     assert_eq!((translated(&host).hostname, bound(&host, None).len()), (None, 1));
 
     let none = on(Some(NetworkTarget::None), publish);
-    let request = AttachRequest { mode: Mode::None, ports: Vec::new(), networks: Vec::new() };
+    let request = AttachRequest {
+        mode: Mode::None,
+        ports: Vec::new(),
+        networks: Vec::new(),
+        avoids_mesh: false,
+    };
     assert_eq!(place(&none).unwrap(), NetworkMode::Own(request));
 }
 

@@ -94,10 +94,11 @@ pub(super) fn will_be_encrypted(list: Message) -> Message {
     one(list, "rt", |data| data.be32(1, REGISTER).be32(2, IPSEC))
 }
 
-pub(super) fn source_of_sender(list: Message) -> Message {
+/// Replaces the source of the packet by the address in the register.
+pub(super) fn set_source(list: Message) -> Message {
     const CHECKSUM_OF_HEADER: u32 = 1;
     const CHECKSUM_OF_TRANSPORT: u32 = 1;
-    one(payload(list, 0, 8, 4, 0), "payload", |data| {
+    one(list, "payload", |data| {
         let data = data.be32(5, REGISTER).be32(2, 1).be32(3, 12).be32(4, 4);
         data.be32(6, CHECKSUM_OF_HEADER).be32(7, 10).be32(8, CHECKSUM_OF_TRANSPORT)
     })
@@ -105,8 +106,17 @@ pub(super) fn source_of_sender(list: Message) -> Message {
 
 /// Looks up the registers in a map of the table, and translates the destination.
 pub(super) fn translate(list: Message, map: &str) -> Message {
-    let list = one(list, "lookup", |data| data.text(1, map).be32(2, REGISTER).be32(3, REGISTER));
-    nat_with_port(list)
+    nat_with_port(value_in(list, map))
+}
+
+/// Replaces the key in the registers by its value in a map of the table. The rule ends without one.
+pub(super) fn value_in(list: Message, map: &str) -> Message {
+    one(list, "lookup", |data| data.text(1, map).be32(2, REGISTER).be32(3, REGISTER))
+}
+
+/// Continues only if a set of the table has the key in the register.
+pub(super) fn is_in(list: Message, set: &str) -> Message {
+    one(list, "lookup", |data| data.text(1, set).be32(2, REGISTER))
 }
 
 /// Looks up the register in a set or map of the same batch. The value from a map goes into register

@@ -8,10 +8,10 @@ use super::super::message::Message;
 use super::super::route::Mac;
 use super::encode::{
     ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, L4PROTO, NEW, REGISTER,
-    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, limit_segments, lookup,
-    meta, nat, nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload,
-    port_in_register, port_key, socket, socket_in_registers, source_of_sender, to_this_host,
-    translate, turn, verdict, will_be_encrypted, within,
+    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, is_in, limit_segments,
+    lookup, meta, nat, nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload,
+    port_in_register, port_key, set_source, socket, socket_in_registers, to_this_host, translate,
+    turn, value_in, verdict, will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
@@ -45,6 +45,8 @@ pub(crate) enum Expr {
     /// Matches packets with a source outside of this subnet.
     NotSource(Ipv4Network),
     Destination(Ipv4Network),
+    /// Matches packets whose source and destination are both in this set.
+    Among(&'static str),
     /// Matches packets to an address of this host.
     ToThisHost,
     /// Matches ARP. Only for tables of bridges.
@@ -82,6 +84,8 @@ pub(crate) enum Expr {
     /// Translates the source to the address that the sender's hardware address contains, see
     /// [`crate::names::mac`].
     SourceOfSender,
+    /// Translates the source. The map is indexed by the sender's hardware address.
+    SourceBySender(&'static str),
     /// Translates the source to the address of the outgoing link.
     Masquerade,
     /// Continues in the chain for the destination address.
@@ -227,7 +231,11 @@ impl Expr {
             Self::NotTranslated => equal(bits(ct(list, STATUS), DNATED), &[0; 4]),
             Self::TranslateBy(map) => translate(port_in_register(list), map),
             Self::TranslateAt(map) => translate(payload(port_in_register(list), 1, 16, 4, 2), map),
-            Self::SourceOfSender => source_of_sender(list),
+            Self::SourceOfSender => set_source(payload(list, 0, 8, 4, 0)),
+            Self::SourceBySender(map) => set_source(value_in(payload(list, 0, 6, 6, 0), map)),
+            Self::Among(set) => {
+                is_in(payload(is_in(payload(list, 1, 12, 4, 0), set), 1, 16, 4, 0), set)
+            }
             Self::Masquerade => one(list, "masq", |data| data),
             Self::LimitSegments(size) => limit_segments(list, *size),
             Self::Count => one(list, "counter", |data| data.attr(1, &[0; 8]).attr(2, &[0; 8])),

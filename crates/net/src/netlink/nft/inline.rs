@@ -19,18 +19,18 @@ pub(crate) struct Type {
 impl Type {
     /// A number in this host's byte order.
     pub(super) const INTEGER: Self = Self { number: 4, length: 4 };
-    pub(super) const ADDRESS: Self = Self { number: 7, length: 4 };
+    pub(crate) const ADDRESS: Self = Self { number: 7, length: 4 };
     pub(super) const IPV6_ADDRESS: Self = Self { number: 8, length: 16 };
     /// A port without protocol.
     pub(super) const PORT_NUMBER: Self = Self { number: 13, length: 2 };
-    pub(super) const MAC: Self = Self { number: 9, length: 6 };
+    pub(crate) const MAC: Self = Self { number: 9, length: 6 };
     pub(super) const MARK: Self = Self { number: 19, length: 4 };
     /// Protocol and port, each padded to 4 bytes.
     pub(crate) const PORT: Self = Self { number: 12 << 6 | 13, length: 8 };
     /// Protocol, port and address.
     pub(crate) const PORT_AT: Self = Self { number: 12 << 12 | 13 << 6 | 7, length: 12 };
     /// Address and port, each padded to 4 bytes.
-    pub(super) const SOCKET: Self = Self { number: 7 << 6 | 13, length: 8 };
+    pub(crate) const SOCKET: Self = Self { number: 7 << 6 | 13, length: 8 };
 
     /// Bytes of a key or value.
     pub(crate) const fn length(self) -> usize {

@@ -86,7 +86,7 @@ pub(crate) enum Hook {
     Postrouting = 4,
 }
 
-/// One element of a map: key and value in the format of the registers.
+/// One element of a map: key and value in the format of the registers. The value is empty in a set.
 pub(crate) type Element = (Vec<u8>, Vec<u8>);
 
 /// Applies all `changes` or none.
@@ -174,27 +174,39 @@ pub(crate) fn delete_rules(
     }
 }
 
-/// Adds a map to (address, port), with the types that `nft` shows.
-pub(crate) fn add_map(table: &str, map: &str, key: Type) -> Message {
+/// A map or set that exists apart from the rules that use it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Map {
+    pub(crate) name: &'static str,
+    pub(crate) key: Type,
+    /// `None` for a set.
+    pub(crate) value: Option<Type>,
+}
+
+/// Adds a map or set, with the types that `nft` shows.
+pub(crate) fn add_map(table: &str, map: &Map) -> Message {
     const MAP: u32 = 8;
-    Message::new(NEWSET, NLM_F_ACK | NLM_F_CREATE, &Family::Inet.generic())
+    let set = Message::new(NEWSET, NLM_F_ACK | NLM_F_CREATE, &Family::Inet.generic())
         .text(1, table)
-        .text(2, map)
-        .be32(3, MAP)
-        .be32(4, key.number)
-        .be32(5, key.length)
-        .be32(6, Type::SOCKET.number)
-        .be32(7, Type::SOCKET.length)
-        .be32(10, 1)
+        .text(2, map.name)
+        .be32(4, map.key.number)
+        .be32(5, map.key.length)
+        .be32(10, 1);
+    match map.value {
+        Some(value) => set.be32(3, MAP).be32(6, value.number).be32(7, value.length),
+        None => set,
+    }
 }
 
 pub(crate) fn add_elements(table: &str, map: &str, elements: &[Element]) -> Message {
     let list = |list: Message| {
         elements.iter().fold(list, |list, (key, data)| {
             list.nest(LIST_ELEM, |element| {
-                element
-                    .nest(1, |value| value.attr(DATA_VALUE, key))
-                    .nest(2, |value| value.attr(DATA_VALUE, data))
+                let element = element.nest(1, |value| value.attr(DATA_VALUE, key));
+                match data.is_empty() {
+                    true => element,
+                    false => element.nest(2, |value| value.attr(DATA_VALUE, data)),
+                }
             })
         })
     };

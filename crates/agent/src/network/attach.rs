@@ -1,0 +1,98 @@
+//! Connects a task or container to its networks and to the resolver.
+
+use std::net::IpAddr;
+
+use swarm_net::dns::{self, TaskResolver};
+use swarm_net::{AttachRequest, Attached, NetError, NetworkAttachment};
+use swarm_types::TaskId;
+use tokio::time::timeout;
+
+use super::model::ClusterNetworks;
+use super::{APPLY_TIMEOUT, Connected, Networks, refused};
+use crate::executor::ExecError;
+
+impl Networks {
+    /// Connects a task, and returns once its names resolve. `names` has its name servers and links.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Later`] while the kernel lacks a network of the task.
+    pub(crate) async fn attach(
+        &self,
+        task: TaskId,
+        request: &AttachRequest,
+        names: TaskResolver,
+    ) -> Result<Connected, ExecError> {
+        self.await_networks(task, request).await?;
+        let attached = async { self.net().await?.attach(task.as_str(), request).await };
+        let attached = attached.await.map_err(|error| refused("connect", error))?;
+        if request.avoids_mesh {
+            let ports = request.ports.iter().zip(&attached.ports);
+            let fixed = ports.filter(|(wanted, _)| wanted.published != 0);
+            let fixed = fixed.map(|(_, port)| (port.protocol, port.published));
+            self.shared.held_ports.set(task, fixed.collect());
+        }
+        let Some(resolver) = self.resolver(request, &attached, names) else {
+            // It may have left its last network.
+            let removed = dns::remove_task(&self.shared.run_dir, task.as_str());
+            removed.map_err(|error| refused("connect", error))?;
+            let address = attached.address;
+            return Ok(Connected { attached, address, has_names: false, links: Vec::new() });
+        };
+        let written = dns::write_task(&self.shared.run_dir, task.as_str(), &resolver).await;
+        written.map_err(|error| refused("resolve names for", error))?;
+        let first = request.networks.iter().find(|it| resolver.networks.contains(&it.network));
+        let address = first.map(|it| IpAddr::V4(it.address));
+        Ok(Connected { attached, address, has_names: true, links: Vec::new() })
+    }
+
+    /// Waits until the kernel has the addresses of a task.
+    async fn await_networks(&self, task: TaskId, request: &AttachRequest) -> Result<(), ExecError> {
+        let mut applied = self.shared.applied.subscribe();
+        let local = self.shared.local.used();
+        // The ports that are published for the task arrive together with its address. Other nodes
+        // send clients as soon as the task runs, so the rules for its ports must exist before.
+        let is_known = |applied: &ClusterNetworks| {
+            request.networks.iter().all(|NetworkAttachment { network, address }| {
+                let [endpoint, wanted] =
+                    [applied, &local].map(|all| all.get(network)?.endpoints.get(address));
+                // Another container may have had the address.
+                endpoint.is_some_and(|it| it.task.as_ref().is_none_or(|it| it == task.as_str()))
+                    && (wanted.is_none() || wanted == endpoint)
+            })
+        };
+        let known = timeout(APPLY_TIMEOUT, applied.wait_for(is_known)).await;
+        let known = known.is_ok_and(|applied| applied.is_ok());
+        let mut needed = request.networks.iter();
+        // While managers consider this node down, they do not send the address.
+        if !known && !needed.all(|it| applied.borrow().contains_key(&it.network)) {
+            let source = "its networks have not arrived on this node yet".into();
+            return Err(ExecError::Later { verb: "connect", source });
+        }
+        Ok(())
+    }
+
+    /// The resolver's settings for a task; `None` if the task has no cluster network except
+    /// ingress.
+    fn resolver(
+        &self,
+        request: &AttachRequest,
+        attached: &Attached,
+        names: TaskResolver,
+    ) -> Option<TaskResolver> {
+        let applied = self.shared.applied.borrow();
+        let known = request.networks.iter().filter_map(|it| applied.get(&it.network));
+        let named: Vec<_> = known.filter(|network| !network.ingress).collect();
+        (!named.is_empty()).then(|| TaskResolver {
+            netns: attached.netns.clone(),
+            networks: named.iter().map(|network| network.id.clone()).collect(),
+            internal_only: !request.mode.is_bridge() && named.iter().all(|it| it.internal),
+            ..names
+        })
+    }
+
+    /// Makes the resolver forward the queries of all containers to these servers of the host.
+    pub(crate) fn set_host_servers(&self, servers: &[IpAddr]) -> Result<(), NetError> {
+        dns::set_host_servers(&self.shared.run_dir, servers)
+    }
+}

@@ -1,0 +1,90 @@
+//! Removes the kernel objects of a task, of networks, or of the whole node.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use tracing::warn;
+
+use super::{namespaces, state};
+use crate::apply::{Scope, apply};
+use crate::attach::Options;
+use crate::error::NetError;
+use crate::lease::Lease;
+use crate::netlink::route;
+use crate::observe::{self, Kernel};
+use crate::{
+    data_port, diff, encryption, external, host_settings, local, mesh, names, netns, overlay,
+    ruleset,
+};
+
+/// Removes everything that nodes with these options have created. Leaves all other objects alone.
+pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
+    let (namespaces, state) = (namespaces(options), state(options));
+    netns::await_unused(&namespaces)?;
+    let mut kernel = Kernel::open()?;
+    for id in strays(&mut kernel, &namespaces)? {
+        let netns = namespaces.join(names::netns(&id));
+        external::leave(&netns)?;
+        clear(&mut kernel, &options.bridge, &id, &netns, None)?;
+    }
+    let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
+    local::keep_only(&mut kernel, &options.bridge, &[])?;
+    remove_networks(&mut kernel, &namespaces, |_| true)?;
+    let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
+    apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
+    host_settings::restore(&state, seen.other_bridges)?;
+    netns::unprepare(&namespaces)?;
+    match fs::remove_dir_all(&state) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(NetError::file("remove", state, error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the routing mesh, and the overlays whose identifier is meant.
+pub(super) fn remove_networks(
+    kernel: &mut Kernel,
+    namespaces: &Path,
+    is_meant: impl Fn(u32) -> bool,
+) -> Result<(), NetError> {
+    mesh::remove(kernel, &namespaces.join(names::ingress()))?;
+    let files = netns::list(namespaces)?;
+    let is_meant = |file: &&String| names::vni_of_overlay(file).is_some_and(&is_meant);
+    for file in files.iter().filter(is_meant) {
+        overlay::remove(&kernel.route, &namespaces.join(file))?;
+    }
+    encryption::remove(kernel)?;
+    let guard = data_port::none().sync(&mut kernel.nft);
+    guard.map(drop).map_err(|source| NetError::kernel("open the data path port", source))
+}
+
+/// Removes all kernel objects of one id.
+pub(super) fn clear(
+    kernel: &mut Kernel,
+    bridge: &str,
+    id: &str,
+    netns: &Path,
+    lease: Option<&Lease>,
+) -> Result<(), NetError> {
+    let keys = lease.map(ruleset::elements).unwrap_or_default();
+    let seen = observe::outside(kernel, id, bridge, keys.into_iter().map(|(key, _)| key))?;
+    apply(kernel, Scope { bridge, id, netns, inside: "" }, &diff::gone(id, lease, &seen))
+}
+
+/// Ids of namespace files and of links.
+pub(super) fn strays(kernel: &mut Kernel, namespaces: &Path) -> Result<BTreeSet<String>, NetError> {
+    let files = netns::list(namespaces)?;
+    let mut ids: BTreeSet<String> =
+        files.iter().filter_map(|file| names::id_of_netns(file)).map(str::to_owned).collect();
+    let links =
+        route::links(&mut kernel.route).map_err(|source| NetError::kernel("list links", source))?;
+    let ours = links.into_iter().filter(|link| names::link(&link.alias) == link.name);
+    ids.extend(ours.map(|link| link.alias));
+    for id in ids.iter().filter(|id| names::checked(id).is_err()) {
+        warn!(id, "leave alone what carries a name that is not ours");
+    }
+    ids.retain(|id| names::checked(id).is_ok());
+    Ok(ids)
+}

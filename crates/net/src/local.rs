@@ -1,0 +1,168 @@
+//! The host's side of local networks.
+//!
+//! The host has a link to each local network, with the network's gateway address. So the host and
+//! the containers reach each other by address. The table `swarm-local` keeps the host from
+//! forwarding anything through these links, except connections to published ports.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::AsFd;
+
+use ipnetwork::Ipv4Network;
+
+use crate::cluster::ClusterNetwork;
+use crate::error::{NetError, Outcome};
+use crate::host::HostNetwork;
+use crate::netlink::neighbour::{self, Neighbour};
+use crate::netlink::nft::expr::Expr;
+use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
+use crate::netlink::route::{self, Address, Pair, RouteSocket};
+use crate::observe::Kernel;
+use crate::overlay::{self, OverlayNetns};
+use crate::scope::Named;
+use crate::{apply, names, netns, sysctl};
+
+const TABLE: &str = "swarm-local";
+
+/// The rules for the host's links to these networks. `bridge` is the gateway bridge.
+fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
+    use Expr::{Drop, From, Ipv4, Masquerade, NotSource, NotTranslated, Source, To, Translated};
+    let (mut raw, mut forward, mut leave) = (Vec::new(), Vec::new(), Vec::new());
+    for network in networks {
+        let (link, subnet) = (|| names::local_link(network.vni), network.subnet);
+        // Otherwise a container could use the address of another host.
+        raw.push(Rule(vec![From(link()), Ipv4, NotSource(subnet), Drop]));
+        forward.push(Rule(vec![From(link()), NotTranslated, Drop]));
+        forward.push(Rule(vec![To(link()), NotTranslated, Drop]));
+        // Otherwise a container on the same network would reply to the client directly.
+        leave.push(Rule(vec![To(bridge.to_owned()), Ipv4, Source(subnet), Translated, Masquerade]));
+    }
+    let chains = vec![
+        RuleChain::base("raw", "filter", Hook::Prerouting, -300, raw),
+        RuleChain::base("forward", "filter", Hook::Forward, 0, forward),
+        RuleChain::base("leave", "nat", Hook::Postrouting, 100, leave),
+    ];
+    let chains = if networks.is_empty() { Vec::new() } else { chains };
+    Table { family: Family::Inet, name: TABLE, chains }
+}
+
+/// Removes the host's links to all networks but these, and writes the rules for these.
+pub(crate) fn keep_only(
+    kernel: &mut Kernel,
+    bridge: &str,
+    networks: &[&ClusterNetwork],
+) -> Result<(), NetError> {
+    let wanted: BTreeSet<String> = networks.iter().map(|it| names::local_link(it.vni)).collect();
+    let mut sync = || -> io::Result<()> {
+        for link in route::links(&mut kernel.route)? {
+            if names::is_local_link(&link.name) && !wanted.contains(&link.name) {
+                apply::absent(kernel.route.send([route::delete_link(&link.name)]))?;
+            }
+        }
+        table(bridge, networks).sync(&mut kernel.nft).map(drop)
+    };
+    sync().map_err(|source| NetError::kernel("guard the networks of this node", source))
+}
+
+/// Creates or corrects the host's link to a network. The calling thread is in the host's namespace.
+/// Returns true if the link is new.
+fn sync_link(
+    host: &mut RouteSocket,
+    place: &mut OverlayNetns,
+    network: &ClusterNetwork,
+) -> io::Result<bool> {
+    let (name, port) = (names::local_link(network.vni), names::link(names::HOST));
+    let mac = names::mac(network.gateway);
+    // A network that was removed may have had the same number.
+    let is_whole = route::link(&mut place.route, &port)?.is_some()
+        && route::link(host, &name)?.is_some_and(|it| (it.mac, it.mtu) == (Some(mac), network.mtu));
+    if !is_whole {
+        apply::absent(host.send([route::delete_link(&name)]))?;
+        apply::absent(place.route.send([route::delete_link(&port)]))?;
+        let bridge = route::link(&mut place.route, overlay::BRIDGE)?;
+        let (master, own) = (bridge.ok_or(io::ErrorKind::NotFound)?.index, netns::own()?);
+        let (netns, mtu) = (own.as_fd(), Some(network.mtu));
+        let pair = Pair { name: &port, alias: "", master, netns, inside: &name, mac, mtu };
+        place.route.send(route::create_pair(&pair))?;
+    }
+    let link = route::link(host, &name)?.ok_or(io::ErrorKind::NotFound)?;
+    let wanted = Ipv4Network::new(network.gateway, network.subnet.prefix());
+    let wanted = Address { link: link.index, network: wanted.map_err(io::Error::other)? };
+    let mut addresses = route::addresses(host)?;
+    addresses.retain(|address| address.link == link.index);
+    for wrong in addresses.iter().filter(|address| **address != wanted) {
+        host.send([route::delete_address(link.index, wrong.network)])?;
+    }
+    if !addresses.contains(&wanted) {
+        host.send([route::add_address(link.index, wanted.network)])?;
+    }
+    if !link.up {
+        sysctl::write(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
+        host.send([route::set_up(&name)])?;
+    }
+    Ok(!is_whole)
+}
+
+/// Removes the ARP entries of a link for these addresses.
+fn forget(route: &mut RouteSocket, link: &str, addresses: &[Ipv4Addr]) -> io::Result<()> {
+    let Some(link) = route::link(route, link)? else { return Ok(()) };
+    addresses.iter().try_for_each(|address| {
+        let entry = Neighbour { address: *address, link: link.index, mac: [0; 6] };
+        apply::absent(route.send([neighbour::delete_neighbour(&entry)]))
+    })
+}
+
+impl HostNetwork {
+    /// Gives the host a link to each local network in `named`, and to no other. Only the links of
+    /// `changed` networks are compared. Their overlays must exist.
+    pub(crate) fn sync_local(
+        &self,
+        named: &Named,
+        changed: &BTreeSet<String>,
+    ) -> Result<(), NetError> {
+        let local: Vec<&ClusterNetwork> =
+            named.values().map(AsRef::as_ref).filter(|it| it.is_local()).collect();
+        self.with(|kernel| keep_only(kernel, self.bridge(), &local))?;
+        let mut outcome = Outcome(Ok(()));
+        for network in local.into_iter().filter(|it| changed.contains(&it.id)) {
+            outcome.note(self.with(|kernel| self.link_host(kernel, network)));
+        }
+        outcome.0
+    }
+
+    fn link_host(&self, kernel: &mut Kernel, network: &ClusterNetwork) -> Result<(), NetError> {
+        let name = &network.name;
+        let failed = |source| NetError::kernel(format!("connect the host to {name}"), source);
+        let file = self.namespaces.join(names::overlay(network.vni));
+        let Some(mut place) = OverlayNetns::find(&kernel.route, &file)? else { return Ok(()) };
+        if sync_link(&mut kernel.route, &mut place, network).map_err(failed)? {
+            overlay::join(&mut place, &names::link(names::HOST), network, network.gateway)?;
+        }
+        Ok(())
+    }
+
+    /// Removes ARP entries of addresses whose hardware address differs between two states of a
+    /// network. The host and the containers would otherwise use the old one for up to a minute.
+    pub(crate) fn forget_neighbours(
+        &self,
+        before: &ClusterNetwork,
+        network: &ClusterNetwork,
+    ) -> Result<(), NetError> {
+        let addresses = before.endpoints.keys().chain(network.endpoints.keys()).copied();
+        let changed: Vec<_> = addresses.filter(|it| before.mac(*it) != network.mac(*it)).collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let failed = |source| NetError::kernel("remove outdated ARP entries", source);
+        for (id, lease) in self.connected() {
+            let place = lease.networks.iter().position(|it| it.network == network.id);
+            let found = netns::find(&self.namespaces.join(names::netns(&id))).map_err(failed)?;
+            let Some((place, found)) = place.zip(found) else { continue };
+            let inside = || forget(&mut RouteSocket::open()?, &lease.link(place), &changed);
+            netns::visit(&found, inside).map_err(failed)?;
+        }
+        let link = names::local_link(network.vni);
+        self.with(|kernel| forget(&mut kernel.route, &link, &changed).map_err(failed))
+    }
+}
