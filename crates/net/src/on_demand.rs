@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ipnetwork::Ipv4Network;
 use tokio::sync::Mutex;
 
 use crate::{Net, NetError, Options};
@@ -35,6 +36,13 @@ impl NetOnDemand {
         }
         let net = Net::open(state.options.clone()).await?;
         Ok(state.opened.insert(net).clone())
+    }
+
+    /// The name of the gateway bridge, and the host's address on it if the network is open.
+    pub async fn bridge(&self) -> (String, Option<Ipv4Network>) {
+        let state = self.0.lock().await;
+        let gateway = |net: &Net| Ipv4Network::new(net.gateway(), net.subnet().prefix()).ok();
+        (state.options.bridge.clone(), state.opened.as_ref().and_then(gateway))
     }
 
     /// Sets the port as [`Net::set_manager_port`] does. If the network of the host is not open yet, it is

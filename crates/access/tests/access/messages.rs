@@ -362,8 +362,12 @@ fn lists_of_objects_without_values_show_only_own_stacks() {
         ),
         (
             "NodeLocal/Networks",
-            v1::ListLocalNetworksResponse { networks: networks(), local: networks() }
-                .encode_to_vec(),
+            v1::ListLocalNetworksResponse {
+                networks: networks(),
+                local: networks(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Control/ListVolumes",

@@ -128,7 +128,9 @@ impl NodeLocal for NodeService {
         let networks = networks.map_err(|error| Status::internal(error.to_string()))?;
         let networks = networks.iter().map(Into::into).collect();
         let local = self.daemon.networks.local().iter().map(Into::into).collect();
-        Ok(Response::new(v1::ListLocalNetworksResponse { networks, local }))
+        let (bridge, gateway) = self.daemon.net.bridge().await;
+        let bridge_gateway = gateway.map(|it| it.to_string()).unwrap_or_default();
+        Ok(Response::new(v1::ListLocalNetworksResponse { networks, local, bridge, bridge_gateway }))
     }
 
     async fn create_network(
