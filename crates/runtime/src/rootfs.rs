@@ -3,6 +3,8 @@
 //! The thread that mounts one gets a mount namespace of its own. So the mounts disappear with the last
 //! descriptor of that namespace, even if the daemon is killed.
 
+pub(crate) mod links;
+
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;

@@ -1,19 +1,18 @@
 //! Looks up users and groups in the image's `/etc/passwd` and `/etc/group`.
 //!
-//! The files are read from the directories of the snapshot, the top one first, without mounting it.
-//! A whiteout hides the file in the layers below. Symbolic links are not followed. Opaque
-//! directories are not recognised: files of lower layers then remain visible.
+//! The files are read from the directories of the snapshot, without mounting it. Symbolic links are
+//! followed within the root file system.
 
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use containerd_client::types::Mount;
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, open, openat2};
-use rustix::io::Errno;
+use rustix::fs::{FileType, fstat};
 
 use crate::Error;
+use crate::rootfs::Layers;
 
 /// Largest user database read.
 const MAX_DATABASE_BYTES: u64 = 1 << 20;
@@ -30,8 +29,8 @@ pub(crate) struct Identity {
 /// Reads `USER[:GROUP]` as Docker does: without a group, the user's own and all it is listed in.
 /// `more` are groups on top, by name or number.
 pub(crate) fn resolve(wanted: &str, more: &[String], mounts: &[Mount]) -> Result<Identity, Error> {
-    let layers = layers(mounts);
-    let read = |path| read(&layers, Path::new(path)).map_err(Error::io("read the image's users"));
+    let layers = Layers::of(mounts);
+    let read = |name| read(layers.as_ref(), name).map_err(Error::io("read the image's users"));
     let group = read("group")?;
     let mut identity = identity(wanted, &read("passwd")?, &group)?;
     for name in more {
@@ -86,35 +85,10 @@ fn named(line: &[&str], wanted: &str) -> bool {
     line.first() == Some(&wanted) || number
 }
 
-/// Directories of a snapshot, topmost first.
-fn layers(mounts: &[Mount]) -> Vec<PathBuf> {
-    let Some(mount) = mounts.first() else { return Vec::new() };
-    if mount.r#type != "overlay" {
-        return vec![mount.source.clone().into()];
-    }
-    let option = |key: &str| mount.options.iter().find_map(|option| option.strip_prefix(key));
-    let upper = option("upperdir=").into_iter();
-    let lower = option("lowerdir=").unwrap_or_default().split(':').filter(|dir| !dir.is_empty());
-    upper.chain(lower).map(PathBuf::from).collect()
-}
-
 /// A file of `/etc`; empty when the image has none.
-fn read(layers: &[PathBuf], file: &Path) -> std::io::Result<String> {
-    for layer in layers {
-        let layer = match open(layer, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
-            Err(Errno::NOENT) => continue,
-            layer => layer?,
-        };
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        match openat2(&layer, Path::new("etc").join(file), flags, Mode::empty(), resolve) {
-            Err(Errno::NOENT) => {}
-            // A link, or hidden with all of `/etc`.
-            Err(Errno::LOOP | Errno::NOTDIR) => break,
-            found => return contents(&found?),
-        }
-    }
-    Ok(String::new())
+fn read(layers: Option<&Layers>, name: &str) -> std::io::Result<String> {
+    let found = layers.map(|it| it.open(&Path::new("/etc").join(name))).transpose()?;
+    found.flatten().map_or(Ok(String::new()), |found| contents(&found))
 }
 
 /// Reads a regular file. Its type is checked first: a running container may have replaced the file
@@ -175,39 +149,39 @@ mod tests {
     }
 
     #[test]
-    fn upper_layers_hide_lower_ones_and_links_are_not_followed() {
+    fn links_are_followed_through_all_layers_and_never_to_the_host() {
         let dir = tempfile::tempdir().unwrap();
         let [top, bottom] = ["top", "bottom"].map(|name| dir.path().join(name));
-        for layer in [&top, &bottom] {
-            std::fs::create_dir_all(layer.join("etc")).unwrap();
+        for path in [top.join("etc"), top.join("nix"), bottom.join("etc"), bottom.join("store")] {
+            std::fs::create_dir_all(path).unwrap();
         }
-        std::fs::write(bottom.join("etc/passwd"), "below").unwrap();
-        std::fs::write(bottom.join("etc/group"), "below").unwrap();
-        std::fs::write(top.join("etc/passwd"), "above").unwrap();
-        std::os::unix::fs::symlink("/etc/group", top.join("etc/group")).unwrap();
+        for name in ["etc/both", "etc/pipe", "store/passwd"] {
+            std::fs::write(bottom.join(name), "below").unwrap();
+        }
+        std::fs::write(top.join("etc/both"), "above").unwrap();
+        nix::unistd::mkfifo(&top.join("etc/pipe"), nix::sys::stat::Mode::S_IRUSR).unwrap();
+        for (link, target) in [
+            ("nix/store", "../store"),
+            ("etc/absolute", "/nix/store/passwd"),
+            ("etc/relative", "../../../../store/passwd"),
+            ("etc/host", "/etc/passwd"),
+            ("etc/loop", "loop"),
+        ] {
+            std::os::unix::fs::symlink(target, top.join(link)).unwrap();
+        }
         let option = format!("lowerdir={}:{}", top.display(), bottom.display());
         let overlay = Mount { r#type: "overlay".into(), options: vec![option], ..Mount::default() };
+        let layers = Layers::of(&[overlay]);
 
-        let layers = layers(&[overlay]);
-
-        assert_eq!(read(&layers, Path::new("passwd")).unwrap(), "above");
-        assert_eq!(read(&layers, Path::new("group")).unwrap(), "");
-        assert_eq!(read(&layers[1..], Path::new("group")).unwrap(), "below");
-    }
-
-    #[test]
-    fn neither_a_pipe_nor_a_linked_directory_is_read() {
-        let dir = tempfile::tempdir().unwrap();
-        let [top, bottom] = ["top", "bottom"].map(|name| dir.path().join(name));
-        std::fs::create_dir_all(top.join("etc")).unwrap();
-        std::fs::create_dir(&bottom).unwrap();
-        nix::unistd::mkfifo(&top.join("etc/passwd"), nix::sys::stat::Mode::S_IRUSR).unwrap();
-        std::os::unix::fs::symlink("/etc", bottom.join("etc")).unwrap();
-
-        let layers = [top, bottom];
-
-        assert_eq!(read(&layers, Path::new("passwd")).unwrap(), "");
-        assert_eq!(read(&layers[1..], Path::new("passwd")).unwrap(), "");
-        assert_eq!(read(&layers, Path::new("group")).unwrap(), "");
+        for (name, expected) in [
+            ("both", Some("above")),
+            ("absolute", Some("below")),
+            ("relative", Some("below")),
+            ("host", Some("")),
+            ("pipe", Some("")),
+            ("loop", None),
+        ] {
+            assert_eq!(read(layers.as_ref(), name).ok().as_deref(), expected, "{name}");
+        }
     }
 }
