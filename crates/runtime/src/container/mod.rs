@@ -27,6 +27,7 @@ mod create;
 mod files;
 mod list;
 mod mount_points;
+mod mount_targets;
 mod prepare_mounts;
 mod remove;
 mod restart;

@@ -9,7 +9,7 @@ use containerd_client::services::v1::{
 use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
 
-use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, top_layer};
+use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, mount_targets, top_layer};
 use crate::error::{Tolerate, plain_cause};
 use crate::rootfs::Layers;
 use crate::rpc::{PROCESS, QUICK, rpc};
@@ -64,9 +64,9 @@ impl Runtime {
         // A process without this mark is left from an interrupted start. It has not executed the
         // command, or its log writer has ended. So it is removed first.
         let cut_off = !record.labels.contains_key(STARTED);
-        if cut_off && (is_there || !self.create_task(id, &extension).await?) {
+        if cut_off && (is_there || !self.create_task(record, &extension).await?) {
             self.delete_task(id).await?;
-            if !self.create_task(id, &extension).await? {
+            if !self.create_task(record, &extension).await? {
                 return Err(Error::Unavailable { call: "create task" });
             }
         }
@@ -233,10 +233,18 @@ impl Runtime {
     }
 
     /// False when there is a task already.
-    async fn create_task(&self, id: &str, extension: &RecordExtension) -> Result<bool, Error> {
+    async fn create_task(
+        &self,
+        record: &Container,
+        extension: &RecordExtension,
+    ) -> Result<bool, Error> {
+        let id = record.id.as_str();
         let rootfs = self.mounts(id).await?.ok_or_else(|| Error::NotFound { id: id.into() })?;
         if let Some(layers) = Layers::of(&rootfs) {
             top_layer::write(&layers).map_err(Error::io("prepare the root file system"))?;
+            // At each start: the last run may have changed links in the container or in a volume.
+            let mounts = list::spec(record)?.mounts().clone().unwrap_or_default();
+            self.on_disk("check mounts", move |_| mount_targets::check(&layers, &mounts)).await?;
         }
         let mut streams = self.connect_streams(id)?;
         if streams.stdout.is_empty() && extension.tty {

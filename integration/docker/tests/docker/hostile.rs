@@ -18,6 +18,8 @@ fn hostile_containers_do_not_reach_their_node() {
     symlink(victim.path(), links.path().join("dev")).unwrap();
     symlink("/dev", links.path().join("to-dev")).unwrap();
     symlink("/", links.path().join("to-root")).unwrap();
+    symlink("/missing/..", links.path().join("missing-and-up")).unwrap();
+    symlink("/proc/self/root", links.path().join("to-process")).unwrap();
     let mut top = Tree::default();
     top.add_host(links.path(), "/").unwrap();
     let layers = vec![testbed::busybox_tree(), top];
@@ -36,8 +38,23 @@ fn hostile_containers_do_not_reach_their_node() {
     let refused = run(&["--rm", "-v", "devices:/dev"], "true");
     assert!(refused.code != Some(0) && refused.stderr.contains("a volume at /dev"), "{refused}");
     let _ = run(&["--rm", "-v", "devices:/to-dev"], "test -c /dev/null -a ! -L /dev/null").ok();
-    let refused = run(&["--rm", "-v", "/to-root"], "true");
-    assert!(refused.code != Some(0) && refused.stderr.contains("a link to /"), "{refused}");
+    let script = format!("ln -s {} /v/dev; ln -s / /v/root", victim.path().display());
+    let _ = run(&["--rm", "-v", "prepared:/v"], &script).ok();
+    let bind = format!("{}:/to-root", links.path().display());
+    for (flags, why) in [
+        (&["-v", "/to-root"][..], "a link to /"),
+        (&["-v", "prepared:/to-root"], "a link to /"),
+        (&["-v", &bind], "a link to /"),
+        (&["--tmpfs", "/to-root"], "a link to /"),
+        (&["-v", "prepared:/missing-and-up"], "a link to /"),
+        (&["-v", "prepared:/v", "-v", "prepared:/v/root"], "a link to /"),
+        (&["-v", "prepared:/to-process"], "leads through /proc"),
+        (&["-v", "prepared:/proc/self/root"], "leads through /proc"),
+    ] {
+        let refused = run(&[&["--rm"], flags].concat(), "true");
+        assert!(refused.code != Some(0) && refused.stderr.contains(why), "{refused}");
+    }
+    assert_eq!(fs::read_to_string(victim.path().join("ptmx")).unwrap(), "of the host");
     assert_eq!(fs::read_dir(victim.path()).unwrap().count(), 1);
 
     killed_log_writers_are_replaced(&node, &docker);
