@@ -17,6 +17,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use containerd_client::services::v1::PluginsRequest;
+use rustix::fs::statvfs;
 use swarm_disk::Space;
 use tokio::time::{Instant, timeout};
 
@@ -58,6 +59,18 @@ impl FreeSpace {
         Err(DiskFull { what: what.to_owned(), limit, dir: self.dir.clone() })
     }
 
+    /// As [`Self::check`] for a write to `path`, which may be on another file system and pass then.
+    pub(crate) fn check_at(&self, path: &Path, what: &str) -> Result<(), DiskFull> {
+        // overlayfs and subvolumes of btrfs have device numbers of their own, but the size of their disk.
+        let size = |path: &Path| statvfs(path).ok().map(|it| (it.f_blocks, it.f_frsize));
+        let device = |path: &Path| std::fs::metadata(path).ok().map(|it| it.dev());
+        if size(path) != size(&self.dir) && device(path) != device(&self.dir) {
+            return Ok(());
+        }
+        let checked = Self::of(path, self.reserve).check(what);
+        checked.map_err(|full| DiskFull { dir: self.dir.clone(), ..full })
+    }
+
     /// `None` when the file system has no limit, as one in memory may, or cannot be read: then the
     /// writer fails there itself.
     pub(crate) fn space(&self) -> Option<Space> {
@@ -74,9 +87,9 @@ impl Runtime {
         dirs.into_iter().filter_map(space).collect()
     }
 
-    /// The reserve of each of these disks.
+    /// The reserve of each of these disks, and that of the volumes.
     pub(crate) fn reserves(&self) -> Vec<FreeSpace> {
-        let dirs = self.disk_dirs().into_iter();
+        let dirs = self.disk_dirs().into_iter().chain([self.options.volume_dir.as_path()]);
         dirs.map(|dir| FreeSpace::of(dir, self.options.disk_reserve)).collect()
     }
 

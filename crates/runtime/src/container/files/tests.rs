@@ -197,6 +197,24 @@ fn copy_stops_at_the_reserve_and_leaves_no_part() {
 }
 
 #[test]
+fn copy_to_another_disk_ignores_the_reserve() {
+    let world = World::new();
+    let mut tar = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
+    header.set_size(0);
+    header.set_mode(0o644);
+    header.set_mtime(0);
+    tar.append_data(&mut header, "small", io::empty()).unwrap();
+    let disks = vec![FreeSpace::of(std::path::Path::new("/dev"), u64::MAX)];
+    let (top, owner) = (&world.top(), Some((0, 0)));
+    let unpacker = Unpacker { top, to: "/".into(), owner, keep_kinds: false, disks };
+
+    unpacker.unpack(tar.into_inner().unwrap().as_slice()).unwrap();
+
+    assert!(world.path("small").exists());
+}
+
+#[test]
 fn names_of_hard_links_take_limited_memory() {
     let world = World::new();
     fs::create_dir(world.path("dir")).unwrap();

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
@@ -85,8 +85,8 @@ impl Unpacker<'_> {
     fn entry(&self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
         let kind = entry.header().entry_type();
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
-        self.check_space()?;
         let parent = self.top.directory(parent)?;
+        self.check_space(&parent)?;
         let is_there = self.make_room(&parent, name, kind == EntryType::Directory)?;
         let attributes = attributes(entry)?;
         match kind {
@@ -135,12 +135,14 @@ impl Unpacker<'_> {
             if copied < CHECK_INTERVAL {
                 return Ok(total);
             }
-            self.check_space()?;
+            self.check_space(&to)?;
         }
     }
 
-    fn check_space(&self) -> io::Result<()> {
-        let checked = self.disks.iter().try_for_each(|disk| disk.check("the copy"));
+    /// Checks the disk of `file`. Other disks than the node's, such as that of a bind, have no reserve.
+    fn check_space(&self, file: &impl AsRawFd) -> io::Result<()> {
+        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let checked = self.disks.iter().try_for_each(|disk| disk.check_at(&path, "the copy"));
         checked.map_err(|full| io::Error::new(io::ErrorKind::StorageFull, full))
     }
 
