@@ -10,15 +10,15 @@ use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Buf, Bytes, BytesMut};
-use containerd_client::services::v1::{CloseIoRequest, ResizePtyRequest};
+use containerd_client::services::v1::ResizePtyRequest;
 use futures::future::BoxFuture;
 use nix::sys::stat::Mode;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::unix::pipe::{OpenOptions, Receiver, Sender};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe::{OpenOptions, Receiver};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::error::Tolerate;
+use crate::input::InputPipe;
 use crate::logs::flush::{self, Writer};
 use crate::logs::follow::ended;
 use crate::logs::live::{self, Content, HEAD, TIME};
@@ -159,8 +159,28 @@ impl Runtime {
         let none = || Error::BadConfig { field: "open_stdin", why: "it has no input".into() };
         let path = pipes::input(&self.log_path(id)).ok_or_else(none)?;
         let pipe = OpenOptions::new().read_write(true).open_sender(path);
-        let pipe = pipe.map_err(Error::io("open the input of a container"))?;
+        let pipe = InputPipe::new(pipe.map_err(Error::io("open the input of a container"))?);
         Ok(ContainerInput { runtime: self.clone(), id: id.to_owned(), pipe, is_terminal })
+    }
+
+    /// Resolves when a container has been started, however long that takes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when the container is gone.
+    pub fn await_start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            loop {
+                match self.status(id).await {
+                    // The shim does not answer while it waits for runc, and containerd gives it 2 s.
+                    Ok(Status::Created)
+                    | Err(Error::Unavailable { .. } | Error::TimedOut { .. }) => {
+                        sleep(LOOK).await;
+                    }
+                    status => return status.map(drop),
+                }
+            }
+        })
     }
 
     /// Tells the terminal of a container its size.
@@ -275,7 +295,7 @@ impl Attached {
 pub struct ContainerInput {
     runtime: Runtime,
     id: String,
-    pipe: Sender,
+    pipe: InputPipe,
     is_terminal: bool,
 }
 
@@ -286,7 +306,7 @@ impl ContainerInput {
     ///
     /// When the pipe is broken.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.pipe.write_all(bytes).await.map_err(Error::io("write to a container"))
+        self.pipe.write(bytes).await.map_err(Error::io("write to a container"))
     }
 
     /// Ends the input for good, after all that was written; waits until the container has started. To a
@@ -296,17 +316,11 @@ impl ContainerInput {
     ///
     /// [`Error::NotFound`] when the container is gone.
     pub async fn close(mut self) -> Result<(), Error> {
+        self.runtime.await_start(&self.id).await?;
         if self.is_terminal {
             return self.write(&[END_OF_TRANSMISSION]).await;
         }
-        while self.runtime.status(&self.id).await? == Status::Created {
-            sleep(LOOK).await;
-        }
-        // The shim also keeps the input open, so closing our end is not enough.
-        let (container_id, exec_id) = (self.id.clone(), String::new());
-        let request = CloseIoRequest { container_id, exec_id, stdin: true };
-        let mut tasks = self.runtime.link.tasks();
-        rpc("close the input", QUICK, tasks.close_io(request)).await.or_absent().map(drop)
+        self.pipe.close(&self.runtime, &self.id, "").await
     }
 }
 

@@ -29,6 +29,7 @@ mod disk_space;
 mod error;
 mod exec;
 mod image;
+mod input;
 mod lease;
 mod locks;
 mod logs;

@@ -167,6 +167,9 @@ fn spawn(dir: &Path) -> Child {
     let log = log.unwrap_or_else(|why| panic!("open the log: {why}"));
     let mut command = Command::new("containerd");
     command.arg("--config").arg(dir.join("config.toml"));
+    // A test can replace runc by a program in this folder.
+    let path = std::env::var("PATH").unwrap_or_default();
+    command.env("PATH", format!("{}/bin:{path}", dir.display()));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
     command.spawn().unwrap_or_else(|why| panic!("start containerd: {why}"))
 }

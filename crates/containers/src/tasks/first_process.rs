@@ -2,25 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::time::Duration;
 
 use swarm_agent::LocalTask;
 use swarm_proto::v1;
-use swarm_runtime::{
-    Attached, ContainerInput, Error, LogStream, Runtime, Signal, Status as Life, TerminalSize,
-};
+use swarm_runtime::{Attached, ContainerInput, Error, LogStream, Runtime, Signal, TerminalSize};
 use swarm_types::{StartFailure, TaskId, TaskStatus};
 use tokio::sync::watch;
-use tokio::time::sleep;
 use tonic::{Status, Streaming};
 use v1::exec_response::Part as ResponsePart;
 
 use super::exec::{self, Control, Input, grown, send};
 use super::{Callers, Sender, refused};
 use crate::LocalNode;
-
-/// Time between two looks whether the task has started.
-const LOOK: Duration = Duration::from_millis(20);
 
 /// Acts on the first process of a container.
 #[derive(Clone, Debug)]
@@ -32,9 +25,7 @@ pub(super) struct FirstProcess {
 impl FirstProcess {
     /// A client that arrives before the start knows the size of its terminal already.
     pub(super) async fn resize(&self, size: TerminalSize) -> Result<(), Error> {
-        while self.runtime.status(self.id.as_str()).await? == Life::Created {
-            sleep(LOOK).await;
-        }
+        self.runtime.await_start(self.id.as_str()).await?;
         self.runtime.resize(self.id.as_str(), size).await
     }
 

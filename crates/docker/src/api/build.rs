@@ -3,11 +3,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
@@ -15,7 +15,7 @@ use tonic::body::Body;
 use super::Shared;
 use super::containers::exec::spawn;
 use crate::http::ApiError;
-use crate::http::hijack;
+use crate::http::hijack::{self, Connection, Hijack};
 use crate::http::reply::Outcome;
 
 /// What users do instead.
@@ -26,18 +26,21 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// `docker build` looks for BuildKit here. It does not show why the request failed, only why a gRPC call on the
 /// connection did.
-pub(crate) async fn grpc(State(api): Shared, mut request: Request) -> Outcome {
-    let refusal = || ApiError::not_supported(format!("not supported yet: POST /grpc ({SETUP})"));
-    let upgrade = hijack::requested(&mut request).ok_or_else(refusal)?;
+pub(crate) async fn grpc(State(api): Shared, hijack: Hijack) -> Outcome {
+    if !hijack.is_upgrade {
+        return Err(ApiError::not_supported(format!("not supported yet: POST /grpc ({SETUP})")));
+    }
+    let connection = hijack.take("application/grpc");
     spawn(&api, async move {
-        let Ok(upgraded) = upgrade.await else { return };
+        let Ok(Connection { reader, writer }) = connection.await else { return };
+        let stream = TokioIo::new(tokio::io::join(reader, writer));
         let refuse = |_: hyper::Request<Incoming>| async {
             Ok::<_, Infallible>(Status::unimplemented(SETUP).into_http::<Body>())
         };
         let server = http2::Builder::new(TokioExecutor::new());
-        let served = server.serve_connection(upgraded, service_fn(refuse));
+        let served = server.serve_connection(stream, service_fn(refuse));
         // The client leaves after the first refusal.
         let _ = timeout(DEADLINE, served).await;
     });
-    Ok(hijack::switching("application/grpc"))
+    hijack::no_answer().await
 }

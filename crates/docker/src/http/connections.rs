@@ -12,10 +12,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use super::hijack::Takeover;
 
 /// Connections at a time for each listener; more wait until one ends.
 const MAX_CONNECTIONS: usize = 1024;
@@ -54,13 +56,26 @@ where
     A: Fn(Request<Incoming>) -> F,
     F: Future<Output = Result<Response, Infallible>> + Send + 'static,
 {
-    let served = http1::Builder::new()
+    let (takeovers, mut requested) = mpsc::channel::<Takeover>(1);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(takeovers.clone());
+        answer(request)
+    });
+    let mut served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_DEADLINE)
         .half_close(true)
-        .serve_connection(TokioIo::new(stream), service_fn(answer))
-        .with_upgrades();
-    if let Err(error) = served.await {
-        tracing::debug!(%error, "an HTTP connection broke");
-    }
+        .serve_connection(TokioIo::new(stream), service);
+    let takeover = tokio::select! {
+        biased;
+        Some(takeover) = requested.recv() => takeover,
+        ended = &mut served => {
+            if let Err(error) = ended {
+                tracing::debug!(%error, "an HTTP connection broke");
+            }
+            return;
+        }
+    };
+    let http1::Parts { io, read_buf, .. } = served.into_parts();
+    takeover.complete(io.into_inner(), read_buf).await;
 }

@@ -7,16 +7,17 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use containerd_client::services::v1::{CloseIoRequest, ResizePtyRequest};
+use containerd_client::services::v1::ResizePtyRequest;
 use futures::future::BoxFuture;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep_until};
 
 use super::TerminalSize;
 use super::end::{Name, Running};
 use super::fifo::Fifos;
 use crate::error::Tolerate;
+use crate::input::InputPipe;
 use crate::rpc::{QUICK, rpc};
 use crate::{Error, Signal};
 
@@ -59,7 +60,7 @@ pub enum ExecEvent {
 /// Takes the input of a command.
 #[derive(Debug)]
 pub struct ExecInput {
-    pipe: Sender,
+    pipe: InputPipe,
     into: Into,
     control: ExecControl,
 }
@@ -82,7 +83,8 @@ impl Exec {
     pub(super) fn new(running: Running, name: &Name, fifos: Fifos, pid: u32) -> Self {
         let control = ExecControl(name.clone());
         let into = if fifos.stderr.is_some() { Into::Pipe } else { Into::Terminal };
-        let input = fifos.stdin.map(|pipe| ExecInput { pipe, into, control: control.clone() });
+        let input = fifos.stdin.map(InputPipe::new);
+        let input = input.map(|pipe| ExecInput { pipe, into, control: control.clone() });
         Self {
             pid,
             input,
@@ -171,7 +173,7 @@ impl ExecInput {
     ///
     /// When the pipe is broken.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.pipe.write_all(bytes).await.map_err(Error::io("write to a command"))
+        self.pipe.write(bytes).await.map_err(Error::io("write to a command"))
     }
 
     /// Ends the input, after all that was written. To a terminal it is a Ctrl-D: the shim would
@@ -185,13 +187,7 @@ impl ExecInput {
             return self.write(&[END_OF_TRANSMISSION]).await;
         }
         let Self { pipe, into: _, control: ExecControl(name) } = self;
-        drop(pipe);
-        // The shim holds the other end open until it is asked to close it.
-        let (container_id, exec_id) = (name.id, name.exec);
-        let request = CloseIoRequest { container_id, exec_id, stdin: true };
-        let mut tasks = name.runtime.link.tasks();
-        let closed = rpc("close the input", QUICK, tasks.close_io(request));
-        closed.await.or_absent().map(drop)
+        pipe.close(&name.runtime, &name.id, &name.exec).await
     }
 }
 

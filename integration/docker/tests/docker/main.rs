@@ -20,5 +20,6 @@ mod refusals;
 mod requests;
 mod socket;
 mod stack;
+mod streams;
 mod testcontainers;
 mod tools;

@@ -3,24 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{FromRequest, Path, Request, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json as object;
 use swarm_client::{Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, TerminalSize};
 use swarm_types::{IdSource, StartFailure, TaskId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::super::events::Subject;
 use super::super::{Api, Shared};
+use super::detach::{Typed, in_effect, read_keys};
 use super::exec_table::{Command, Stage};
 use crate::http::ApiError;
 use crate::http::body::Json;
-use crate::http::hijack::{self, Connection};
+use crate::http::hijack::{self, Connection, Hijack, Reader, Writer};
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::http::stream::{self, Channel, Sender};
+use crate::http::stream::{self, Channel};
 use crate::read::Object;
 
 /// Characters of a program's name that events show.
@@ -72,6 +75,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         stdin: body.flag("AttachStdin")?,
         privileged: body.flag("Privileged")?,
     };
+    let detach_keys = read_keys(&body.text("DetachKeys")?)?;
     let id = IdSource::system().draw::<TaskId>().to_hex();
     let (container, step) = (Subject::of(&task), step("exec_create", &command));
     api.execs.add(Command {
@@ -80,6 +84,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         command,
         stdout: body.flag("AttachStdout")?,
         stderr: body.flag("AttachStderr")?,
+        detach_keys,
         stage: Stage::Created,
         input: None,
     })?;
@@ -97,10 +102,9 @@ pub(crate) async fn start(
     State(api): Shared,
     Path(id): Path<String>,
     version: Version,
-    mut request: Request,
+    hijack: Hijack,
+    body: Json,
 ) -> Outcome {
-    let upgrade = hijack::requested(&mut request);
-    let body = Json::from_request(request, &()).await?;
     let body = body.object()?;
     let detach = body.flag("Detach")?;
     let created = api.execs.with(&id, |it| {
@@ -119,31 +123,20 @@ pub(crate) async fn start(
     if detach {
         let (output, input) = begin(&api, &command).await?;
         input.send(ExecInput::Background).await;
-        let watched = api.clone();
-        let exit = async move { await_exit(&watched, &id, output).await };
-        api.running.spawn(api.stopping.clone().run_until_cancelled_owned(exit));
+        await_exit(&api, command, output);
         return reply::done();
     }
-    let kind = stream::content_type(command.command.tty, version);
-    let Some(upgrade) = upgrade else {
-        // Without an upgrade the client cannot send input.
-        command.command.stdin = false;
-        let (output, _) = begin(&api, &command).await?;
-        return Ok(stream::answer(kind, |sender| async move {
-            show(&api, &command, output, sender).await;
-            api.execs.left(&command.id);
-        }));
-    };
+    let connection = hijack.take(stream::content_type(command.command.tty, version));
     // Clients lose output that comes together with the head of the answer, so the command starts
     // after that.
     let session = api.clone();
     spawn(&api, async move {
-        match upgrade.await {
-            Ok(upgraded) => converse(&session, &command, Connection::new(upgraded)).await,
+        match connection.await {
+            Ok(connection) => converse(&session, command, connection).await,
             Err(_) => session.execs.left(&command.id),
         }
     });
-    Ok(hijack::switching(kind))
+    hijack::no_answer().await
 }
 
 /// Starts the command, and lets the size of its terminal be changed.
@@ -186,20 +179,21 @@ fn size(body: &Object<'_>) -> Result<Option<TerminalSize>, ApiError> {
     })
 }
 
-async fn await_exit(api: &Api, id: &str, mut output: Exec) {
-    while let Ok(Some(part)) = output.next().await {
-        if let ExecOutput::Exit { code, .. } = part {
-            api.execs.ended(id, code);
-        }
-    }
-    // The connection to its node broke: clients that wait for the exit must not wait for ever.
-    api.execs.left(id);
+/// Records the exit of a command that goes on without its client.
+fn await_exit(api: &Arc<Api>, command: Command, mut output: Exec) {
+    let watched = api.clone();
+    let exit = async move {
+        while next(&watched, &command, &mut output).await.is_some() {}
+        // The connection to its node broke: clients that wait for the exit must not wait for ever.
+        watched.execs.left(&command.id);
+    };
+    api.running.spawn(api.stopping.clone().run_until_cancelled_owned(exit));
 }
 
-/// Passes bytes both ways until the command has ended.
-async fn converse(api: &Api, command: &Command, connection: Connection) {
-    let (mut reader, mut writer) = tokio::io::split(connection);
-    let (output, input) = match begin(api, command).await {
+/// Passes bytes both ways until the command has ended, or its user detaches.
+async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
+    let Connection { mut reader, mut writer } = connection;
+    let (mut output, input) = match begin(api, &command).await {
         Ok(started) => started,
         Err(error) => {
             let text = error.message + "\r\n";
@@ -210,46 +204,49 @@ async fn converse(api: &Api, command: &Command, connection: Connection) {
             return;
         }
     };
-    let typed = async {
-        if command.command.stdin {
-            listen(&mut reader, &input).await;
-        }
+    let detached = async {
+        let detaches = command.command.stdin && listen(&mut reader, &command, &input).await;
         // Dropping the last sender closes the input of the command.
         drop(input);
         let _ = api.execs.with(&command.id, |it| it.input = None);
-        std::future::pending::<()>().await;
+        if !detaches {
+            std::future::pending::<()>().await;
+        }
     };
-    tokio::select! {
-        () = speak(api, command, output, writer) => {}
-        () = typed => {}
+    let is_detached = tokio::select! {
+        () = speak(api, &command, &mut output, &mut writer) => false,
+        () = detached => true,
+    };
+    let _ = writer.shutdown().await;
+    if is_detached {
+        api.events.exec(&command.container, "exec_detach", &command.id, None);
+        return await_exit(api, command, output);
     }
+    drop(output);
     api.execs.left(&command.id);
     // Unread input would reset a TCP connection, and the end of the output would be lost.
     let _ = timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
 }
 
-async fn listen(reader: &mut ReadHalf<Connection>, input: &ExecSender) {
-    let mut chunk = vec![0; CHUNK];
+/// Passes input on until it ends. Returns true if the user has detached from the command.
+async fn listen(reader: &mut Reader, command: &Command, input: &ExecSender) -> bool {
+    let keys = in_effect(&command.detach_keys, command.command.tty);
+    let (mut chunk, mut typed) = (vec![0; CHUNK], Typed::new(keys));
     while let Ok(read @ 1..) = reader.read(&mut chunk).await {
-        if !input.send(ExecInput::Data(chunk[..read].to_vec())).await {
-            return;
+        let (data, detaches) = typed.take(&chunk[..read]);
+        if !input.send(ExecInput::Data(data)).await {
+            break;
+        }
+        if detaches {
+            return input.send(ExecInput::Background).await;
         }
     }
+    false
 }
 
-async fn speak(api: &Api, command: &Command, mut output: Exec, mut to: WriteHalf<Connection>) {
-    while let Some(frame) = next(api, command, &mut output).await {
-        if to.write_all(&frame).await.is_err() {
-            return;
-        }
-    }
-    // The caller may be gone.
-    let _ = to.shutdown().await;
-}
-
-async fn show(api: &Api, command: &Command, mut output: Exec, sender: Sender) {
-    while let Some(frame) = next(api, command, &mut output).await {
-        if !sender.send(frame).await {
+async fn speak(api: &Api, command: &Command, output: &mut Exec, to: &mut Writer) {
+    while let Some(frame) = next(api, command, output).await {
+        if hijack::send(to, &frame).await.is_err() {
             return;
         }
     }
@@ -323,7 +320,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outco
         "OpenStderr": it.stderr,
         "CanRemove": false,
         "ContainerID": command.task.to_hex(),
-        "DetachKeys": "",
+        "DetachKeys": STANDARD.encode(&it.detach_keys),
         "Pid": 0,
     }))
 }

@@ -34,6 +34,8 @@ pub(super) struct Command {
     pub(super) command: ExecCommand,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
+    /// The keys with which its user leaves it; empty for the default.
+    pub(super) detach_keys: Vec<u8>,
     pub(super) stage: Stage,
     /// To a command with a terminal, for its size.
     pub(super) input: Option<Arc<ExecSender>>,
@@ -44,7 +46,7 @@ impl Command {
     fn bytes(&self) -> usize {
         let ExecCommand { args, env, dir, user, .. } = &self.command;
         let texts = args.iter().chain(env).chain([dir, user]).chain(self.container.texts());
-        texts.map(|text| size_of::<String>() + text.len()).sum()
+        texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + self.detach_keys.len()
     }
 }
 
@@ -169,7 +171,16 @@ mod tests {
         let task = fixture::task(TaskState::Running);
         let command = ExecCommand { env, ..super::super::exec::without_program(task.id) };
         let (id, container) = (id.to_owned(), Subject::of(&task));
-        Command { id, container, command, stdout: false, stderr: false, stage, input: None }
+        Command {
+            id,
+            container,
+            command,
+            stdout: false,
+            stderr: false,
+            detach_keys: Vec::new(),
+            stage,
+            input: None,
+        }
     }
 
     #[test]
