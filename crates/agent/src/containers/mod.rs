@@ -53,6 +53,8 @@ use crate::payloads::Payloads;
 
 /// Orders that wait for a container that is being changed.
 const WAITING: usize = 16;
+/// How long a container may take to end after SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Where containers run and what of them is kept.
 #[derive(Clone, Debug)]
@@ -367,7 +369,7 @@ impl Containers {
         done.await.map_err(|_| missing())?
     }
 
-    /// Sends a signal, also while the container is being stopped.
+    /// Sends a signal, also while the container is being stopped. After SIGKILL, waits for its end.
     async fn kill(&self, id: TaskId, signal: &str) -> Result<(), ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
         let (orders, shown) = {
@@ -378,16 +380,35 @@ impl Containers {
         let signal: Signal = signal
             .parse()
             .map_err(|error: UnknownSignal| ContainerError::Invalid(error.to_string()))?;
-        if !matches!(shown.container.phase(), Phase::Running | Phase::Paused) {
-            let text = format!("container {} is not running", id.to_hex());
-            return Err(ContainerError::State(text));
+        let own = self.spec(id).and_then(|it| it.container()?.stop_signal.parse().ok());
+        let stops = [Signal::KILL, own.unwrap_or(Signal::TERM)].contains(&signal);
+        match shown.container.phase() {
+            Phase::Running | Phase::Paused => {}
+            Phase::Restarting if stops => {
+                return self.order(id, Order::Stop(Some(Duration::ZERO))).await.map(drop);
+            }
+            Phase::Restarting => return Ok(()),
+            _ => {
+                return Err(ContainerError::State(format!(
+                    "container {} is not running",
+                    id.to_hex()
+                )));
+            }
         }
-        if [Signal::KILL, Signal::TERM].contains(&signal) {
+        let ended = self.wait(id, Condition::Unspecified)?;
+        if stops {
             // Before the end of the container is noticed. The answer does not matter.
             let (answer, _) = oneshot::channel();
             let _ = orders.send((Order::Killed, answer)).await;
         }
-        Ok(self.0.parts.executor.runtime.kill(id.as_str(), signal).await?)
+        self.0.parts.executor.runtime.kill(id.as_str(), signal).await?;
+        if signal == Signal::KILL && tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
+            return Err(ContainerError::State(format!(
+                "container {} has not ended after SIGKILL: its process may wait for a disk or an NFS server",
+                id.to_hex()
+            )));
+        }
+        Ok(())
     }
 
     /// Watches a container from now on. The result resolves when the condition holds.

@@ -6,6 +6,7 @@ use swarm_client::{ContainerChange, TerminalSize};
 use swarm_types::TaskId;
 
 use super::super::{Api, Shared};
+use super::replace::is_kill;
 use super::{find_local, of_service};
 use crate::http::ApiError;
 use crate::http::query::Query;
@@ -36,6 +37,7 @@ fn event(change: &ContainerChange) -> Option<&'static str> {
     match change {
         ContainerChange::Start | ContainerChange::Restart(_) => Some("start"),
         ContainerChange::Stop(_) => Some("die"),
+        ContainerChange::Kill(signal) if is_kill(signal) => Some("die"),
         ContainerChange::Pause => Some("pause"),
         ContainerChange::Resume => Some("unpause"),
         ContainerChange::Remove { .. } => Some("destroy"),

@@ -29,8 +29,26 @@ pub(crate) async fn kill(State(api): Shared, Path(name): Path<String>, query: Qu
         return Ok(done);
     }
     let task = running(&api, &name).await?;
-    api.client.signal_task(task.id, signal).await?;
+    match is_kill(signal) {
+        true => kill_task(&api, &task).await?,
+        false => api.client.signal_task(task.id, signal).await?,
+    }
     reply::no_content()
+}
+
+/// Whether a name or number means SIGKILL.
+pub(super) fn is_kill(signal: &str) -> bool {
+    ["SIGKILL", "KILL", "9"].iter().any(|name| name.eq_ignore_ascii_case(signal))
+}
+
+/// Returns when the container has ended.
+async fn kill_task(api: &Api, task: &Task) -> Result<(), ApiError> {
+    api.client.signal_task(task.id, "SIGKILL").await?;
+    if has_ended(api, task, MARGIN).await {
+        return Ok(());
+    }
+    let text = format!("container {} has not ended after SIGKILL: check its node", task.name());
+    Err(ApiError::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, text))
 }
 
 /// Changes a container that belongs to no service; `None` for others.
@@ -156,7 +174,7 @@ async fn signal(api: &Api, task: &Task, grace: Duration) -> Result<(), ApiError>
 /// Kills a container that does not end in time.
 async fn kill_after(api: &Api, task: &Task, limit: Duration) -> Result<(), ApiError> {
     if !has_ended(api, task, limit).await {
-        api.client.signal_task(task.id, "SIGKILL").await?;
+        kill_task(api, task).await?;
     }
     Ok(())
 }
