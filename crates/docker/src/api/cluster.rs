@@ -1,7 +1,8 @@
 //! `/swarm`
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::header::USER_AGENT;
+use axum::http::{HeaderMap, StatusCode};
 use serde_json::json as object;
 use swarm_client::{Joining, Leaving, LocalState, NewCluster};
 use swarm_types::Sensitive;
@@ -18,12 +19,15 @@ use crate::view::json;
 /// Listen address that clients send by default.
 const ANY_ADDRESS: &str = "0.0.0.0:2377";
 
-pub(crate) async fn inspect(State(api): Shared) -> Outcome {
+pub(crate) async fn inspect(State(api): Shared, headers: HeaderMap) -> Outcome {
     let cluster = api.client.cluster().await?;
+    // `docker swarm join-token` would print a command with an empty token.
+    let agent = headers.get(USER_AGENT);
+    let needs_tokens = agent.is_some_and(|it| it.as_bytes().starts_with(b"Docker-Client/"));
     let tokens = match tokens(&api).await {
         Ok(tokens) => Some(tokens),
-        // Clients in containers see the swarm without its tokens.
-        Err(error) if error.status == StatusCode::FORBIDDEN => None,
+        // Dashboards see the swarm without its tokens.
+        Err(error) if error.status == StatusCode::FORBIDDEN && !needs_tokens => None,
         Err(error) => return Err(error),
     };
     reply::json(&json::cluster(
