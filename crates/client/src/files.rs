@@ -106,6 +106,21 @@ impl Client {
         })
     }
 
+    /// Measures a container without its volumes.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] when the node has no such container, or needs over 10 s.
+    pub fn container_size(
+        &self,
+        container: TaskId,
+    ) -> BoxFuture<'_, Result<v1::ContainerSizeResponse, ClientError>> {
+        Box::pin(async move {
+            let request = v1::ContainerSizeRequest { container: field::put_id(container) };
+            self.call_once(self.file_service().size(request), CALL_DEADLINE).await
+        })
+    }
+
     /// Makes an image of a container and returns the digest of its manifest.
     ///
     /// # Errors

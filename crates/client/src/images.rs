@@ -10,14 +10,14 @@ use swarm_types::{NodeId, Sensitive};
 use tokio::io::AsyncRead;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use v1::load_request::{Header, Part};
+use v1::load_request::{Header, Import, Part};
 
 use crate::retry::call;
 use crate::tar::{Tar, download, upload};
-use crate::{CALL_DEADLINE, Client, ClientError};
+use crate::{CALL_DEADLINE, Client, ClientError, PullProgress};
 
 /// An image of the node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Image {
     /// Full reference.
     pub name: String,
@@ -34,14 +34,22 @@ pub struct Image {
     pub labels: BTreeMap<String, String>,
     /// Number of its containers, running or not; 0 if they were not counted.
     pub containers: u32,
+    /// Its layers, bottom first.
+    pub layers: Vec<v1::ImageLayer>,
 }
 
 impl Image {
+    /// Whether [`Self::name`] has a tag. Other names end with a digest.
+    #[must_use]
+    pub fn has_tag(&self) -> bool {
+        !self.name.contains('@')
+    }
+
     /// Whether the image is dangling: none of `images`, which are all images of the node, gives it
     /// a tag. Services leave dangling images behind, because they pull by digest.
     #[must_use]
     pub fn is_untagged(&self, images: &[Self]) -> bool {
-        !images.iter().any(|it| it.digest == self.digest && !it.name.contains('@'))
+        !images.iter().any(|it| it.digest == self.digest && it.has_tag())
     }
 }
 
@@ -55,64 +63,8 @@ impl From<v1::Image> for Image {
             repo_digests: image.repo_digests,
             labels: image.labels.into_iter().collect(),
             containers: image.containers,
+            layers: image.layers,
         }
-    }
-}
-
-/// Progress of a layer during a pull or push.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PullProgress {
-    /// The layer's digest.
-    pub digest: String,
-    /// Its current phase.
-    pub phase: PullPhase,
-    /// Transferred bytes.
-    pub done_bytes: u64,
-    /// Total bytes; 0 if unknown.
-    pub total_bytes: u64,
-}
-
-/// Phase of a layer during a pull or push.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PullPhase {
-    /// The download has not started.
-    Waiting,
-    /// It is being downloaded.
-    Downloading,
-    /// The download is complete and verified.
-    Downloaded,
-    /// It is being unpacked.
-    Unpacking,
-    /// It is unpacked.
-    Done,
-    /// It was there already.
-    Present,
-    /// It is being sent to a registry.
-    Uploading,
-    /// The registry has it now.
-    Uploaded,
-    /// The registry took it from another of its repositories.
-    Mounted,
-}
-
-impl PullProgress {
-    /// `None` for a phase that this version does not know. Such progress is not shown.
-    fn read(progress: v1::PullProgress) -> Option<Self> {
-        use v1::pull_progress::Phase;
-        let phase = match progress.phase() {
-            Phase::Unspecified => return None,
-            Phase::Waiting => PullPhase::Waiting,
-            Phase::Downloading => PullPhase::Downloading,
-            Phase::Downloaded => PullPhase::Downloaded,
-            Phase::Unpacking => PullPhase::Unpacking,
-            Phase::Done => PullPhase::Done,
-            Phase::Present => PullPhase::Present,
-            Phase::Uploading => PullPhase::Uploading,
-            Phase::Uploaded => PullPhase::Uploaded,
-            Phase::Mounted => PullPhase::Mounted,
-        };
-        let v1::PullProgress { digest, done_bytes, total_bytes, .. } = progress;
-        Some(Self { digest, phase, done_bytes, total_bytes })
     }
 }
 
@@ -163,6 +115,24 @@ impl Client {
         .await
     }
 
+    /// Makes an image of a tar of files, compressed or not.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load_images`].
+    pub async fn import_image(
+        &self,
+        source: impl AsyncRead + Send + Unpin,
+        name: Option<&str>,
+        import: Import,
+    ) -> Result<Image, ClientError> {
+        let (mut store, header) =
+            (self.image_store(), Header { import: Some(import), ..header(name, None) });
+        let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
+        let lost = || ClientError::of(&self.target, Status::data_loss("the import made no image"));
+        self.send_archive(source, header, load).await?.pop().ok_or_else(lost)
+    }
+
     /// As [`Self::load_images`], on any node of the cluster. Only managers support this call.
     ///
     /// # Errors
@@ -201,8 +171,9 @@ impl Client {
     }
 
     /// Makes the node pull an image from its registry. `auth` has the format of Docker's header
-    /// X-Registry-Auth, and may be empty. `progress` receives each step. Dropping the future stops
-    /// the pull, and a later pull reuses the downloaded parts.
+    /// X-Registry-Auth, and may be empty. An empty `platform` means that of the node. `progress`
+    /// receives each step. Dropping the future stops the pull, and a later pull reuses the downloaded
+    /// parts.
     ///
     /// The call has no deadline of its own, but the daemon aborts it if the registry stops
     /// answering.
@@ -213,13 +184,15 @@ impl Client {
     pub async fn pull_image(
         &self,
         reference: &str,
+        platform: &str,
         auth: &Sensitive,
         mut progress: impl FnMut(PullProgress),
     ) -> Result<Image, ClientError> {
         use v1::pull_response::What;
         let failed = |status| ClientError::of(&self.target, status);
         let registry_auth = Some(auth.into());
-        let request = v1::PullRequest { reference: reference.to_owned(), registry_auth };
+        let (reference, platform) = (reference.to_owned(), platform.to_owned());
+        let request = v1::PullRequest { reference, registry_auth, platform };
         let mut answers = self.image_store().pull(request).await.map_err(failed)?.into_inner();
         while let Some(answer) = answers.message().await.map_err(failed)? {
             match answer.what {
@@ -386,5 +359,5 @@ impl Client {
 
 fn header(name: Option<&str>, node: Option<NodeId>) -> Header {
     let node = node.map(field::put_id).unwrap_or_default();
-    Header { name: name.unwrap_or_default().to_owned(), node }
+    Header { name: name.unwrap_or_default().to_owned(), node, import: None }
 }

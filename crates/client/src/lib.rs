@@ -28,6 +28,7 @@ mod networks;
 mod nodes;
 mod payload;
 mod pin;
+mod progress;
 mod remote;
 mod resolve;
 mod retry;
@@ -67,7 +68,7 @@ pub use containers::{
 };
 pub use error::ClientError;
 pub use history::HistoryEntry;
-pub use images::{Image, ImageRemoval, PullPhase, PullProgress, RemovedImage};
+pub use images::{Image, ImageRemoval, RemovedImage};
 pub use local::{
     Founded, Info, JoinToken, Joined, Joining, Leaving, LocalState, NewCluster, Versions,
 };
@@ -77,6 +78,7 @@ pub use metrics::{NodeMetrics, RaftMetrics};
 pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
+pub use progress::{PullPhase, PullProgress};
 pub use remote::{InvalidSshHost, RemoteError, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{

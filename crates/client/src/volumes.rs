@@ -47,6 +47,8 @@ pub struct LocalVolume {
 pub struct PrunedVolumes {
     /// Names of the removed volumes.
     pub removed: Vec<String>,
+    /// Their disk usage in bytes, as far as the node could measure it.
+    pub freed_bytes: u64,
     /// Why the node has kept unused volumes, for the user.
     pub skipped: Vec<String>,
     /// Errors of the other removals.
@@ -141,7 +143,7 @@ impl Client {
         is_selected: impl Fn(&LocalVolume) -> bool,
     ) -> Result<PrunedVolumes, ClientError> {
         let (mut pruned, mut with_named) = (PrunedVolumes::default(), all);
-        for volume in self.volumes().await? {
+        for volume in self.measured_volumes().await? {
             let is_named = !volume.labels.contains_key(ANONYMOUS_LABEL);
             if volume.containers > 0 || (is_named && !with_named) || !is_selected(&volume) {
                 continue;
@@ -150,7 +152,10 @@ impl Client {
             let request =
                 v1::RemoveLocalVolumeRequest { name: name.clone(), force: false, prune: true };
             match call!(self.volume_store().remove(request)) {
-                Ok(_) => pruned.removed.push(name),
+                Ok(_) => {
+                    pruned.removed.push(name);
+                    pruned.freed_bytes += volume.size.unwrap_or_default();
+                }
                 Err(error) if error.is_missing() => {}
                 Err(error) if error.is_in_the_way() => pruned.skipped.push(error.to_string()),
                 // No manager answers. Each further named volume would wait for the same timeout.
@@ -175,13 +180,27 @@ impl Client {
         node: NodeId,
         sizes: Sizes,
     ) -> BoxFuture<'_, Result<Vec<LocalVolume>, ClientError>> {
-        Box::pin(async move {
-            let (node, sizes) = (field::put_id(node), sizes == Sizes::Measure);
-            let (mut tasks, request) =
-                (self.task_service(), v1::ListNodeVolumesRequest { node, sizes });
-            let answer = self.call_once(tasks.list_volumes(request), LIST_DEADLINE).await?;
-            Ok(answer.volumes.into_iter().map(LocalVolume::from).collect())
-        })
+        Box::pin(self.list_volumes_of(field::put_id(node), sizes))
+    }
+
+    /// As [`Self::volumes`], with the sizes that the node can measure in 1.5 s.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::volumes`].
+    pub fn measured_volumes(&self) -> BoxFuture<'_, Result<Vec<LocalVolume>, ClientError>> {
+        Box::pin(self.list_volumes_of(Vec::new(), Sizes::Measure))
+    }
+
+    async fn list_volumes_of(
+        &self,
+        node: Vec<u8>,
+        sizes: Sizes,
+    ) -> Result<Vec<LocalVolume>, ClientError> {
+        let request = v1::ListNodeVolumesRequest { node, sizes: sizes == Sizes::Measure };
+        let mut tasks = self.task_service();
+        let answer = self.call_once(tasks.list_volumes(request), LIST_DEADLINE).await?;
+        Ok(answer.volumes.into_iter().map(LocalVolume::from).collect())
     }
 
     /// Removes a volume of any node with its content.

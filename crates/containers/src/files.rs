@@ -126,6 +126,18 @@ impl files_server::Files for Files {
         Ok(Response::new(v1::FileChangesResponse { changes: converted.collect() }))
     }
 
+    async fn size(
+        &self,
+        request: Request<v1::ContainerSizeRequest>,
+    ) -> Result<Response<v1::ContainerSizeResponse>, Status> {
+        let id = id(&request.into_inner().container)?;
+        let _permit = permit(&self.copies, "copies")?;
+        let size = self.local.runtime.container_size(id.as_str()).await;
+        let size = size.map_err(|error| refused(&error))?;
+        let (written_bytes, image_bytes) = (size.written, size.image);
+        Ok(Response::new(v1::ContainerSizeResponse { written_bytes, image_bytes }))
+    }
+
     async fn commit(
         &self,
         request: Request<v1::CommitRequest>,

@@ -10,7 +10,8 @@ use swarm_proto::v1;
 use swarm_proto::v1::images_server::Images;
 use swarm_proto::v1::load_request::Part;
 use swarm_runtime::{
-    Auth, Error, Image, Phase, Progress, Pushed, RegistryError, Removed, Runtime, Spare,
+    Auth, Error, Image, ImageConfig, Import, Phase, Platform, Progress, Pushed, RegistryError,
+    Removed, Runtime, Spare,
 };
 use swarm_types::text::with_causes;
 use tokio::sync::mpsc;
@@ -42,7 +43,7 @@ impl Images for Store {
         let mut parts = request.into_inner();
         let header = header(&mut parts).await?;
         let mut audit = Audit::local("LoadImages", &header.name);
-        let loaded = load(&self.0.runtime, &header.name, parts).await;
+        let loaded = load(&self.0.runtime, &header, parts).await;
         if let Ok(loaded) = &loaded {
             let names: Vec<&str> = loaded.images.iter().map(|image| image.name.as_str()).collect();
             audit.name(&names.join(", "));
@@ -74,7 +75,8 @@ impl Images for Store {
         request: Request<v1::PullRequest>,
     ) -> Result<Response<Self::PullStream>, Status> {
         use v1::pull_response::What;
-        let v1::PullRequest { reference, registry_auth } = request.into_inner();
+        let v1::PullRequest { reference, registry_auth, platform } = request.into_inner();
+        let platform: Platform = platform.parse().map_err(Status::invalid_argument)?;
         let auth = login(registry_auth.as_ref())?;
         let runtime = self.0.runtime.clone();
         let answer = |what| v1::PullResponse { what: Some(what) };
@@ -84,7 +86,7 @@ impl Images for Store {
                     // A slow reader misses progress messages, never the result.
                     let _ = sender.try_send(answer(What::Progress(step(progress))));
                 };
-                let pulled = runtime.pull(&reference, &auth, listener).await;
+                let pulled = runtime.pull_for(&platform, &reference, &auth, listener).await;
                 let image = pulled.map_err(|error| refused(&error))?;
                 Ok(answer(What::Image(to_proto(image))))
             })
@@ -259,16 +261,32 @@ fn step(progress: &Progress) -> v1::PullProgress {
     }
 }
 
-/// Loads the archive that follows a header. `name` is empty for none.
+/// Loads the archive that follows a header.
 pub(crate) async fn load(
     runtime: &Runtime,
-    name: &str,
+    header: &v1::load_request::Header,
     parts: Streaming<v1::LoadRequest>,
 ) -> Result<v1::LoadResponse, Status> {
     let archive = StreamReader::new(Box::pin(parts.timeout(PIECE_DEADLINE).map(chunk)));
-    let name = Some(name).filter(|name| !name.is_empty());
-    let images = runtime.load(archive, name).await.map_err(|error| refused(&error))?;
+    let name = Some(header.name.as_str()).filter(|name| !name.is_empty());
+    let images = match &header.import {
+        Some(wanted) => runtime.import(archive, import(name, wanted)?).await,
+        None => runtime.load(archive, name).await,
+    };
+    let images = images.map_err(|error| refused(&error))?;
     Ok(v1::LoadResponse { images: images.into_iter().map(to_proto).collect() })
+}
+
+fn import(name: Option<&str>, wanted: &v1::load_request::Import) -> Result<Import, Status> {
+    let invalid = |why| Status::invalid_argument(format!("config: {why}"));
+    // The node does not list an image whose configuration it cannot read.
+    serde_json::from_slice::<ImageConfig>(&wanted.config).map_err(invalid)?;
+    Ok(Import {
+        name: name.map(str::to_owned),
+        config: serde_json::from_slice(&wanted.config).map_err(invalid)?,
+        comment: wanted.comment.clone(),
+        platform: wanted.platform.parse().map_err(Status::invalid_argument)?,
+    })
 }
 
 /// The header, which comes first.
@@ -295,6 +313,7 @@ fn chunk(piece: Piece) -> io::Result<io::Cursor<Vec<u8>>> {
 
 fn to_proto(image: Image) -> v1::Image {
     let created = image.created.and_then(|at| i64::try_from(at.as_nanosecond()).ok());
+    let layer = |(digest, size_bytes)| v1::ImageLayer { digest, size_bytes };
     v1::Image {
         name: image.name,
         digest: image.digest,
@@ -303,6 +322,7 @@ fn to_proto(image: Image) -> v1::Image {
         repo_digests: image.repo_digest.into_iter().collect(),
         labels: image.config.labels.into_iter().collect(),
         containers: 0,
+        layers: image.layers.into_iter().map(layer).collect(),
     }
 }
 

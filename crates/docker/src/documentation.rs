@@ -8,7 +8,7 @@ use crate::routes::{Support, endpoints};
 const HEAD: &str = "\
 # Docker compatibility
 
-Swarm serves the Docker Engine API for a swarm and its tasks, versions 1.24 to 1.47. These clients are
+Swarm serves the Docker Engine API for a swarm and its tasks, versions 1.24 to 1.52. These clients are
 tested without changes: the `docker` command line 20.10 and 28 with `docker stack deploy`, docker-py,
 aiodocker, dockerode, Ansible's `community.docker` modules for swarms, Testcontainers for Python and Node.js,
 Prometheus' service discovery, Traefik's swarm provider, and Portainer's agent. [Traefik and Portainer](../guides/tools.md)
@@ -39,6 +39,8 @@ says how to run these.
   `none`. On a manager this counts as no attempt; on a worker the restart policy decides.
   `docker kill` sends the signal. On a manager, `docker restart` replaces the container under every policy, except in
   jobs. On a worker, it needs the restart condition `any` without a limit of attempts.
+- `docker version` shows the engine version 29.0.0, which belongs to API 1.52, and the version of Swarm beside it.
+  A path without a version gets the answer of 1.51.
 - A field of a service that Swarm does not support is refused with status 501 and its name.
 - If several nodes have the same host name, constraints on `node.hostname` select only the first one.
 

@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
 use crate::api::{
-    Api, build, cluster, configs, containers, events, images, info, logs, networks, nodes,
-    registry, secrets, services, system, tasks, volumes,
+    Api, build, cluster, configs, containers, disk_usage, events, images, info, logs, networks,
+    nodes, registry, secrets, services, system, tasks, volumes,
 };
 use crate::http::ApiError;
 use crate::http::body::Unused;
@@ -102,7 +102,7 @@ fn node_routes() -> Vec<Route> {
         post("/auth", registry::login),
         get("/distribution/{name}/json", registry::distribution)
             .differs("without media type and size"),
-        get("/system/df", system::disk_usage).differs("containers and build cache are left out"),
+        get("/system/df", disk_usage::disk_usage).differs("images count compressed, volumes in whole blocks"),
         get("/plugins", system::plugins).differs("there are no plugins to show"),
         refused("POST", "/build", build::SETUP),
         post("/build/prune", system::prune_builds).differs("there are no builds to remove"),
@@ -113,7 +113,8 @@ fn node_routes() -> Vec<Route> {
 
 fn swarm_routes() -> Vec<Route> {
     vec![
-        get("/swarm", cluster::inspect),
+        get("/swarm", cluster::inspect)
+            .differs("join tokens for admins only; the `docker` command of others is refused"),
         post("/swarm/init", cluster::init),
         post("/swarm/join", cluster::join),
         post("/swarm/leave", cluster::leave),
@@ -154,17 +155,17 @@ fn container_routes() -> Vec<Route> {
     const OWN: &str = "not for containers of services";
     const NEAR: &str = "on the container's node only";
     vec![
-        get("/containers/json", containers::list::list).differs("without their sizes"),
+        get("/containers/json", containers::list::list),
         post("/containers/create", containers::create::create)
             .differs("what is not supported is refused by name"),
-        get("/containers/{id}/json", containers::inspect).differs("without its size"),
+        get("/containers/{id}/json", containers::inspect),
         get("/containers/{id}/logs", containers::logs),
         get("/containers/{id}/stats", containers::stats::stats),
         get("/containers/{id}/top", containers::top::top)
             .differs("on the container's node only; options of `ps` for admins only"),
         post("/containers/{id}/exec", containers::exec::create),
         post("/exec/{id}/start", containers::exec::start)
-            .differs("no detach keys; only a detached command outlives its caller"),
+            .differs("only a detached command outlives its caller"),
         post("/exec/{id}/resize", containers::exec::resize),
         get("/exec/{id}/json", containers::exec::inspect),
         post("/containers/{id}/start", containers::change::start).differs(OWN),
@@ -199,7 +200,7 @@ fn network_routes() -> Vec<Route> {
         get("/networks", networks::list),
         post("/networks/create", networks::create).differs("drivers bridge and overlay only"),
         post("/networks/prune", networks::prune),
-        get("/networks/{id}", networks::inspect).differs("without services"),
+        get("/networks/{id}", networks::inspect).differs("without services and `Status`"),
         delete("/networks/{id}", networks::remove),
         post("/networks/{id}/connect", networks::connect).differs(OWN),
         post("/networks/{id}/disconnect", networks::disconnect).differs(OWN),
@@ -208,22 +209,22 @@ fn network_routes() -> Vec<Route> {
 
 fn storage_routes() -> Vec<Route> {
     vec![
-        get("/images/json", images::list),
+        get("/images/json", images::list::list),
         post("/images/create", images::pull::create)
-            .differs("the node's own platform only, and the tag latest when none is given"),
-        post("/images/load", images::archive::load),
+            .differs("the tag latest when none is given; imports from no URL"),
+        post("/images/load", images::archive::load).differs("the node's own platform only"),
         get("/images/get", images::archive::save_all),
         post("/images/prune", images::prune),
         get("/images/{name}/json", images::inspect),
         get("/images/{name}/get", images::archive::save_one),
-        get("/images/{name}/history", images::history).differs("without the size of each layer"),
+        get("/images/{name}/history", images::history).differs("layers count compressed"),
         post("/images/{name}/tag", images::tag),
         post("/images/{name}/push", images::push::push),
         delete("/images/{name}", images::remove),
         refused("GET", "/images/search", "ask the registry"),
         get("/volumes", volumes::list),
         post("/volumes/create", volumes::create),
-        post("/volumes/prune", volumes::prune).differs("does not tell the space that is freed"),
+        post("/volumes/prune", volumes::prune),
         get("/volumes/{name}", volumes::inspect),
         delete("/volumes/{name}", volumes::remove),
         refused("PUT", "/volumes/{name}", "cluster volumes only"),

@@ -20,7 +20,7 @@ use crate::api::Api;
 use crate::api::containers::exec_table::ExecTables;
 use crate::api::events::Events;
 use crate::http::connections;
-use crate::http::path::{self, NEWEST};
+use crate::http::path::{self, ENGINE, NEWEST};
 use crate::routes;
 
 /// The node behind the API. It decides what each principal may do.
@@ -96,8 +96,9 @@ async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, 
         }
     };
     let headers = response.headers_mut();
-    let server = concat!("Docker/", env!("CARGO_PKG_VERSION"), " (linux)");
-    headers.insert("server", HeaderValue::from_static(server));
+    if let Ok(server) = HeaderValue::try_from(format!("Docker/{ENGINE} (linux)")) {
+        headers.insert("server", server);
+    }
     headers.insert("ostype", HeaderValue::from_static("linux"));
     headers.insert("docker-experimental", HeaderValue::from_static("false"));
     if let Ok(newest) = HeaderValue::try_from(NEWEST.to_string()) {

@@ -14,6 +14,7 @@
 //! - `rootfs`: mounts the root file systems of containers.
 //! - `logs`: the output of containers: a writer process for each, and readers.
 //! - `attach`: the streams of a container's first process.
+//! - `input`: the standard input of processes.
 //! - `exec`: runs further commands in a container.
 //! - [`sockets`]: the sockets of the node's APIs that containers mount.
 //! - `volumes`: directories that outlive containers.
@@ -45,12 +46,12 @@ pub mod sockets;
 mod stats;
 mod volumes;
 
-pub use archive::{ArchiveLimits, BadArchive};
+pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
 pub use container::{
-    AppArmor, BindOptions, Change, ContainerConfig, ContainerState, Device, Exit, File,
-    FileArchive, FileChange, FileStat, Log, Mount, Network, Privileges, Propagation, Resources,
-    SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking,
+    AppArmor, BindOptions, Change, ContainerConfig, ContainerSize, ContainerState, Device, Exit,
+    File, FileArchive, FileChange, FileStat, Log, Mount, Network, Privileges, Propagation,
+    Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use exec::{
@@ -58,7 +59,7 @@ pub use exec::{
     TerminalSize,
 };
 pub use image::{
-    Commit, Healthcheck, Image, ImageArchive, ImageConfig, Origin, Phase, Progress, Pushed,
+    Commit, Healthcheck, Image, ImageArchive, ImageConfig, Import, Origin, Phase, Progress, Pushed,
     Removed, Resolved, Spare, UnusedImage,
 };
 pub use logs::{

@@ -7,6 +7,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The repository in which a node stores images without a name. They are only found by their digest.
+pub const NAMELESS: &str = "localhost/commit";
+
 const DEFAULT_DOMAIN: &str = "docker.io";
 const LEGACY_DOMAIN: &str = "index.docker.io";
 const OFFICIAL: &str = "library/";

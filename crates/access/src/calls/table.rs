@@ -231,6 +231,10 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Files/Write", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::WriteFilesRequest| requests::write_files(cx, it))),
+    Call::new("Files/Size", Viewer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::ContainerSizeRequest| {
+            requests::read_task(cx, &it.container)
+        })),
     Call::new("Files/Commit", Admin),
     Call::new("Containers/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListContainersResponse| {

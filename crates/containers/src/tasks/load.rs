@@ -27,7 +27,7 @@ pub(super) async fn here(
     parts: Streaming<v1::LoadRequest>,
     sender: Sender<v1::LoadResponse>,
 ) -> Result<(), Status> {
-    let loaded = images::load(&local.runtime, &header.name, parts).await?;
+    let loaded = images::load(&local.runtime, header, parts).await?;
     // An error means that the caller is gone; the images are loaded all the same.
     let _ = sender.send(Ok(loaded)).await;
     Ok(())

@@ -7,15 +7,16 @@ use swarm_types::{NodeId, Timestamp};
 
 use super::{Api, Shared};
 use crate::host::HostInfo;
+use crate::http::path::{ENGINE, Version};
 use crate::http::reply::{self, Outcome};
 use crate::view::json;
 
-pub(crate) async fn info(State(api): Shared) -> Outcome {
+pub(crate) async fn info(State(api): Shared, version: Version) -> Outcome {
     let (info, images, containers) =
         tokio::join!(api.client.info(), api.client.images(), containers(&api));
     let (info, (running, stopped)) = (info?, containers);
     // Show the rest also when containerd does not answer.
-    let images = super::images::summaries(&images.unwrap_or_default()).len();
+    let images = super::images::list::distinct(&images.unwrap_or_default()).len();
     let mut body = object!({
         "ID": info.node.map(|id| id.to_string()).unwrap_or_default(),
         "Containers": running + stopped,
@@ -24,13 +25,16 @@ pub(crate) async fn info(State(api): Shared) -> Outcome {
         "ContainersStopped": stopped,
         "Images": images,
         "SystemTime": json::time(Timestamp::now()),
-        "ServerVersion": info.version,
+        "ServerVersion": ENGINE,
         "ContainerdCommit": { "ID": info.containerd_version },
         "RuncCommit": { "ID": "" },
         "InitCommit": { "ID": "" },
         "Swarm": swarm(&api, &info).await,
         "Warnings": Value::Null,
     });
+    if version.0 >= 49 {
+        body["FirewallBackend"] = object!({ "Driver": "nftables" });
+    }
     for part in [host(&HostInfo::read()), engine(), kernel()] {
         if let (Some(body), Value::Object(part)) = (body.as_object_mut(), part) {
             body.extend(part);

@@ -4,6 +4,7 @@ pub(crate) mod build;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod containers;
+pub(crate) mod disk_usage;
 pub(crate) mod events;
 pub(crate) mod images;
 pub(crate) mod info;
@@ -63,6 +64,11 @@ pub(crate) type Shared = State<Arc<Api>>;
 
 fn list(values: impl Iterator<Item = Value>) -> Outcome {
     reply::json(&Value::Array(values.collect()))
+}
+
+/// Go's `null` for an empty list.
+fn or_null(values: Vec<impl Into<Value>>) -> Value {
+    if values.is_empty() { Value::Null } else { values.into() }
 }
 
 /// Whether the filters of a list hold for an object with a name and labels.

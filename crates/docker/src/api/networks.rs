@@ -63,7 +63,7 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("type", "", &["builtin", "custom"])?;
-    filters.word("scope", "", &["global", "local", "swarm"])?;
+    let (names, ids) = (filters.expressions("name")?, filters.expressions("id")?);
     let dangling = filters.flag("dangling")?;
     let used = if dangling.is_some() { used(&api).await? } else { BTreeSet::new() };
     list_of(all(&api).await?.into_iter().filter(|network| {
@@ -71,7 +71,10 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
             || ["Id", "Name"]
                 .iter()
                 .any(|key| network[key].as_str().is_some_and(|wanted| used.contains(wanted)));
-        dangling.is_none_or(|dangling| dangling != is_used) && matches(network, &filters)
+        dangling.is_none_or(|dangling| dangling != is_used)
+            && names.matches(network["Name"].as_str().unwrap_or_default())
+            && ids.matches(network["Id"].as_str().unwrap_or_default())
+            && matches(network, &filters)
     }))
 }
 
@@ -132,9 +135,7 @@ fn matches(network: &Value, filters: &Filters) -> bool {
     let labels = network["Labels"].as_object().into_iter().flatten();
     let labels =
         labels.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().into()));
-    filters.any("name", |part| text("Name").contains(part.trim_matches(['^', '$'])))
-        && filters.any("id", |start| text("Id").starts_with(start))
-        && filters.any("driver", |driver| text("Driver") == driver)
+    filters.any("driver", |driver| text("Driver") == driver)
         && filters.any("scope", |scope| text("Scope") == scope)
         && filters.any("type", |wanted| wanted == kind)
         && filters.labels("label", &labels.collect())
@@ -324,9 +325,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     let until = filters.until(Timestamp::now())?;
     let mut removed = Vec::new();
     let is_meant = |network: &Network| {
-        let labels = &network.spec.annotations.labels;
-        filters.labels("label", labels)
-            && filters.without("label!", labels)
+        filters.prunes(&network.spec.annotations.labels)
             && until.is_none_or(|until| network.meta.created_at < until)
     };
     let used = used_here(&api).await?;
@@ -356,7 +355,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
             Err(error) => return Err(error.into()),
         }
     }
-    reply::json(&object!({ "NetworksDeleted": removed }))
+    reply::json(&object!({ "NetworksDeleted": super::or_null(removed) }))
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use serde_json::{Value, json as object};
+use serde_json::json as object;
 use swarm_client::{Changed, Consistency, ServiceRow};
 use swarm_types::Sensitive;
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 
-use super::{Api, Shared, list as list_of};
+use super::{Api, Shared, list as list_of, or_null};
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
@@ -63,7 +63,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Out
 pub(crate) async fn create(State(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
     let spec = spec(&api, &body.object()?, registry_auth(&headers)).await?;
     let Changed { service, warnings } = api.client.create_service(&spec).await?;
-    reply::created(&object!({ "ID": service.id.as_str(), "Warnings": some(warnings) }))
+    reply::created(&object!({ "ID": service.id.as_str(), "Warnings": or_null(warnings) }))
 }
 
 pub(crate) async fn update(
@@ -89,7 +89,7 @@ pub(crate) async fn update(
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };
-    reply::json(&object!({ "Warnings": some(changed.warnings) }))
+    reply::json(&object!({ "Warnings": or_null(changed.warnings) }))
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
@@ -131,9 +131,4 @@ fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
         it.userns_mode.clone_from(&known.userns_mode);
         it.shm_size_bytes = known.shm_size_bytes;
     }
-}
-
-/// Docker's `null` for no warnings.
-fn some(warnings: Vec<String>) -> Value {
-    if warnings.is_empty() { Value::Null } else { warnings.into() }
 }

@@ -1,4 +1,4 @@
-//! `/_ping`, `/version`, `/plugins`, `/system/df` and `/build/prune`
+//! `/_ping`, `/version`, `/plugins` and `/build/prune`
 
 use axum::extract::State;
 use axum::http::{HeaderValue, Method};
@@ -8,10 +8,8 @@ use swarm_client::LocalState;
 
 use super::Shared;
 use crate::host::HostInfo;
-use crate::http::path::{NEWEST, OLDEST};
-use crate::http::query::Query;
+use crate::http::path::{ENGINE, NEWEST, OLDEST};
 use crate::http::reply::{self, Outcome};
-use crate::view::json;
 
 /// Answers also without the node's state: clients negotiate the API version with this call.
 pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
@@ -51,17 +49,20 @@ pub(crate) async fn version(State(api): Shared) -> Outcome {
         "Os": "linux",
     });
     let part = |name: &str, version: &str| object!({ "Name": name, "Version": version });
-    let mut components =
-        vec![object!({ "Name": "Engine", "Version": versions.daemon, "Details": engine })];
-    for (name, version) in [("containerd", &versions.containerd), ("runc", &versions.runc)] {
+    let mut components = vec![object!({ "Name": "Engine", "Version": ENGINE, "Details": engine })];
+    for (name, version) in [
+        ("Swarm", &versions.daemon),
+        ("containerd", &versions.containerd),
+        ("runc", &versions.runc),
+    ] {
         if !version.is_empty() {
             components.push(part(name, version));
         }
     }
     reply::json(&object!({
-        "Platform": { "Name": "Swarm" },
+        "Platform": { "Name": format!("Swarm {}", versions.daemon) },
         "Components": components,
-        "Version": versions.daemon,
+        "Version": ENGINE,
         "ApiVersion": NEWEST.to_string(),
         "MinAPIVersion": OLDEST.to_string(),
         "GitCommit": "",
@@ -80,29 +81,4 @@ pub(crate) async fn plugins() -> Outcome {
 /// For `docker system prune`, which asks for it.
 pub(crate) async fn prune_builds() -> Outcome {
     reply::json(&object!({ "CachesDeleted": Value::Null, "SpaceReclaimed": 0 }))
-}
-
-/// Sizes of what the node holds, of the given types or of all.
-pub(crate) async fn disk_usage(State(api): Shared, query: Query) -> Outcome {
-    let types: Vec<&str> = query.all("type").collect();
-    let is_wanted = |kind| types.is_empty() || types.contains(&kind);
-    let images =
-        if is_wanted("image") { api.client.images_with_containers().await? } else { Vec::new() };
-    let volumes = if is_wanted("volume") { api.client.volumes().await? } else { Vec::new() };
-    let images = super::images::summaries(&images);
-    let volumes = volumes.iter().map(|volume| {
-        let mut view = json::volume(volume);
-        // The command line fails without it; -1 means that the size is not known.
-        view["UsageData"] = object!({ "Size": -1, "RefCount": volume.containers });
-        view
-    });
-    let volumes: Vec<Value> = volumes.collect();
-    let total: u64 = images.iter().filter_map(|image| image["Size"].as_u64()).sum();
-    reply::json(&object!({
-        "LayersSize": total,
-        "Images": images,
-        "Containers": [],
-        "Volumes": volumes,
-        "BuildCache": Value::Null,
-    }))
 }

@@ -15,11 +15,12 @@ use crate::view::json;
 
 const KEYS: &[&str] =
     &["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
-const DESIRED: &[&str] = &["accepted", "running", "shutdown"];
 
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(KEYS)?;
-    filters.word("desired-state", "", DESIRED)?;
+    let state =
+        |word: &str| TaskState::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(word));
+    let desired = filters.parsed("desired-state", "a state such as running or shutdown", state)?;
     let up_to_date = filters.flag("_up-to-date")?;
     let of = restriction(&api, &filters).await?;
     let tasks = api.client.tasks(&of, Consistency::Linearizable).await?.value;
@@ -29,6 +30,7 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     };
     let is_wanted = |task: &&Task| {
         matches(task, &filters)
+            && (desired.is_empty() || desired.contains(&task.desired))
             && up_to_date.is_none_or(|wanted| wanted == is_current(task, &services))
     };
     let networks = networks(&api, &tasks).await?;
@@ -67,14 +69,8 @@ fn is_current(task: &Task, services: &BTreeMap<ServiceId, Service>) -> bool {
 }
 
 fn matches(task: &Task, filters: &Filters) -> bool {
-    let desired = match task.desired {
-        TaskState::Running | TaskState::Ready => "running",
-        TaskState::Accepted => "accepted",
-        _ => "shutdown",
-    };
     filters.any("id", |start| task.id.as_str().starts_with(start))
         && filters.any("name", |start| task.name().starts_with(start))
-        && filters.any("desired-state", |wanted| wanted == desired)
         && filters.any("runtime", |runtime| matches!(runtime, "" | "container"))
         && filters.labels("label", &task.template.service_annotations.labels)
 }

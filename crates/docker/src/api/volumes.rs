@@ -14,9 +14,10 @@ use crate::view::json;
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["dangling", "driver", "label", "name"])?;
     let dangling = filters.flag("dangling")?;
+    let names = filters.expressions("name")?;
     let volumes = api.client.volumes().await?;
     let volumes = volumes.iter().filter(|it| {
-        filters.any("name", |part| it.name.contains(part))
+        names.matches(&it.name)
             && filters.any("driver", |driver| driver == it.driver)
             && filters.labels("label", &it.labels)
             && dangling.is_none_or(|dangling| dangling == (it.containers == 0))
@@ -69,12 +70,11 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
 pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["all", "label", "label!"])?;
     let all = filters.flag("all")?.unwrap_or_default();
-    let is_selected = |it: &LocalVolume| {
-        filters.labels("label", &it.labels) && filters.without("label!", &it.labels)
-    };
-    let pruned = api.client.prune_volumes(all, is_selected).await?;
+    let pruned = api.client.prune_volumes(all, |it| filters.prunes(&it.labels)).await?;
     match pruned.failed.into_iter().next() {
         Some(error) => Err(error.into()),
-        None => reply::json(&object!({ "VolumesDeleted": pruned.removed, "SpaceReclaimed": 0 })),
+        None => reply::json(
+            &object!({ "VolumesDeleted": pruned.removed, "SpaceReclaimed": pruned.freed_bytes }),
+        ),
     }
 }

@@ -9,7 +9,10 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
+use tokio::io::AsyncRead;
 use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tokio_util::io::StreamReader;
 
 use super::ApiError;
 use crate::read::Object;
@@ -64,6 +67,11 @@ impl<S: Send + Sync> FromRequest<S> for Unused {
         let _ = timeout(UNUSED_DEADLINE, read(request.into_body())).await;
         Ok(Self)
     }
+}
+
+/// A body of any size, as it comes.
+pub(crate) fn reader(body: Body) -> impl AsyncRead + Send + Unpin {
+    StreamReader::new(body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other)))
 }
 
 async fn read(body: Body) -> Result<bytes::Bytes, ApiError> {

@@ -11,8 +11,12 @@ use super::ApiError;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Version(pub(crate) u16);
 
-/// The newest version that is served, and the one of paths without a version.
-pub(crate) const NEWEST: Version = Version(47);
+/// The newest version that is served.
+pub(crate) const NEWEST: Version = Version(52);
+/// The release of the Docker Engine that introduced [`NEWEST`]. Tools choose features by this number.
+pub(crate) const ENGINE: &str = "29.0.0";
+/// The version of paths without one. Old clients send them, and read fields that 1.52 has dropped.
+const UNVERSIONED: Version = Version(51);
 /// The oldest version that is served.
 pub(crate) const OLDEST: Version = Version(24);
 
@@ -26,7 +30,7 @@ impl<S: Sync> FromRequestParts<S> for Version {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        Ok(parts.extensions.get().copied().unwrap_or(NEWEST))
+        Ok(parts.extensions.get().copied().unwrap_or(UNVERSIONED))
     }
 }
 
@@ -35,7 +39,7 @@ pub(crate) fn split(uri: &Uri) -> Result<(Version, Uri), ApiError> {
     let path = uri.path();
     let (version, rest) = match versioned(path) {
         Some((text, rest)) => (parse(text)?, rest),
-        None => (NEWEST, path),
+        None => (UNVERSIONED, path),
     };
     let mut target = one_segment(rest);
     if let Some(query) = uri.query() {
@@ -95,11 +99,11 @@ mod tests {
     #[test]
     fn a_version_is_taken_off_the_path() {
         assert_eq!(routed("/v1.41/services?status=true"), Ok((41, "/services?status=true".into())));
-        assert_eq!(routed("/info"), Ok((47, "/info".into())));
-        assert_eq!(routed("/volumes/v1.2"), Ok((47, "/volumes/v1.2".into())));
-        assert_eq!(routed("/v1.52/info"), Ok((47, "/info".into())));
+        assert_eq!(routed("/info"), Ok((51, "/info".into())));
+        assert_eq!(routed("/volumes/v1.2"), Ok((51, "/volumes/v1.2".into())));
+        assert_eq!(routed("/v1.99/info"), Ok((52, "/info".into())));
         for refused in ["/v1.23/info", "/v2.0/info", "/v1.x.y/"] {
-            assert!(matches!(routed(refused), Err(400) | Ok((47, _))), "{refused}");
+            assert!(matches!(routed(refused), Err(400) | Ok((51, _))), "{refused}");
         }
     }
 

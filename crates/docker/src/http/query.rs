@@ -89,9 +89,14 @@ impl Query {
     /// The `filters`, of a list that has these keys: `{"key":{"value":true}}`, or with an array
     /// of values as old clients send it.
     pub(crate) fn filters(&self, keys: &[&str]) -> Result<Filters, ApiError> {
+        Ok(Filters::new(self.filter_pairs()?, keys)?)
+    }
+
+    /// The keys and values of `filters`.
+    pub(crate) fn filter_pairs(&self) -> Result<Vec<(String, String)>, ApiError> {
         let text = self.text("filters");
-        if text.is_empty() {
-            return Ok(Filters::default());
+        if matches!(text, "" | "null") {
+            return Ok(Vec::new());
         }
         let malformed = || ApiError::invalid(format!("invalid filter: {text}"));
         let parsed: Value = serde_json::from_str(text).map_err(|_| malformed())?;
@@ -99,8 +104,8 @@ impl Query {
         for (key, values) in parsed.as_object().ok_or_else(malformed)? {
             match values {
                 Value::Object(values) => {
-                    let given = values.iter().filter(|(_, on)| **on != Value::Bool(false));
-                    pairs.extend(given.map(|(value, _)| (key.clone(), value.clone())));
+                    // Docker also uses a value that is marked `false`.
+                    pairs.extend(values.keys().map(|value| (key.clone(), value.clone())));
                 }
                 Value::Array(values) => {
                     for value in values {
@@ -108,10 +113,11 @@ impl Query {
                         pairs.push((key.clone(), value.to_owned()));
                     }
                 }
+                Value::Null => {}
                 _ => return Err(malformed()),
             }
         }
-        Ok(Filters::new(pairs, keys)?)
+        Ok(pairs)
     }
 }
 

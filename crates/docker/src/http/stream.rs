@@ -7,7 +7,7 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use bytes::{BufMut, Bytes, BytesMut};
-use serde_json::Value;
+use serde_json::{Value, json};
 use swarm_client::Tar;
 use swarm_template::VisibleJson;
 use tokio::sync::mpsc;
@@ -65,6 +65,11 @@ impl Sender {
     /// One JSON object and a line break.
     pub(crate) async fn send_json(&self, value: &Value) -> bool {
         self.send(Bytes::from(VisibleJson(value).to_string() + "\r\n")).await
+    }
+
+    /// An error in a stream of progress.
+    pub(crate) async fn send_error(&self, why: &str) {
+        self.send_json(&json!({ "errorDetail": { "message": why }, "error": why })).await;
     }
 
     /// Resolves when the client has disconnected.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swarm_types::Timestamp;
 
 use super::moment;
+use super::patterns::Patterns;
 
 /// A filter that a list refuses.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -58,6 +59,41 @@ impl Filters {
         self.0.get(key).is_none_or(|values| values.iter().any(|value| holds(value)))
     }
 
+    /// The values of a key as regular expressions.
+    ///
+    /// # Errors
+    ///
+    /// [`FilterError::InvalidValue`] for an expression that needs too much memory.
+    pub fn expressions(&self, key: &str) -> Result<Patterns, FilterError> {
+        let patterns = Patterns::expressions(&self.values(key).collect::<Vec<_>>());
+        patterns.map_err(|value| invalid(key, value, "the expression is too large".to_owned()))
+    }
+
+    /// The values of a key as globs.
+    ///
+    /// # Errors
+    ///
+    /// [`FilterError::InvalidValue`] for a malformed one.
+    pub fn globs(&self, key: &str) -> Result<Patterns, FilterError> {
+        let patterns = Patterns::globs(&self.values(key).collect::<Vec<_>>());
+        patterns.map_err(|value| invalid(key, value, "syntax error in pattern".to_owned()))
+    }
+
+    /// The values of a key, each as `read` understands it.
+    ///
+    /// # Errors
+    ///
+    /// [`FilterError::InvalidValue`], which names `expected`, if `read` returns `None`.
+    pub fn parsed<T>(
+        &self,
+        key: &str,
+        expected: &str,
+        read: impl Fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, FilterError> {
+        let one = |value| read(value).ok_or_else(|| invalid(key, value, expected.to_owned()));
+        self.values(key).map(one).collect()
+    }
+
     /// As [`Self::any`], for values that must be one of these words.
     ///
     /// # Errors
@@ -75,19 +111,22 @@ impl Filters {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }
 
-    /// The truth value given for a key, in Go's words; the last one counts.
+    /// The truth value given for a key, in Go's words.
     ///
     /// # Errors
     ///
-    /// [`FilterError::InvalidValue`] for anything else.
+    /// [`FilterError::InvalidValue`] for anything else, and for both values together.
     pub fn flag(&self, key: &str) -> Result<Option<bool>, FilterError> {
         let mut flag = None;
         for value in self.values(key) {
-            flag = Some(match value {
+            let is_on = match value {
                 "1" | "t" | "T" | "true" | "TRUE" | "True" => true,
                 "0" | "f" | "F" | "false" | "FALSE" | "False" => false,
                 _ => return Err(invalid(key, value, "true or false".to_owned())),
-            });
+            };
+            if flag.replace(is_on) == Some(!is_on) {
+                return Err(invalid(key, value, "either true or false".to_owned()));
+            }
         }
         Ok(flag)
     }
@@ -113,6 +152,13 @@ impl Filters {
     #[must_use]
     pub fn without(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         !self.values(key).any(|refused| has(labels, refused))
+    }
+
+    /// Whether Docker prunes an object with these labels. It keeps only objects that have all of `label!`.
+    #[must_use]
+    pub fn prunes(&self, labels: &BTreeMap<String, String>) -> bool {
+        let is_kept = self.0.contains_key("label!") && self.labels("label!", labels);
+        self.labels("label", labels) && !is_kept
     }
 
     /// Whether all labels asked for under `key` are there.

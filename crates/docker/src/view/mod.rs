@@ -5,6 +5,7 @@ pub mod filter;
 pub(crate) mod fixture;
 pub mod json;
 pub mod moment;
+pub mod patterns;
 
 use swarm_client::Standing;
 use swarm_types::Service;
@@ -39,6 +40,12 @@ pub fn published(service: &Service) -> Vec<PortConfig> {
 #[must_use]
 pub fn short_name(image: &str) -> String {
     image.parse::<ImageRef>().map_or_else(|_| image.to_owned(), |parsed| parsed.to_string())
+}
+
+/// A name of an image without its tag and digest.
+pub(crate) fn repository(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
 }
 
 /// Docker's word for how a manager is reached; the leader is reachable.

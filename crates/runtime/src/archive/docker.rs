@@ -6,7 +6,9 @@ use serde::Deserialize;
 
 use super::documents::{Descriptor, ImageDocument, Manifest, is_hex};
 use super::spool::{Member, Spool, document, parse};
-use super::{BadArchive, Blob, Bundle, IMAGES, check_config, check_given, digest, names, within};
+use super::{
+    BadArchive, Blob, Bundle, IMAGES, Platform, check_config, check_given, digest, names, within,
+};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
@@ -27,9 +29,6 @@ pub(super) fn bundles(spool: &Spool, given: Option<&str>) -> Result<Vec<Bundle>,
     within(entries.len(), IMAGES, "images")?;
     let unnamed = |entry: &&Entry| entry.repo_tags.as_ref().is_none_or(Vec::is_empty);
     let unnamed = entries.iter().filter(unnamed).count();
-    if unnamed > 1 {
-        return Err(BadArchive::Unnamed);
-    }
     check_given(given, entries.len(), unnamed)?;
     if entries.is_empty() {
         return Err(BadArchive::Missing("an image in manifest.json".into()));
@@ -49,13 +48,23 @@ fn bundle(
     check_name(&entry.config, config)?;
     let described: ImageDocument = parse(&entry.config, &spool.bytes(&entry.config, config)?)?;
     let paths = entry.layers.unwrap_or_default();
-    check_config(&described, paths.len())?;
-    let config = blob(config, CONFIG);
+    check_config(&described, paths.len(), &Platform::here())?;
     let layer = |path: &String| {
         let member = spool.member(path)?;
         Ok(blob(member, member.compression.media_type()))
     };
     let layers: Vec<Blob> = paths.iter().map(layer).collect::<Result<_, BadArchive>>()?;
+    assemble(names, config, layers, described.rootfs.diff_ids)
+}
+
+/// Makes the manifest for a configuration and its layers.
+pub(super) fn assemble(
+    names: Vec<String>,
+    config: &Member,
+    layers: Vec<Blob>,
+    diff_ids: Vec<String>,
+) -> Result<Bundle, BadArchive> {
+    let config = blob(config, CONFIG);
     let manifest = Manifest {
         schema_version: 2,
         media_type: MANIFEST.into(),
@@ -70,7 +79,7 @@ fn bundle(
         manifest,
         config,
         layers,
-        diff_ids: described.rootfs.diff_ids,
+        diff_ids,
     })
 }
 
@@ -87,7 +96,7 @@ fn check_name(path: &str, member: &Member) -> Result<(), BadArchive> {
     Ok(())
 }
 
-fn blob(member: &Member, media_type: &str) -> Blob {
+pub(super) fn blob(member: &Member, media_type: &str) -> Blob {
     Blob {
         media_type: media_type.into(),
         digest: member.digest.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::BadArchive;
+use super::{BadArchive, Platform};
 use crate::image::{ImageConfig, nullable};
 
 pub(crate) const INDEXES: [&str; 2] = [
@@ -30,16 +30,6 @@ pub(crate) struct Descriptor {
     pub(crate) annotations: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) platform: Option<Platform>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Platform {
-    #[serde(default)]
-    pub(crate) os: String,
-    #[serde(default)]
-    pub(crate) architecture: String,
-    #[serde(default)]
-    pub(crate) variant: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -92,39 +82,6 @@ pub(crate) fn hex(digest: &str) -> Result<&str, BadArchive> {
 
 pub(crate) fn is_hex(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-}
-
-/// This machine as images name it.
-fn architecture() -> &'static str {
-    swarm_types::host::go_architecture(std::env::consts::ARCH)
-}
-
-pub(crate) fn here() -> String {
-    format!("linux/{}", architecture())
-}
-
-pub(crate) fn runs_here(os: &str, arch: &str) -> bool {
-    os == "linux" && arch == architecture()
-}
-
-/// Ranks how well an image for this platform fits the machine. Lower is better; `None` means that
-/// it does not run here.
-///
-/// The basic variant of an architecture runs on all its machines. An image without a platform may
-/// run anywhere.
-pub(crate) fn rank(platform: Option<&Platform>) -> Option<u8> {
-    let Some(platform) = platform else { return Some(u8::MAX) };
-    if !runs_here(&platform.os, &platform.architecture) {
-        return None;
-    }
-    let known: &[&str] = match architecture() {
-        "amd64" => &["", "v1"],
-        "arm64" => &["v8", ""],
-        "arm" => &["v7", "v6", "v5", ""],
-        _ => &[""],
-    };
-    let place = known.iter().position(|variant| *variant == platform.variant)?;
-    u8::try_from(place).ok()
 }
 
 /// How a stored layer is compressed, from its first bytes and from its media type.

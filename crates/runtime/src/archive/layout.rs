@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::documents::{
-    CONFIGS, Compression, Descriptor, IMAGES, INDEXES, ImageDocument, Index, Manifest, rank,
+    CONFIGS, Compression, Descriptor, IMAGES, INDEXES, ImageDocument, Index, Manifest,
 };
 use super::spool::{Spool, parse};
-use super::{BadArchive, Blob, Bundle, check_config, check_given, documents, names, within};
+use super::{BadArchive, Blob, Bundle, Platform, check_config, check_given, names, within};
 
 /// Names of an image, best first.
 const NAMES: [&str; 2] = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
@@ -22,20 +22,25 @@ const MANIFEST: usize = 256 << 10;
 
 pub(super) fn bundles(spool: &Spool, given: Option<&str>) -> Result<Vec<Bundle>, BadArchive> {
     let index: Index = parse("index.json", &spool.bytes("", spool.member("index.json")?)?)?;
-    let mut images: BTreeMap<Option<String>, Vec<Descriptor>> = BTreeMap::new();
+    // By name, and by digest for the images without name and platform that `docker save ID` writes.
+    let mut images: BTreeMap<(Option<String>, Option<String>), Vec<Descriptor>> = BTreeMap::new();
     for descriptor in index.manifests {
         let name = NAMES.iter().find_map(|key| descriptor.annotations.get(*key)).cloned();
-        images.entry(name).or_default().push(descriptor);
+        let is_apart = name.is_none() && descriptor.platform.is_none();
+        images
+            .entry((name, is_apart.then(|| descriptor.digest.clone())))
+            .or_default()
+            .push(descriptor);
     }
     if images.is_empty() {
         return Err(BadArchive::Missing("a manifest in index.json".into()));
     }
     within(images.len(), super::IMAGES, "images")?;
-    check_given(given, images.len(), usize::from(images.contains_key(&None)))?;
+    check_given(given, images.len(), images.keys().filter(|(name, _)| name.is_none()).count())?;
     let is_alone = images.len() == 1;
     let mut bundles = Vec::new();
     let mut entries = 0;
-    for (name, descriptors) in images {
+    for ((name, _), descriptors) in images {
         let own: Vec<String> = name.into_iter().collect();
         let names = names(&own, given, is_alone)?;
         let mut found = Vec::new();
@@ -60,7 +65,7 @@ fn collect(
     within(*entries, ENTRIES, "entries in indexes")?;
     for descriptor in descriptors {
         let kind = descriptor.media_type.as_str();
-        if rank(descriptor.platform.as_ref()).is_none() {
+        if Platform::here().rank(descriptor.platform.as_ref()).is_none() {
             continue;
         } else if IMAGES.contains(&kind) {
             found.push(descriptor.clone());
@@ -80,8 +85,9 @@ fn collect(
 
 /// The manifest that fits this machine best.
 fn pick(found: Vec<Descriptor>) -> Result<Descriptor, BadArchive> {
-    let picked = found.into_iter().min_by_key(|descriptor| rank(descriptor.platform.as_ref()));
-    picked.ok_or_else(|| BadArchive::Platform(documents::here()))
+    let here = Platform::here();
+    let picked = found.into_iter().min_by_key(|descriptor| here.rank(descriptor.platform.as_ref()));
+    picked.ok_or_else(|| BadArchive::Platform(here.to_string()))
 }
 
 fn bundle(spool: &Spool, names: Vec<String>, descriptor: Descriptor) -> Result<Bundle, BadArchive> {
@@ -95,7 +101,7 @@ fn bundle(spool: &Spool, names: Vec<String>, descriptor: Descriptor) -> Result<B
     let config = blob(spool, &manifest.config)?;
     let member = spool.blob(&config.digest, config.size)?;
     let described: ImageDocument = parse(&config.digest, &spool.bytes(&config.digest, member)?)?;
-    check_config(&described, manifest.layers.len())?;
+    check_config(&described, manifest.layers.len(), &Platform::here())?;
     let layers = manifest.layers.iter().map(|layer| self::layer(spool, layer));
     Ok(Bundle {
         names,

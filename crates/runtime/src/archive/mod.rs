@@ -11,8 +11,10 @@
 pub(crate) mod decompress;
 mod docker;
 mod documents;
+pub(crate) mod import;
 mod layer;
 mod layout;
+mod platform;
 mod spool;
 pub(crate) mod stream;
 
@@ -25,8 +27,9 @@ use crate::Error;
 use crate::disk_space::FreeSpace;
 pub(crate) use documents::{
     CONFIGS, Compression, Descriptor, IMAGES as MANIFESTS, INDEXES, ImageDocument, Index, Manifest,
-    here, hex, rank,
+    hex,
 };
+pub use platform::Platform;
 
 /// Bounds on what is accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,11 +101,11 @@ pub enum BadArchive {
     /// A kind of blob this runtime does not store.
     #[error("media type {0:?} is not supported")]
     MediaType(String),
-    /// None of its images runs on this machine.
+    /// None of its images is for the wanted platform.
     #[error("holds no image for {0}")]
     Platform(String),
-    /// An image has no name, or there is one name for several images.
-    #[error("an image in it has no name: give one")]
+    /// Several images have no name, and only one of them could be loaded.
+    #[error("several images in it have no name: save them by name, or one at a time")]
     Unnamed,
     /// A name was given for an archive with several images.
     #[error("holds {0} images, and a name is for one only: leave out the name")]
@@ -120,7 +123,7 @@ pub enum BadArchive {
 /// One image: everything that will be stored, all of it present and measured.
 #[derive(Debug)]
 pub(crate) struct Bundle {
-    /// Full names, at least one.
+    /// Full names; none for an image that is known only by its digest.
     pub(crate) names: Vec<String>,
     pub(crate) manifest_type: String,
     pub(crate) manifest: Vec<u8>,
@@ -175,6 +178,7 @@ pub(crate) async fn read(
 /// without one.
 fn check_given(given: Option<&str>, images: usize, unnamed: usize) -> Result<(), BadArchive> {
     match given {
+        Some(_) if unnamed > 1 => Err(BadArchive::Unnamed),
         Some(_) if images > 1 && unnamed == 0 => Err(BadArchive::Several(images)),
         _ => Ok(()),
     }
@@ -185,9 +189,6 @@ fn check_given(given: Option<&str>, images: usize, unnamed: usize) -> Result<(),
 fn names(own: &[String], given: Option<&str>, is_alone: bool) -> Result<Vec<String>, BadArchive> {
     let given: Vec<String> = given.map(str::to_owned).into_iter().collect();
     let names = if own.is_empty() || (is_alone && !given.is_empty()) { &given } else { own };
-    if names.is_empty() {
-        return Err(BadArchive::Unnamed);
-    }
     within(names.len(), IMAGES, "names of an image")?;
     let full = |name: &String| {
         let bad = |why: Error| BadArchive::Name { name: name.clone(), why: why.to_string() };
@@ -201,9 +202,13 @@ fn within(count: usize, most: usize, what: &'static str) -> Result<(), BadArchiv
 }
 
 /// Checks what configuration and layers say of each other.
-pub(crate) fn check_config(config: &ImageDocument, layers: usize) -> Result<(), BadArchive> {
-    if !documents::runs_here(&config.os, &config.architecture) {
-        return Err(BadArchive::Platform(documents::here()));
+pub(crate) fn check_config(
+    config: &ImageDocument,
+    layers: usize,
+    platform: &Platform,
+) -> Result<(), BadArchive> {
+    if !platform.runs(config) {
+        return Err(BadArchive::Platform(platform.to_string()));
     }
     within(layers, LAYERS, "layers")?;
     let diff_ids = &config.rootfs.diff_ids;

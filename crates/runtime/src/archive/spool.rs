@@ -100,10 +100,14 @@ pub(crate) async fn receive(
     space: &FreeSpace,
     limits: ArchiveLimits,
 ) -> Result<Spool, Error> {
-    let dir = tempfile::Builder::new().prefix("swarm-load-").tempdir_in(&space.dir);
-    let dir = dir.map_err(Error::io("make a directory for the archive"))?;
-    let space = space.clone();
+    let (dir, space) = (directory(space)?, space.clone());
     stream::read(source, move |pieces| sort(pieces, dir, &space, limits)).await
+}
+
+/// A directory for the parts of one archive, deleted when dropped.
+pub(super) fn directory(space: &FreeSpace) -> Result<TempDir, Error> {
+    let dir = tempfile::Builder::new().prefix("swarm-load-").tempdir_in(&space.dir);
+    dir.map_err(Error::io("make a directory for the archive"))
 }
 
 fn sort(
@@ -126,7 +130,7 @@ fn sort(
     Ok(spool)
 }
 
-fn not_tar(why: io::Error) -> Error {
+pub(super) fn not_tar(why: io::Error) -> Error {
     BadArchive::NotTar(why.to_string()).into()
 }
 
@@ -207,17 +211,19 @@ impl Sorter<'_> {
             return Err(BadArchive::TooLarge { what: "bytes", limit: self.limits.bytes }.into());
         }
         let file = self.spool.dir.path().join(self.seen.to_string());
-        let member = keep(entry, file, size, self.space)?;
+        let member = keep(entry, file, self.space)?;
+        if member.size != size {
+            return Err(BadArchive::NotTar("it ends within a member".into()).into());
+        }
         self.spool.members.insert(name, member);
         Ok(())
     }
 }
 
 /// Writes a member to `file` and measures it.
-fn keep(
+pub(super) fn keep(
     source: &mut impl Read,
     file: PathBuf,
-    announced: u64,
     space: &FreeSpace,
 ) -> Result<Member, Error> {
     let mut out = File::create_new(&file).map_err(Error::io("keep a part of the archive"))?;
@@ -238,9 +244,6 @@ fn keep(
         hasher.update(&buffer[..read]);
         space.check("the archive")?;
         out.write_all(&buffer[..read]).map_err(Error::io("keep a part of the archive"))?;
-    }
-    if size != announced {
-        return Err(BadArchive::NotTar("it ends within a member".into()).into());
     }
     let digest = super::digest_text(hasher);
     Ok(Member { file, size, digest, compression: Compression::of_bytes(head) })

@@ -33,6 +33,7 @@ mod remove;
 mod restart;
 mod run;
 mod shim;
+mod size;
 mod spec;
 mod top_layer;
 mod update;
@@ -51,6 +52,7 @@ pub use config::{
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
+pub use size::ContainerSize;
 pub(crate) use spec::CAPABILITIES;
 
 /// How a container's first process ended.

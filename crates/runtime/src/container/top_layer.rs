@@ -14,6 +14,7 @@ use crate::rootfs::Layers;
 const DIRECTORIES: [&str; 3] = ["dev", "proc", "sys"];
 const EMPTY_FILES: [&str; 4] = [".dockerenv", "etc/hostname", "etc/hosts", "etc/resolv.conf"];
 const MTAB: &str = "etc/mtab";
+const MOUNTS: &str = "/proc/mounts";
 
 /// Whether [`write`] creates this absolute path of a container.
 pub(super) fn has(path: &Path) -> bool {
@@ -33,7 +34,13 @@ pub(super) fn write(layers: &Layers) -> io::Result<()> {
     for name in EMPTY_FILES {
         or_present(File::create_new(upper.join(name)).map(drop))?;
     }
-    or_present(symlink("/proc/mounts", upper.join(MTAB)))
+    or_present(symlink(MOUNTS, upper.join(MTAB)))
+}
+
+/// The bytes that [`write`] has added to the upper directory of a container.
+pub(super) fn bytes(upper: &Path) -> u64 {
+    let is_written = upper.join(MTAB).read_link().is_ok_and(|it| it == Path::new(MOUNTS));
+    if is_written { MOUNTS.len() as u64 } else { 0 }
 }
 
 /// Makes `path` a directory. A new one gets the mode and owner of `like`.

@@ -5,6 +5,7 @@ use containerd_client::services::v1::snapshots::StatSnapshotRequest;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use swarm_types::image::NAMELESS;
 
 use super::store::{Named, Store, chain, manifest_labels};
 use crate::archive::{BadArchive, Descriptor, Manifest, digest};
@@ -16,8 +17,6 @@ use crate::{Error, Runtime, full_name, lease};
 const UNCOMPRESSED: &str = "containerd.io/uncompressed";
 /// The only compressed layer that containerd writes. Docker's is the same under another name.
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
-/// Repository of images that were committed without a name. They are only found by their digest.
-const NAMELESS: &str = "localhost/commit";
 
 /// An image that is to be made of a container.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -36,13 +36,14 @@ use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::archive::{self, Manifest};
+use crate::archive::{self, Bundle, Manifest};
 use crate::content;
 use crate::disk_space::FreeSpace;
 use crate::error::Tolerate;
 use crate::rpc::{QUICK, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
 
+pub use crate::archive::import::Import;
 pub use commit::Commit;
 pub(crate) use config::nullable;
 pub use config::{Healthcheck, ImageConfig};
@@ -72,6 +73,8 @@ pub struct Image {
     pub digest: String,
     /// Bytes of its blobs as stored.
     pub size: u64,
+    /// Digest and stored bytes of each layer, bottom first.
+    pub layers: Vec<(String, u64)>,
     /// Name that always means this image in a registry, such as `docker.io/library/web@sha256:...`.
     /// `None` for loaded images.
     pub repo_digest: Option<String>,
@@ -106,7 +109,7 @@ impl Runtime {
     /// or compressed with gzip, bzip2, xz or zstd.
     ///
     /// The archive contains the names of its images. `name` replaces that of the only image, or
-    /// names the only image without one. An existing image of the same name is replaced. Images for
+    /// names the only image without one. An image may stay without a name. An existing image of the same name is replaced. Images for
     /// other platforms are skipped.
     ///
     /// # Errors
@@ -121,8 +124,29 @@ impl Runtime {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);
         let contents = archive::read(archive, name.map(str::to_owned), &spool, *limits).await?;
+        self.store_bundles(&contents.bundles).await
+    }
+
+    /// Makes an image of a tar of files, which may be compressed as for [`Self::load`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub async fn import(
+        &self,
+        tar: impl AsyncRead + Send + Unpin,
+        wanted: Import,
+    ) -> Result<Vec<Image>, Error> {
+        let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
+        let spool = FreeSpace::of(spool_dir, *disk_reserve);
+        let (bundle, _files) = archive::import::read(tar, wanted, spool, *limits).await?;
+        self.store_bundles(&[bundle]).await
+    }
+
+    async fn store_bundles(&self, bundles: &[Bundle]) -> Result<Vec<Image>, Error> {
+        let present = self.records().await?;
         let lease = lease::take(&self.link, "load").await?;
-        let loaded = Store::new(self, &lease).bundles(&contents.bundles).await;
+        let loaded = Store::new(self, &lease).bundles(bundles, &present).await;
         let released = lease::release(&self.link, &lease).await;
         let mut images = Vec::new();
         for record in loaded? {
@@ -176,13 +200,14 @@ impl Runtime {
     async fn describe(&self, mut record: Record) -> Result<Option<Image>, Error> {
         let target = record.target.unwrap_or_default();
         let Some(facts) = self.facts(&target.digest).await? else { return Ok(None) };
-        let Facts { document, size } = &*facts;
+        let Facts { document, size, layers } = &*facts;
         let repository = repository(&record.name).to_owned();
         let origin = record.labels.remove(DIGEST);
         Ok(Some(Image {
             name: record.name,
             digest: target.digest,
             size: size.saturating_add(u64::try_from(target.size).unwrap_or(0)),
+            layers: layers.clone(),
             repo_digest: origin.map(|digest| format!("{repository}@{digest}")),
             created: document.created.parse().ok(),
             config: document.config.clone(),
@@ -207,7 +232,8 @@ impl Runtime {
         };
         let blobs = manifest.layers.iter().chain([&manifest.config]);
         let size = blobs.fold(0_u64, |sum, blob| sum.saturating_add(blob.size));
-        let facts = Arc::new(Facts { document, size });
+        let layers = manifest.layers.into_iter().map(|it| (it.digest, it.size)).collect();
+        let facts = Arc::new(Facts { document, size, layers });
         if manifest.config.size <= MAX_CACHED_CONFIG_BYTES {
             self.images.facts.keep(digest, &facts);
         }

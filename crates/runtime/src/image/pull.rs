@@ -18,7 +18,7 @@ use super::{Image, Record};
 use crate::archive::{Compression, Descriptor, check_config};
 use crate::reference;
 use crate::registry::Remote;
-use crate::{Auth, Error, RegistryError, Runtime, lease};
+use crate::{Auth, Error, Platform, RegistryError, Runtime, lease};
 pub(super) use fetch::Report;
 use resolve::Found;
 pub(super) use resolve::{current, platforms};
@@ -82,20 +82,37 @@ impl Runtime {
         auth: &Auth,
         progress: impl Fn(&Progress) + Send + Sync,
     ) -> Result<Image, Error> {
+        self.pull_for(&Platform::here(), reference, auth, progress).await
+    }
+
+    /// As [`Self::pull`], for any platform.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::pull`].
+    pub async fn pull_for(
+        &self,
+        platform: &Platform,
+        reference: &str,
+        auth: &Auth,
+        progress: impl Fn(&Progress) + Send + Sync,
+    ) -> Result<Image, Error> {
         let requested_at = Instant::now();
         let image = reference::parse(reference)?;
         let name = reference::name(&image);
         let mut turn = self.images.pulls.lock(&name).await;
-        if let Some(pulled) = turn.as_ref().filter(|it| it.at >= requested_at && it.auth == *auth) {
+        let is_same = |it: &&Pulled| it.auth == *auth && it.platform == *platform;
+        if let Some(pulled) = turn.as_ref().filter(|it| it.at >= requested_at).filter(is_same) {
             return Ok(pulled.result.clone()?);
         }
-        let pulled = self.pull_alone(&image, &name, auth, &progress).await;
+        let pulled = self.pull_alone(&image, &name, platform, auth, &progress).await;
         let result = match &pulled {
             Ok(image) => Some(Ok(image.clone())),
             Err(Error::Registry(refusal)) => Some(Err(refusal.clone())),
             Err(_) => None,
         };
-        *turn = result.map(|result| Pulled { at: Instant::now(), auth: auth.clone(), result });
+        let (auth, platform) = (auth.clone(), platform.clone());
+        *turn = result.map(|result| Pulled { at: Instant::now(), auth, platform, result });
         pulled
     }
 
@@ -103,6 +120,7 @@ impl Runtime {
         &self,
         image: &ImageRef,
         name: &str,
+        platform: &Platform,
         auth: &Auth,
         progress: Listener<'_>,
     ) -> Result<Image, Error> {
@@ -111,11 +129,12 @@ impl Runtime {
         let stored = async {
             lease::adopt(&self.link, &lease, name).await?;
             if let Some(digest) = image.digest()
-                && let Some(record) = self.present(digest, name, &lease).await?
+                && let Some(record) = self.present(digest, platform, name, &lease).await?
             {
                 return Ok(record);
             }
-            let found = resolve::resolve(&remote, image).await?;
+            let found = resolve::resolve(&remote, image, platform).await?;
+            check_config(&found.config, found.manifest.layers.len(), platform)?;
             let store = Store::new(self, &lease);
             let pulled = store.pulled(&remote, name, &found, progress);
             self.images.disk.admit(&found.document.digest, pulled).await
@@ -170,7 +189,6 @@ impl Store<'_> {
         for layer in layers {
             Compression::of_media_type(&layer.media_type)?;
         }
-        check_config(&found.config, layers.len())?;
         let mut different: Vec<&Descriptor> = layers.iter().collect();
         different.sort_by(|one, other| one.digest.cmp(&other.digest));
         different.dedup_by(|one, other| one.digest == other.digest);

@@ -106,7 +106,7 @@ impl Runtime {
     }
 
     /// `None` when there is no such snapshot.
-    async fn layer_size(&self, name: &str) -> Result<Option<u64>, Error> {
+    pub(crate) async fn layer_size(&self, name: &str) -> Result<Option<u64>, Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), name.to_owned());
         let request = UsageRequest { snapshotter, key };
         let found = rpc("measure snapshot", QUICK, self.link.snapshots().usage(request)).await;

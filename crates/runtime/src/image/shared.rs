@@ -14,7 +14,7 @@ use crate::archive::ImageDocument;
 use crate::disk_space::DiskSpace;
 use crate::locks::Locks;
 use crate::rpc::Link;
-use crate::{Auth, Error, Options, RegistryError};
+use crate::{Auth, Error, Options, Platform, RegistryError};
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -51,6 +51,8 @@ pub(super) struct Facts {
     pub(super) document: ImageDocument,
     /// Bytes of configuration and layers as stored.
     pub(super) size: u64,
+    /// Digest and stored bytes of each layer, bottom first.
+    pub(super) layers: Vec<(String, u64)>,
 }
 
 /// Images that are kept in mind.
@@ -84,5 +86,6 @@ impl Known {
 pub(super) struct Pulled {
     pub(super) at: Instant,
     pub(super) auth: Auth,
+    pub(super) platform: Platform,
     pub(super) result: Result<Image, RegistryError>,
 }

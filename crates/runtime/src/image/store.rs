@@ -9,6 +9,7 @@ use containerd_client::services::v1::{
     ApplyRequest, CreateImageRequest, Image as Record, UpdateImageRequest,
 };
 use containerd_client::types::Descriptor as Target;
+use swarm_types::image::NAMELESS;
 
 use super::DIGEST;
 use super::shared::Shared;
@@ -47,8 +48,12 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Stores and names the images of an archive.
-    pub(super) async fn bundles(&self, bundles: &[Bundle]) -> Result<Vec<Record>, Error> {
+    /// Stores and names the images of an archive. `present` are the records of the node.
+    pub(super) async fn bundles(
+        &self,
+        bundles: &[Bundle],
+        present: &[Record],
+    ) -> Result<Vec<Record>, Error> {
         for bundle in bundles {
             self.blobs(bundle).await?;
             let layers: Vec<Descriptor> = bundle.layers.iter().map(described).collect();
@@ -56,7 +61,19 @@ impl<'a> Store<'a> {
         }
         let mut records = Vec::new();
         for bundle in bundles {
-            for name in &bundle.names {
+            let digest = &bundle.manifest_digest;
+            let nameless = bundle.names.is_empty().then(|| format!("{NAMELESS}@{digest}"));
+            let is_same = |it: &&Record| it.target.as_ref().is_some_and(|it| it.digest == *digest);
+            // A second record would keep the image after its last name is removed.
+            if let (Some(name), Some(same)) = (&nameless, present.iter().find(is_same)) {
+                records.push(Record {
+                    name: name.clone(),
+                    target: same.target.clone(),
+                    ..Record::default()
+                });
+                continue;
+            }
+            for name in bundle.names.iter().chain(&nameless) {
                 let named = Named {
                     name,
                     media_type: &bundle.manifest_type,

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use super::RegistryError;
+use crate::image::nullable;
 
 const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -40,15 +41,20 @@ impl fmt::Debug for Auth {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase", default)]
-#[derive(Default)]
+/// Go reads keys in any case, and docker-py sends those of credential helpers unchanged.
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct Header {
+    #[serde(alias = "Username", deserialize_with = "nullable")]
     username: Zeroizing<String>,
+    #[serde(alias = "Password", deserialize_with = "nullable")]
     password: Zeroizing<String>,
     /// Base64 of `USER:PASSWORD`.
+    #[serde(alias = "Auth", deserialize_with = "nullable")]
     auth: Zeroizing<String>,
+    #[serde(alias = "IdentityToken", deserialize_with = "nullable")]
     identitytoken: Zeroizing<String>,
+    #[serde(alias = "RegistryToken", deserialize_with = "nullable")]
     registrytoken: Zeroizing<String>,
 }
 

@@ -23,7 +23,7 @@ pub(crate) mod clear;
 mod copies;
 pub(crate) mod fill;
 pub(crate) mod options;
-mod size;
+pub(crate) mod size;
 mod staging;
 pub(crate) mod store;
 pub(crate) mod subpath;

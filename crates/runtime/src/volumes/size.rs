@@ -39,7 +39,7 @@ impl Runtime {
                         let (now, count) = (Instant::now(), left.len() - index);
                         let share = end.saturating_duration_since(now)
                             / count.try_into().unwrap_or(u32::MAX);
-                        let size = measure(&volume.mountpoint, now + share);
+                        let size = measure(&volume.mountpoint, now + share).map(|it| it.disk);
                         sizes.extend(size.map(|size| (volume.name.clone(), size)));
                     }
                     left.retain(|volume| !sizes.contains_key(&volume.name));
@@ -51,13 +51,22 @@ impl Runtime {
     }
 }
 
+/// The bytes below a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Usage {
+    /// In whole blocks, with those of directories.
+    pub(crate) disk: u64,
+    /// The lengths of the files.
+    pub(crate) content: u64,
+}
+
 /// `None` after the deadline, and if a directory cannot be read or is nested too deeply.
-fn measure(top: &Path, deadline: Instant) -> Option<u64> {
+pub(crate) fn measure(top: &Path, deadline: Instant) -> Option<Usage> {
     let (flags, fields) = (AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS);
     let device = |stat: &Statx| (stat.stx_dev_major, stat.stx_dev_minor);
     let own = device(&statx(CWD, top, flags, fields).ok()?);
     let mut open = vec![Dir::new(openat(CWD, top, DIRECTORY, Mode::empty()).ok()?).ok()?];
-    let mut total = 0u64;
+    let mut total = Usage::default();
     while let Some(dir) = open.last_mut() {
         let entry = match dir.next() {
             None | Some(Err(Errno::NOENT)) => {
@@ -80,7 +89,9 @@ fn measure(top: &Path, deadline: Instant) -> Option<u64> {
         let is_dir = FileType::from_raw_mode(stat.stx_mode.into()).is_dir();
         // Each hard link counts its share, so the walk needs no list of inodes.
         let links = if is_dir { 1 } else { u64::from(stat.stx_nlink.max(1)) };
-        total = total.saturating_add(stat.stx_blocks.saturating_mul(BLOCK) / links);
+        total.disk = total.disk.saturating_add(stat.stx_blocks.saturating_mul(BLOCK) / links);
+        total.content =
+            total.content.saturating_add(if is_dir { 0 } else { stat.stx_size / links });
         if is_dir {
             match openat(at, name, DIRECTORY, Mode::empty()) {
                 Ok(below) if open.len() < MAX_DEPTH => open.push(Dir::new(below).ok()?),
@@ -110,7 +121,7 @@ mod tests {
         fs::write(dir.path().join("outside"), &noise).unwrap();
         std::os::unix::fs::symlink(dir.path(), top.join("up")).unwrap();
 
-        let size = measure(&top, later).unwrap();
+        let size = measure(&top, later).unwrap().disk;
 
         assert!((MIB..MIB * 3 / 2).contains(&size), "{size}");
         assert_eq!(measure(&top, Instant::now()), None);

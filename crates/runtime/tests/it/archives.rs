@@ -75,10 +75,10 @@ async fn an_image_takes_the_name_that_is_given() {
     });
     let bytes = archive(&members);
 
-    let unnamed = world.runtime.load(bytes.as_slice(), None).await;
+    let unnamed = world.runtime.load(bytes.as_slice(), None).await.unwrap();
     let named = world.runtime.load(bytes.as_slice(), Some("mine:2")).await.unwrap();
 
-    assert!(matches!(unnamed, Err(Error::BadArchive(BadArchive::Unnamed))), "{unnamed:?}");
+    assert!(unnamed[0].name.ends_with(&named[0].digest), "{unnamed:?}");
     assert_eq!(named[0].name, "docker.io/library/mine:2");
 
     for format in [Format::Oci, Format::DockerArchive] {

@@ -173,12 +173,13 @@ fn spec(args: Create) -> anyhow::Result<NetworkSpec> {
 
 async fn ls(args: &Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = args.filter.of(&["driver", "id", "label", "name", "scope"])?;
+    let (ids, names) = (filters.expressions("id")?, filters.expressions("name")?);
     let mut networks = client.networks(Consistency::Linearizable).await?.value;
     networks.retain(|network| {
         let spec = &network.spec;
         filters.any("driver", |driver| spec.driver.name == driver)
-            && filters.any("id", |part| network.id.as_str().contains(part))
-            && filters.any("name", |part| spec.annotations.name.contains(part))
+            && ids.matches(network.id.as_str())
+            && names.matches(&spec.annotations.name)
             && filters.any("scope", |scope| scope == "swarm")
             && filters.labels("label", &spec.annotations.labels)
     });

@@ -48,8 +48,9 @@ fn an_image_for_all_nodes(cluster: &Cluster) {
 }
 
 fn about_the_node(docker: &Docker) {
-    let version = docker.run(&["version", "--format", "{{.Server.APIVersion}}"]);
-    assert_eq!(version.ok(), "1.47");
+    let version =
+        docker.run(&["version", "--format", "{{.Server.APIVersion}} {{.Server.Version}}"]);
+    assert_eq!(version.ok(), "1.52 29.0.0");
     let info = docker.run(&["info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Nodes}}"]);
     assert_eq!(info.ok(), "active 2");
     let nodes = docker.run(&["node", "ls"]);

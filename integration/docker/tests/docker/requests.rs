@@ -17,7 +17,7 @@ fn every_request_gets_an_answer() {
 fn headers(docker: &Docker) {
     let ping = docker.ask("GET", "/_ping", "");
     assert_eq!((ping.status, &ping.body[..]), (200, &b"OK"[..]));
-    for header in ["api-version: 1.47", "swarm: active/manager", "ostype: linux", "server: docker/"]
+    for header in ["api-version: 1.52", "swarm: active/manager", "ostype: linux", "server: docker/"]
     {
         assert!(ping.head.contains(header), "{}", ping.head);
     }

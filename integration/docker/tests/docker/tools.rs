@@ -103,7 +103,7 @@ fn traefik(docker: &Docker) {
     let readers = Docker::at(format!("/proc/{}/root/var/run/docker.sock", pid.ok()).as_ref());
     only_reads(&readers, &proxy);
     // Old releases of Traefik speak 1.24; the present ones take the newest version.
-    for version in ["v1.24", "v1.47"] {
+    for version in ["v1.24", "v1.52"] {
         let found = provide(&readers, version);
         let counts: Vec<_> = found.iter().map(|(name, at)| (name.as_str(), at.len())).collect();
         assert_eq!(counts, [("each", 2), ("edge_whoami", 1)], "{found:?}");

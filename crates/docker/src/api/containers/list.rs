@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
+use serde_json::Value;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
 use swarm_types::{Task, Timestamp};
 
-use super::super::{Shared, list as list_of};
+use super::super::{Api, Shared, list as list_of};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
@@ -16,22 +17,42 @@ use crate::view::filter::Filters;
 use crate::view::json::{self, NetworkNames};
 
 const KEYS: &[&str] = &[
-    "ancestor", "before", "expose", "publish", "since", "exited", "health", "id", "is-task",
-    "label", "name", "network", "status", "volume",
+    "ancestor",
+    "before",
+    "expose",
+    "publish",
+    "since",
+    "exited",
+    "health",
+    "id",
+    "is-task",
+    "isolation",
+    "label",
+    "name",
+    "network",
+    "status",
+    "volume",
 ];
 const STATES: &[&str] =
     &["created", "dead", "exited", "paused", "removing", "restarting", "running"];
 
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+    list_of(select(&api, &query).await?.into_iter())
+}
+
+/// The containers that a query asks for, the newest first.
+pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiError> {
     let filters = query.filters(KEYS)?;
     filters.word("status", "", STATES)?;
     filters.word("health", "", &["starting", "healthy", "unhealthy", "none"])?;
     let is_task = filters.flag("is-task")?;
+    let names = filters.expressions("name")?;
+    let has_name = |name: String| names.matches(&name) || names.matches(&format!("/{name}"));
     let limit = query.number::<i64>("limit")?.filter(|limit| *limit > 0);
     // A limit or a state asks for those that ended too.
     let all = query.flag("all") || limit.is_some() || filters.values("status").next().is_some();
     let (tasks, (networks, images)) =
-        tokio::join!(super::own(&api.client), super::networks_and_images(&api));
+        tokio::join!(super::own(&api.client), super::networks_and_images(api));
     let mut tasks = tasks?;
     let (since, before) =
         (created(&tasks, &filters, "since")?, created(&tasks, &filters, "before")?);
@@ -43,6 +64,7 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
         (all || matches!(json::container_state(local), "running" | "paused" | "restarting"))
             && is_task.is_none_or(|is_task| is_task == local.container.is_none())
             && is_between(&local.task)
+            && has_name(local.task.name())
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
             && matches(local, &filters, &networks)
     });
@@ -61,9 +83,16 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     tasks.truncate(limit);
-    list_of(tasks.iter().map(|local| {
-        json::container_summary(local, &networks, &images, &configs[image(&local.task)])
-    }))
+    let mut views = Vec::new();
+    for local in &tasks {
+        let mut view =
+            json::container_summary(local, &networks, &images, &configs[image(&local.task)]);
+        if query.flag("size") {
+            super::extras::add_sizes(api, local.task.id, &mut view).await;
+        }
+        views.push(view);
+    }
+    Ok(views)
 }
 
 fn image(task: &Task) -> &str {
@@ -91,13 +120,10 @@ fn has_port(ports: impl Iterator<Item = (u16, Protocol)>, wanted: &str) -> bool 
 
 fn matches(local: &LocalTask, filters: &Filters, networks: &NetworkNames) -> bool {
     let task = &local.task;
-    let name = task.name();
     let image = image(task);
     let exit = task.status.container.as_ref().and_then(|it| it.exit_code);
     let mounts = task.spec().container().map_or(&[][..], |it| &it.mounts);
-    // Docker takes these for regular expressions; a part of the name matches in both readings.
-    filters.any("name", |part| name.contains(part.trim_matches(['^', '$', '/'])))
-        && filters.any("id", |start| task.id.to_hex().starts_with(start))
+    filters.any("id", |start| task.id.to_hex().starts_with(start))
         && filters.any("status", |state| state == json::container_state(local))
         && filters.any("exited", |code| exit.is_some_and(|it| code == it.to_string()))
         && filters.any("ancestor", |wanted| json::is_image(image, wanted))

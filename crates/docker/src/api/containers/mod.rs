@@ -7,8 +7,10 @@ pub(crate) mod attach;
 pub(crate) mod change;
 pub(crate) mod commit;
 pub(crate) mod create;
+mod detach;
 pub(crate) mod exec;
 pub(crate) mod exec_table;
+mod extras;
 pub(crate) mod list;
 pub(crate) mod replace;
 pub(crate) mod stats;
@@ -108,14 +110,24 @@ pub(crate) async fn running(api: &Api, wanted: &str) -> Result<Task, ApiError> {
     Err(ApiError::new(StatusCode::CONFLICT, text))
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    version: Version,
+) -> Outcome {
     let local = find_local(&api.client, &name).await?;
     if local.task.id.as_str() == name {
         // `docker inspect` asks for a container first, and then for a task of that id.
         let text = format!("No such container: {name}");
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
-    reply::json(&describe(&api, &local).await)
+    let mut view = describe(&api, &local).await;
+    if query.flag("size") {
+        extras::add_sizes(&api, local.task.id, &mut view).await;
+    }
+    extras::drop_old_fields(&mut view, version);
+    reply::json(&view)
 }
 
 /// The container's JSON, completed with data of its image and its node.
@@ -182,26 +194,29 @@ pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Qu
 pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
-    let mut removed = Vec::new();
+    let (mut removed, mut freed) = (Vec::new(), 0);
     for local in api.client.containers().await? {
         let is_over = matches!(json::container_state(&local), "created" | "exited");
         let labels = json::container_labels(&local.task);
         let is_meant = is_over
-            && filters.labels("label", &labels)
-            && filters.without("label!", &labels)
+            && filters.prunes(&labels)
             && until.is_none_or(|until| local.task.meta.created_at < until);
         if !is_meant {
             continue;
         }
+        let size = api.client.container_size(local.task.id).await.unwrap_or_default();
         let change = ContainerChange::Remove { force: false, keep_volumes: true };
         match api.client.change_container(local.task.id, change).await {
-            Ok(_) => removed.push(local.task.id.to_hex()),
+            Ok(_) => {
+                removed.push(local.task.id.to_hex());
+                freed += size.written_bytes;
+            }
             // It was started or removed meanwhile.
             Err(error) if error.is_in_the_way() || error.is_missing() => {}
             Err(error) => return Err(error.into()),
         }
     }
-    reply::json(&object!({ "ContainersDeleted": removed, "SpaceReclaimed": 0 }))
+    reply::json(&object!({ "ContainersDeleted": super::or_null(removed), "SpaceReclaimed": freed }))
 }
 
 pub(crate) async fn logs(

@@ -6,13 +6,19 @@ use swarm_client::{Often, TaskStats};
 use swarm_types::{Task, Timestamp};
 
 use super::super::Shared;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream;
 use crate::view::json;
 
 /// Each answer contains the previous sample too: clients compute the CPU share from both.
-pub(crate) async fn stats(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn stats(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    version: Version,
+) -> Outcome {
     let task = super::find(&api, &name).await?;
     let follows = query.flag_or("stream", true);
     let wanted = if follows || query.flag("one-shot") { 1 } else { 2 };
@@ -27,7 +33,11 @@ pub(crate) async fn stats(State(api): Shared, Path(name): Path<String>, query: Q
             };
             seen += 1;
             if seen >= wanted {
-                let sent = sender.send_json(&sample_of(&task, &now, before.as_ref())).await;
+                let mut view = sample_of(&task, &now, before.as_ref());
+                if version.0 >= 52 {
+                    view["os_type"] = "linux".into();
+                }
+                let sent = sender.send_json(&view).await;
                 if !sent || !follows {
                     return;
                 }

@@ -18,7 +18,9 @@ use swarm_types::{Task, TaskId, Timestamp};
 use tokio::sync::broadcast;
 use tonic::Code;
 
+use crate::http::path::Version;
 use crate::view::filter::Filters;
+use crate::view::repository;
 use containers::Containers;
 use plain::Plain;
 pub(crate) use subscription::events;
@@ -202,13 +204,26 @@ impl From<ObjectEvent> for Event {
 
 impl Event {
     fn matches(&self, filters: &Filters) -> bool {
-        let name = self.attributes.get("name").map(String::as_str).unwrap_or_default();
-        let is = |kind: &str| {
-            let mut wanted = filters.values(kind).peekable();
-            wanted.peek().is_none()
-                || (self.kind == kind && wanted.any(|it| name == it || self.id.starts_with(it)))
+        let attribute = |key| self.attributes.get(key).map_or("", String::as_str);
+        // As in Docker, the key does not restrict the type: `container=web` also finds the volume `web-data`.
+        let is = |key| {
+            filters.any(key, |it| attribute("name").starts_with(it) || self.id.starts_with(it))
         };
-        let kinds = ["config", "container", "daemon", "image", "network", "node", "plugin"];
+        let image = attribute(if self.kind == "image" { "name" } else { "image" });
+        let is_image = |wanted: &str| {
+            [image, &self.id].into_iter().any(|it| it == wanted || repository(it) == wanted)
+        };
+        let keys = [
+            "config",
+            "container",
+            "daemon",
+            "network",
+            "node",
+            "plugin",
+            "secret",
+            "service",
+            "volume",
+        ];
         filters.any("type", |kind| kind == self.kind)
             // Clients filter `health_status: healthy` and `exec_start: COMMAND` by the first word too.
             && filters.any("event", |action| {
@@ -217,11 +232,12 @@ impl Event {
             })
             && filters.any("scope", |scope| scope == self.scope)
             && filters.labels("label", &self.attributes)
-            && kinds.into_iter().chain(["secret", "service", "volume"]).all(is)
+            && filters.any("image", is_image)
+            && keys.into_iter().all(is)
     }
 
     /// Clients before 1.52 need `status`, `id` and `from` for containers and images.
-    fn to_json(&self) -> Value {
+    fn to_json(&self, version: Version) -> Value {
         let mut to_json = object!({
             "Type": self.kind,
             "Action": self.action,
@@ -230,11 +246,12 @@ impl Event {
             "time": self.at.0 / 1_000_000_000,
             "timeNano": self.at.0,
         });
-        if matches!(self.kind, "container" | "image") {
+        if version.0 < 52 && matches!(self.kind, "container" | "image") {
             to_json["status"] = self.action.as_str().into();
             to_json["id"] = self.id.as_str().into();
-            to_json["from"] =
-                self.attributes.get("image").map(String::as_str).unwrap_or_default().into();
+            if let Some(image) = self.attributes.get("image") {
+                to_json["from"] = image.as_str().into();
+            }
         }
         to_json
     }

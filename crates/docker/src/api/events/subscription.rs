@@ -2,15 +2,18 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use serde_json::Value;
 use swarm_types::Timestamp;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::{Event, Events};
 use crate::api::{Api, Shared};
 use crate::http::ApiError;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Sender};
+use crate::view::filter::Filters;
 
 /// Keys of the filters.
 const KEYS: &[&str] = &[
@@ -30,14 +33,21 @@ const KEYS: &[&str] = &[
     "volume",
 ];
 
-pub(crate) async fn events(State(api): Shared, query: Query) -> Outcome {
-    let filters = query.filters(KEYS)?;
+pub(crate) async fn events(State(api): Shared, query: Query, version: Version) -> Outcome {
+    // Docker ignores unknown keys here.
+    let known = query.filter_pairs()?.into_iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
+    let filters = Filters::new(known, KEYS)?;
     // Elsewhere 0 means that there is no such limit; here it asks for all that is kept.
     let since = match query.text("since") {
         "0" => Some(Timestamp(0)),
         _ => query.moment("since")?,
     };
     let until = query.moment("until")?;
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        let (since, until) = (query.text("since"), query.text("until"));
+        let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
+        return Err(ApiError::invalid(text));
+    }
     let shared = api.is_admin().then(|| api.events.subscribe(since));
     if shared.is_none() && until.is_some_and(|it| it <= Timestamp::now()) {
         let text = "permission denied: past events are for admins; use `swarm events --since`";
@@ -47,19 +57,22 @@ pub(crate) async fn events(State(api): Shared, query: Query) -> Outcome {
         // Fails for a user who was removed.
         api.client.info().await?;
     }
-    Ok(stream::answer("application/json", |sender| async move {
-        let is_meant =
-            |event: &Event| event.matches(&filters) && until.is_none_or(|it| event.at <= it);
+    let kind = if version.0 < 52 { "application/json" } else { "application/jsonl" };
+    Ok(stream::answer(kind, |sender| async move {
+        let view = |event: &Event| {
+            let is_meant = event.matches(&filters) && until.is_none_or(|it| event.at <= it);
+            is_meant.then(|| event.to_json(version))
+        };
         let (past, live) = shared.unzip();
-        for event in past.iter().flatten().filter(|event| is_meant(event)) {
-            if !sender.send_json(&event.to_json()).await {
+        for event in past.iter().flatten().filter_map(view) {
+            if !sender.send_json(&event).await {
                 return;
             }
         }
         let forwarding = async {
             match live {
-                Some(live) => forward(live, is_meant, || api.is_admin(), &sender).await,
-                None => forward_visible(&api, is_meant, &sender).await,
+                Some(live) => forward(live, view, || api.is_admin(), &sender).await,
+                None => forward_visible(&api, view, &sender).await,
             }
         };
         match until {
@@ -73,30 +86,30 @@ pub(crate) async fn events(State(api): Shared, query: Query) -> Outcome {
 }
 
 /// Sends the events that the caller's own client gets.
-async fn forward_visible(api: &Api, is_meant: impl Fn(&Event) -> bool, sender: &Sender) {
+async fn forward_visible(api: &Api, view: impl Fn(&Event) -> Option<Value>, sender: &Sender) {
     let own = Events::default();
     let (_, live) = own.subscribe(None);
     tokio::select! {
         () = own.follow(&api.client) => {}
-        () = forward(live, is_meant, || true, sender) => {}
+        () = forward(live, view, || true, sender) => {}
     }
 }
 
-/// Sends events until the caller is gone or has lost its right.
+/// Sends the events that `view` selects, until the caller is gone or has lost its right.
 async fn forward(
     mut live: broadcast::Receiver<Event>,
-    is_meant: impl Fn(&Event) -> bool,
+    view: impl Fn(&Event) -> Option<Value>,
     is_allowed: impl Fn() -> bool,
     sender: &Sender,
 ) {
     loop {
-        match live.recv().await {
-            Ok(event) if is_meant(&event) => {
-                if !is_allowed() || !sender.send_json(&event.to_json()).await {
+        match live.recv().await.map(|event| view(&event)) {
+            Ok(Some(event)) => {
+                if !is_allowed() || !sender.send_json(&event).await {
                     return;
                 }
             }
-            Ok(_) | Err(RecvError::Lagged(_)) => {}
+            Ok(None) | Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
         }
     }

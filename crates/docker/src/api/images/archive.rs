@@ -2,24 +2,36 @@
 
 use axum::body::Body;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use serde_json::json as object;
-use tokio_stream::StreamExt;
-use tokio_util::io::StreamReader;
 
 use super::super::{Api, Shared};
-use crate::http::ApiError;
+use super::{platform, reference_of};
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
-use crate::http::stream;
+use crate::http::{ApiError, body, stream};
+use crate::view::short_name;
 
-pub(crate) async fn load(State(api): Shared, body: Body) -> Outcome {
-    let pieces = body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other));
-    let images = api.client.load_images(StreamReader::new(pieces), None).await?;
+pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome {
+    platform::check_own(query.all("platform"))?;
+    let loaded = match api.client.load_images(body::reader(tar), None).await.map_err(ApiError::from)
+    {
+        // Docker reports a bad archive within the stream, and clients look for it there.
+        Err(error) if error.status != StatusCode::BAD_REQUEST => return Err(error),
+        loaded => loaded,
+    };
     Ok(stream::answer("application/json", |sender| async move {
+        let images = match loaded {
+            Ok(images) => images,
+            Err(error) => return sender.send_error(&error.message).await,
+        };
         for image in images {
-            let name = crate::view::short_name(&image.name);
+            let (label, name) = match image.has_tag() {
+                true => ("Loaded image", short_name(&image.name)),
+                false => ("Loaded image ID", image.digest),
+            };
             api.events.local("image", "load", &name);
-            sender.send_json(&object!({ "stream": format!("Loaded image: {name}\n") })).await;
+            sender.send_json(&object!({ "stream": format!("{label}: {name}\n") })).await;
         }
     }))
 }
@@ -30,17 +42,24 @@ pub(crate) async fn save_all(State(api): Shared, query: Query) -> Outcome {
     if names.is_empty() {
         return Err(ApiError::invalid("names: at least one image is required"));
     }
-    save(&api, &names).await
+    save(&api, &names, &query).await
 }
 
 /// `GET /images/{name}/get`: one image.
-pub(crate) async fn save_one(State(api): Shared, Path(name): Path<String>) -> Outcome {
-    save(&api, &[name]).await
+pub(crate) async fn save_one(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
+    save(&api, &[name], &query).await
 }
 
-async fn save(api: &Api, names: &[String]) -> Outcome {
-    let images = api.client.images().await?;
-    let found = names.iter().map(|name| super::reference_of(&images, name));
-    let tar = api.client.save_images(&found.collect::<Result<Vec<_>, _>>()?).await?;
-    Ok(stream::tar(tar))
+async fn save(api: &Api, names: &[String], query: &Query) -> Outcome {
+    let mut references = Vec::new();
+    for name in names {
+        let reference = reference_of(api, name).await?;
+        platform::check(api, &reference, query.all("platform")).await?;
+        references.push(reference);
+    }
+    Ok(stream::tar(api.client.save_images(&references).await?))
 }

@@ -1,108 +1,69 @@
 //! `/images`: the images of this node.
 
 pub(crate) mod archive;
+mod import;
+pub(crate) mod list;
+mod platform;
 pub(crate) mod pull;
 pub(crate) mod push;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::{Value, json as object};
-use swarm_client::{Image, ImageRemoval};
+use swarm_client::{Image, ImageRemoval, RemovedImage};
 use swarm_types::Timestamp;
-use swarm_types::image::ImageRef;
+use swarm_types::image::{ImageRef, NAMELESS};
 
-use super::{Api, Shared, list as list_of};
+use super::{Api, Shared, list as list_of, or_null};
 use crate::http::ApiError;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::view::filter::Filters;
-use crate::view::json;
+use crate::view::{json, short_name};
 
-const KEYS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
-
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
-    let filters = query.filters(KEYS)?;
-    let dangling = filters.flag("dangling")?.unwrap_or_default();
-    let images = api.client.images_with_containers().await?;
-    let named = |key| match filters.values(key).last() {
-        Some(name) => find(&images, name).map(|image| image.created_at_ns),
-        None => Ok(None),
-    };
-    let (since, before) = (named("since")?, named("before")?);
-    let until = filters.until(Timestamp::now())?.map(|until| until.0);
-    let is_between = |image: &Image| {
-        let at = image.created_at_ns.unwrap_or_default();
-        since.is_none_or(|since| at > since)
-            && before.is_none_or(|before| at < before)
-            && until.is_none_or(|until| at < until)
-    };
-    let view = summaries(&images);
-    list_of(view.into_iter().filter(|it| {
-        let tags = it["RepoTags"].as_array().map_or(&[][..], Vec::as_slice);
-        let image = images.iter().find(|image| it["Id"] == image.digest.as_str());
-        (!dangling || tags.is_empty())
-            && image.is_none_or(is_between)
-            && matches(it, tags, &images, &filters)
-    }))
-}
-
-fn matches(view: &Value, tags: &[Value], images: &[Image], filters: &Filters) -> bool {
-    let image = images.iter().find(|image| view["Id"] == image.digest.as_str());
-    let tagged =
-        |wanted: &str| tags.iter().any(|tag| tag.as_str().is_some_and(|it| is(it, wanted)));
-    filters.any("reference", tagged)
-        && image.is_none_or(|image| filters.labels("label", &image.labels))
-}
-
-/// Whether a name matches a filter; a filter without a tag matches all tags.
-fn is(name: &str, wanted: &str) -> bool {
-    name == wanted || name.rsplit_once(':').is_some_and(|(repository, _)| repository == wanted)
-}
-
-/// Each image once, with all its names.
-pub(crate) fn summaries(images: &[Image]) -> Vec<Value> {
-    let mut view = Vec::<Value>::new();
-    for image in images {
-        if view.iter().all(|it| it["Id"] != image.digest.as_str()) {
-            view.push(json::image_summary(image, images));
-        }
-    }
-    view
-}
-
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    version: Version,
+) -> Outcome {
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
-    reply::json(&json::image_with(image, &images, &document(&api, image).await?))
+    platform::check(&api, &image.name, query.all("platform")).await?;
+    reply::json(&json::image_with(image, &images, &document(&api, &image.name).await?, version))
 }
 
 /// The configuration that the image was built with.
-async fn document(api: &Api, image: &Image) -> Result<Value, ApiError> {
-    let document = api.client.image_document(&image.name).await?;
+async fn document(api: &Api, image: &str) -> Result<Value, ApiError> {
+    let document = api.client.image_document(image).await?;
     serde_json::from_slice(&document).map_err(|error| {
-        let text = format!("read the configuration of {}: {error}", image.name);
+        let text = format!("read the configuration of {image}: {error}");
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
     })
 }
 
-pub(crate) async fn history(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn history(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
-    reply::json(&json::image_history(image, &images, &document(&api, image).await?))
+    platform::check(&api, &image.name, query.all("platform")).await?;
+    reply::json(&json::image_history(image, &images, &document(&api, &image.name).await?))
 }
 
 pub(crate) async fn tag(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
-    let images = api.client.images().await?;
-    let image = find(&images, &name)?;
     let target = pull::reference(query.text("repo"), query.text("tag"));
-    api.client.tag_image(&image.name, &target).await?;
+    api.client.tag_image(&reference_of(&api, &name).await?, &target).await?;
     api.events.local("image", "tag", &target);
     reply::created_empty()
 }
 
-/// A name or digest as the node's store takes it.
-fn reference_of(images: &[Image], name: &str) -> Result<String, ApiError> {
-    let image = find(images, name)?;
+/// A name or digest as the node's store takes it, for the calls of admins. Other callers do not see all
+/// images, so their name is passed on and the node refuses the call.
+async fn reference_of(api: &Api, name: &str) -> Result<String, ApiError> {
+    if !api.is_admin() {
+        return Ok(name.to_owned());
+    }
+    let images = api.client.images().await?;
+    let image = find(&images, name)?;
     let is_name = name.parse::<ImageRef>().is_ok_and(|it| it.canonical() == image.name);
     Ok(if is_name { image.name.clone() } else { image.digest.clone() })
 }
@@ -123,7 +84,11 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     }
     // One image is listed once for each of its names.
     let mut found = images.iter().filter(begins);
-    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"));
+    let missing = || {
+        let is_id = name.starts_with("sha256:");
+        let name = if is_id { name.to_owned() } else { short_name(name) };
+        ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))
+    };
     let first = found.next().ok_or_else(missing)?;
     match found.all(|image| image.digest == first.digest) {
         true => Ok(first),
@@ -132,21 +97,30 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
-    let images = api.client.images().await?;
-    find(&images, &name)?;
+    let reference = reference_of(&api, &name).await?;
+    platform::check(&api, &reference, query.all("platforms")).await?;
     let removal = if query.flag("force") { ImageRemoval::Forced } else { ImageRemoval::Careful };
     let removed = api.client.remove_image(&name, removal).await.map_err(|error| {
         let in_use = error.is_in_the_way();
         let error = ApiError::from(error);
         if in_use { ApiError::new(StatusCode::CONFLICT, error.message) } else { error }
     })?;
-    for name in &removed.untagged {
-        api.events.local("image", "untag", &crate::view::short_name(name));
+    list_of(report(&api, &removed).into_iter())
+}
+
+/// Publishes the events of a removal, and returns its steps as Docker lists them.
+fn report(api: &Api, removed: &RemovedImage) -> Vec<Value> {
+    let mut steps = Vec::new();
+    for name in removed.untagged.iter().filter(|name| !name.starts_with(&format!("{NAMELESS}@"))) {
+        let name = short_name(name);
+        api.events.local("image", "untag", &name);
+        steps.push(object!({ "Untagged": name }));
     }
-    let untagged =
-        removed.untagged.iter().map(|it| object!({ "Untagged": crate::view::short_name(it) }));
-    let deleted = removed.deleted.iter().map(|it| object!({ "Deleted": it }));
-    list_of(untagged.chain(deleted))
+    if let Some(image) = removed.deleted.first() {
+        api.events.local("image", "delete", image);
+    }
+    steps.extend(removed.deleted.iter().map(|digest| object!({ "Deleted": digest })));
+    steps
 }
 
 pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
@@ -157,8 +131,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     let (mut removed, mut freed) = (Vec::new(), 0);
     let images = api.client.images_with_containers().await?;
     for image in images.iter().filter(|it| it.containers == 0 && (all || it.is_untagged(&images))) {
-        let is_meant = filters.labels("label", &image.labels)
-            && filters.without("label!", &image.labels)
+        let is_meant = filters.prunes(&image.labels)
             && until.is_none_or(|until| image.created_at_ns.unwrap_or_default() < until.0);
         if !is_meant {
             continue;
@@ -166,14 +139,13 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         match api.client.remove_image(&image.name, ImageRemoval::Careful).await {
             Ok(it) => {
                 freed += it.freed_bytes;
-                removed.extend(it.untagged.iter().map(|name| object!({ "Untagged": name })));
-                removed.extend(it.deleted.iter().map(|digest| object!({ "Deleted": digest })));
+                removed.extend(report(&api, &it));
             }
             Err(error) if error.is_in_the_way() || error.is_missing() => {}
             Err(error) => return Err(error.into()),
         }
     }
-    reply::json(&object!({ "ImagesDeleted": removed, "SpaceReclaimed": freed }))
+    reply::json(&object!({ "ImagesDeleted": or_null(removed), "SpaceReclaimed": freed }))
 }
 
 #[cfg(test)]
@@ -185,11 +157,7 @@ mod tests {
         let images = [("a:1", "ab1"), ("a:2", "ab1"), ("b:1", "ab2")].map(|(name, hex)| Image {
             name: format!("docker.io/library/{name}"),
             digest: format!("sha256:{hex}"),
-            size_bytes: 0,
-            created_at_ns: None,
-            repo_digests: Vec::new(),
-            labels: [].into(),
-            containers: 0,
+            ..Image::default()
         });
 
         assert_eq!(find(&images, "ab1"), Ok(&images[0]));

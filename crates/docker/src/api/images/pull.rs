@@ -1,19 +1,26 @@
 //! `POST /images/create`: a pull, with its progress.
 
+use axum::body::Body;
 use axum::extract::State;
-use axum::http::HeaderMap;
-use serde_json::json as object;
-use swarm_client::{PullPhase, PullProgress};
+use axum::http::{HeaderMap, StatusCode};
+use base64::Engine;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::{Value, json as object};
+use swarm_client::{Image, PullPhase, PullProgress};
+use swarm_types::Sensitive;
 use swarm_types::image::ImageRef;
 use tokio::sync::mpsc;
 
 use super::super::Shared;
 use super::super::services::registry_auth;
+use super::import::import;
 use crate::host;
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Sender};
+use crate::view::repository;
 
 /// Progress messages that wait for a slow client; further ones are dropped.
 pub(super) const STEPS: usize = 64;
@@ -28,73 +35,125 @@ pub(crate) fn own_platform(query: &Query) -> Result<(), ApiError> {
     Err(ApiError::not_supported(text))
 }
 
-pub(crate) async fn create(State(api): Shared, query: Query, headers: HeaderMap) -> Outcome {
-    if !query.text("fromSrc").is_empty() {
-        return Err(ApiError::not_supported("not supported yet: fromSrc (docker import)"));
+pub(crate) async fn create(
+    State(api): Shared,
+    query: Query,
+    headers: HeaderMap,
+    body: Body,
+) -> Outcome {
+    if query.text("fromImage").is_empty() && !query.text("fromSrc").is_empty() {
+        return import(&api, &query, body).await;
     }
-    own_platform(&query)?;
     let name = reference(query.text("fromImage"), query.text("tag"));
     let parsed: Result<ImageRef, _> = name.parse();
     let parsed = parsed.map_err(|why| ApiError::invalid(format!("{name}: {why}")))?;
-    let auth = registry_auth(&headers);
+    let before = api.client.images().await?;
+    let before = super::find(&before, &name).ok().map(|image| image.digest.clone());
+    let (client, auth) = (api.client.clone(), login(&headers));
+    let (platform, (steps, mut progress)) =
+        (query.text("platform").to_owned(), mpsc::channel(STEPS));
+    let mut pull = Box::pin(async move {
+        client.pull_image(&name, &platform, &auth, move |step| drop(steps.try_send(step))).await
+    });
+    // Clients see a failure only by the status, so the answer begins when the registry has the image.
+    let (first, pulled) = tokio::select! {
+        biased;
+        pulled = &mut pull => (None, Some(pulled.map_err(|error| failure(&parsed, error.into()))?)),
+        Some(step) = progress.recv() => (Some(step), None),
+    };
     Ok(stream::answer("application/json", |sender| async move {
-        let (steps, progress_rx) = mpsc::channel(STEPS);
-        let pull = api.client.pull_image(&name, &auth, move |step| {
-            let _ = steps.try_send(step);
-        });
-        let short = parsed.to_string();
-        sender.send_json(&object!({ "status": format!("Pulling {short}") })).await;
-        let (pulled, ()) = tokio::join!(pull, send_progress(progress_rx, &sender));
-        match pulled {
+        let id = parsed.digest().or(parsed.tag());
+        sender
+            .send_json(&object!({ "status": format!("Pulling from {}", parsed.path()), "id": id }))
+            .await;
+        if let Some(step) = first {
+            sender.send_json(&line(&step)).await;
+        }
+        let pull = async { if let Some(image) = pulled { Ok(image) } else { pull.await } };
+        match tokio::join!(pull, send_progress(progress, &sender)).0 {
             Ok(image) => {
-                api.events.local("image", "pull", &short);
-                for status in [
-                    format!("Digest: {}", image.digest),
-                    format!("Status: Downloaded newer image for {short}"),
-                ] {
+                api.events.local("image", "pull", &parsed.to_string());
+                for status in outcome(&parsed, &image, before.as_deref()) {
                     sender.send_json(&object!({ "status": status })).await;
                 }
             }
-            Err(error) => {
-                let why = ApiError::from(error).message;
-                let error = object!({ "errorDetail": { "message": why }, "error": why });
-                sender.send_json(&error).await;
-            }
+            Err(error) => sender.send_error(&ApiError::from(error).message).await,
         }
     }))
 }
 
-/// The name of an image whose tag or digest clients give beside it.
+/// The last lines of a pull. `before` is the id of the image that had the name.
+fn outcome(name: &ImageRef, image: &Image, before: Option<&str>) -> [String; 2] {
+    let digest = image.repo_digests.first().and_then(|it| it.split_once('@'));
+    let digest = digest.map_or(image.digest.as_str(), |(_, digest)| digest);
+    let status = match before == Some(&image.digest) {
+        true => "Image is up to date",
+        false => "Downloaded newer image",
+    };
+    [format!("Digest: {digest}"), format!("Status: {status} for {name}")]
+}
+
+/// Docker's status for a pull that has not begun. Clients take 503 for a node that is no manager.
+fn failure(name: &ImageRef, error: ApiError) -> ApiError {
+    match error.status {
+        StatusCode::NOT_FOUND => {
+            ApiError::new(error.status, format!("manifest for {name} not found: {}", error.message))
+        }
+        StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE => {
+            ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.message)
+        }
+        _ => error,
+    }
+}
+
+/// The credentials for a pull or push. As in Docker, a header that cannot be read counts as none.
+pub(super) fn login(headers: &HeaderMap) -> Sensitive {
+    let auth = registry_auth(headers);
+    let config =
+        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    let is_object = |alphabet| {
+        let json = Sensitive::new(
+            GeneralPurpose::new(alphabet, config).decode(auth.expose()).unwrap_or_default(),
+        );
+        serde_json::from_slice::<Value>(json.expose()).is_ok_and(|it| it.is_object())
+    };
+    if is_object(&URL_SAFE) || is_object(&STANDARD) { auth } else { Sensitive::default() }
+}
+
+/// The name of an image whose tag or digest clients give beside it. It replaces that in the name.
 pub(crate) fn reference(image: &str, tag: &str) -> String {
     match tag {
-        "" => image.to_owned(),
-        digest if digest.contains(':') => format!("{image}@{digest}"),
-        tag => format!("{image}:{tag}"),
+        "" => image.trim_end_matches(':').to_owned(),
+        digest if digest.contains(':') => format!("{}@{digest}", repository(image)),
+        tag => format!("{}:{tag}", repository(image)),
     }
 }
 
 /// Sends the steps of a pull or push as Docker does.
 pub(super) async fn send_progress(mut steps: mpsc::Receiver<PullProgress>, sender: &Sender) {
     while let Some(step) = steps.recv().await {
-        let status = match step.phase {
-            PullPhase::Waiting => "Waiting",
-            PullPhase::Downloading => "Downloading",
-            PullPhase::Downloaded => "Download complete",
-            PullPhase::Unpacking => "Extracting",
-            PullPhase::Done => "Pull complete",
-            PullPhase::Present => "Already exists",
-            PullPhase::Uploading => "Pushing",
-            PullPhase::Uploaded => "Pushed",
-            PullPhase::Mounted => "Mounted from another repository",
-        };
-        let digest = step.digest.strip_prefix("sha256:").unwrap_or(&step.digest);
-        let mut line = object!({ "status": status, "id": digest.get(..12), "progressDetail": {} });
-        if matches!(step.phase, PullPhase::Downloading | PullPhase::Uploading) {
-            line["progressDetail"] =
-                object!({ "current": step.done_bytes, "total": step.total_bytes });
-        }
-        if !sender.send_json(&line).await {
+        if !sender.send_json(&line(&step)).await {
             return;
         }
     }
+}
+
+fn line(step: &PullProgress) -> Value {
+    let status = match step.phase {
+        PullPhase::Waiting => "Waiting",
+        PullPhase::Downloading => "Downloading",
+        PullPhase::Downloaded => "Download complete",
+        PullPhase::Unpacking => "Extracting",
+        PullPhase::Done => "Pull complete",
+        PullPhase::Present => "Already exists",
+        PullPhase::Uploading => "Pushing",
+        PullPhase::Uploaded => "Pushed",
+        PullPhase::Mounted => "Mounted from another repository",
+    };
+    let digest = step.digest.strip_prefix("sha256:").unwrap_or(&step.digest);
+    let mut line = object!({ "status": status, "id": digest.get(..12), "progressDetail": {} });
+    if matches!(step.phase, PullPhase::Downloading | PullPhase::Uploading) {
+        line["progressDetail"] = object!({ "current": step.done_bytes, "total": step.total_bytes });
+    }
+    line
 }

@@ -8,6 +8,7 @@ use swarm_types::Timestamp;
 use swarm_types::image::ImageRef;
 
 use super::{Fields, time};
+use crate::http::path::Version;
 use crate::view::short_name;
 
 /// The id of the image that a reference names; empty when it is not among `images`, those of a node.
@@ -70,16 +71,31 @@ pub fn image(image: &Image, images: &[Image]) -> Value {
 }
 
 /// `GET /images/{name}/json`: [`image`] and what `document`, its configuration, says.
-pub(crate) fn image_with(it: &Image, images: &[Image], document: &Value) -> Value {
+pub(crate) fn image_with(
+    it: &Image,
+    images: &[Image],
+    document: &Value,
+    version: Version,
+) -> Value {
     let mut shown = image(it, images);
+    let last = document["history"].as_array().and_then(|steps| steps.last());
+    if version.0 < 52 {
+        for key in ["Author", "Comment", "DockerVersion", "Parent"] {
+            shown[key] = "".into();
+        }
+    }
+    if version.0 < 44 {
+        shown["VirtualSize"] = it.size_bytes.into();
+    }
     for (key, value) in [
         ("Architecture", &document["architecture"]),
         ("Author", &document["author"]),
+        ("Comment", last.map_or(&Value::Null, |step| &step["comment"])),
         ("Config", &document["config"]),
         ("Os", &document["os"]),
         ("Variant", &document["variant"]),
     ] {
-        if !value.is_null() {
+        if !value.is_null() && value != "" {
             shown[key] = value.clone();
         }
     }
@@ -88,11 +104,14 @@ pub(crate) fn image_with(it: &Image, images: &[Image], document: &Value) -> Valu
     shown
 }
 
-/// `GET /images/{name}/history`: newest step first. The store does not tell the size of a layer.
+/// `GET /images/{name}/history`: newest step first. Sizes are those of the stored layers.
 pub(crate) fn image_history(it: &Image, images: &[Image], document: &Value) -> Value {
     let (tags, _) = names(it, images);
     let steps = document["history"].as_array().map_or(&[][..], Vec::as_slice);
-    let mut shown: Vec<Value> = steps.iter().rev().map(step).collect();
+    let mut layers = it.layers.iter().map(|layer| layer.size_bytes);
+    let mut size = |step: &Value| if step["empty_layer"] == true { None } else { layers.next() };
+    let mut shown: Vec<Value> = steps.iter().map(|it| step(it, size(it).unwrap_or(0))).collect();
+    shown.reverse();
     if let Some(newest) = shown.first_mut() {
         newest["Id"] = it.digest.as_str().into();
         newest["Tags"] = json!(tags);
@@ -100,14 +119,14 @@ pub(crate) fn image_history(it: &Image, images: &[Image], document: &Value) -> V
     shown.into()
 }
 
-fn step(step: &Value) -> Value {
+fn step(step: &Value, size: u64) -> Value {
     let created = step["created"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
     json!({
         "Id": "<missing>",
         "Created": created.map_or(0, jiff::Timestamp::as_second),
         "CreatedBy": step["created_by"].as_str().unwrap_or_default(),
         "Tags": Value::Null,
-        "Size": 0,
+        "Size": size,
         "Comment": step["comment"].as_str().unwrap_or_default(),
     })
 }
@@ -135,6 +154,7 @@ mod tests {
             repo_digests: vec![format!("docker.io/library/web@sha256:{}", digit.repeat(64))],
             labels: std::iter::once(("a".to_owned(), "b".to_owned())).collect(),
             containers: 0,
+            layers: Vec::new(),
         };
         let pinned = format!("docker.io/library/web@sha256:{}", "a".repeat(64));
         let images = [

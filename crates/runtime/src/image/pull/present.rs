@@ -5,13 +5,14 @@ use containerd_client::services::v1::Image as Record;
 
 use super::{Named, Store};
 use crate::image::DIGEST;
-use crate::{Error, Runtime, content, lease};
+use crate::{Error, Platform, Runtime, content, lease};
 
 impl Runtime {
     /// Makes a record of that name for the image with that digest; `None` when it is not here.
     pub(super) async fn present(
         &self,
         digest: &str,
+        platform: &Platform,
         name: &str,
         lease: &str,
     ) -> Result<Option<Record>, Error> {
@@ -22,6 +23,10 @@ impl Runtime {
             is_same.then_some(target)
         });
         for target in targets {
+            // The digest of an index stands for the images of all its platforms.
+            if !self.facts(&target.digest).await?.is_some_and(|it| platform.runs(&it.document)) {
+                continue;
+            }
             // The image's record may be removed at any time. After this call the lease protects the
             // content.
             lease::hold(&self.link, lease, "content", &target.digest).await?;

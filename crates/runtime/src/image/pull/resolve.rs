@@ -1,4 +1,4 @@
-//! From a reference to the manifest for this machine, and its configuration.
+//! From a reference to the manifest for a platform, and its configuration.
 
 use serde::Deserialize;
 use swarm_types::image::ImageRef;
@@ -6,7 +6,7 @@ use swarm_types::spec::task::Platform;
 
 use crate::RegistryError;
 use crate::archive::{
-    CONFIGS, Descriptor, INDEXES, ImageDocument, Index, MANIFESTS, Manifest, here, hex, rank,
+    self, CONFIGS, Descriptor, INDEXES, ImageDocument, Index, MANIFESTS, Manifest, hex,
 };
 use crate::registry::{Document, Remote};
 
@@ -24,14 +24,18 @@ pub(super) struct Found {
     pub(super) config_bytes: Vec<u8>,
 }
 
-pub(super) async fn resolve(remote: &Remote, image: &ImageRef) -> Result<Found, RegistryError> {
+pub(super) async fn resolve(
+    remote: &Remote,
+    image: &ImageRef,
+    platform: &archive::Platform,
+) -> Result<Found, RegistryError> {
     let mut document = sorted(remote.manifest(which(image)?).await?)?;
     let origin = document.digest.clone();
     for _ in 0..DEPTH {
         if MANIFESTS.contains(&document.media_type.as_str()) {
             return manifest(remote, origin, document).await;
         }
-        let next = pick(&document)?;
+        let next = pick(&document, platform)?;
         let found = remote.manifest(checked(&next.digest)?).await?;
         if found.bytes.len() as u64 != next.size {
             return Err(RegistryError::Mismatch {
@@ -137,14 +141,14 @@ fn entries(index: &Document) -> Result<Vec<Descriptor>, RegistryError> {
     read.map(|index| index.manifests).map_err(|why| bad(&index.digest, &why))
 }
 
-/// The entry that fits this machine best; of equals the first.
-fn pick(document: &Document) -> Result<Descriptor, RegistryError> {
+/// The entry that fits the platform best; of equals the first.
+fn pick(document: &Document, platform: &archive::Platform) -> Result<Descriptor, RegistryError> {
     let fitting = entries(document)?.into_iter().filter_map(|entry| {
-        let rank = rank(entry.platform.as_ref())?;
+        let rank = platform.rank(entry.platform.as_ref())?;
         Some((rank, entry))
     });
     let best = fitting.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry);
-    best.ok_or_else(|| bad(&document.digest, &format!("has no image for {}", here())))
+    best.ok_or_else(|| bad(&document.digest, &format!("has no image for {platform}")))
 }
 
 fn checked(digest: &str) -> Result<&str, RegistryError> {
@@ -192,8 +196,8 @@ mod tests {
     #[test]
     fn the_entry_that_fits_best_is_picked() {
         let entry = |digest: &str, platform: Value| json!({ "mediaType": OCI, "digest": digest, "size": 1, "platform": platform });
-        let arch = here();
-        let arch = arch.split('/').nth(1).unwrap();
+        let here = archive::Platform::here();
+        let arch = &here.architecture;
         let index = json!({ "schemaVersion": 2, "manifests": [
             entry("unknown", json!({ "os": "unknown", "architecture": "unknown" })),
             entry("windows", json!({ "os": "windows", "architecture": arch })),
@@ -201,12 +205,14 @@ mod tests {
             entry("any", Value::Null),
             entry("plain", json!({ "os": "linux", "architecture": arch })),
         ] });
-        assert_eq!(pick(&document(LIST, &index)).unwrap().digest, "plain");
+        assert_eq!(pick(&document(LIST, &index), &here).unwrap().digest, "plain");
+        let newer = format!("linux/{arch}/v99").parse().unwrap();
+        assert_eq!(pick(&document(LIST, &index), &newer).unwrap().digest, "newer");
 
         let foreign = json!({ "schemaVersion": 2, "manifests": [
             entry("other", json!({ "os": "linux", "architecture": "vax" })),
         ] });
-        let refused = pick(&document(LIST, &foreign)).unwrap_err().to_string();
-        assert!(refused.contains(&here()), "{refused}");
+        let refused = pick(&document(LIST, &foreign), &here).unwrap_err().to_string();
+        assert!(refused.contains(&here.to_string()), "{refused}");
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_client::Image;
+use swarm_docker::view::patterns::Patterns;
 use swarm_types::image::ImageRef;
 
 use super::name::repository;
@@ -21,14 +22,17 @@ pub(super) fn matching(
     let before = filters.values("before").map(|it| made(images, it)).collect::<Result<Vec<_>, _>>();
     let since = filters.values("since").map(|it| made(images, it)).collect::<Result<Vec<_>, _>>();
     let (before, since) = (before?, since?);
+    let references = filters.globs("reference")?;
+    let names = Patterns::globs(name.as_slice());
+    let names = names.map_err(|name| anyhow::anyhow!("syntax error in pattern {name:?}"))?;
     let keeps = |image: &&Image| {
         let made = image.created_at_ns.unwrap_or(0);
         (!dangling || image.is_untagged(images))
             && before.iter().all(|limit| made < *limit)
             && since.iter().all(|limit| made > *limit)
             && filters.labels("label", &image.labels)
-            && filters.any("reference", |pattern| matches(&image.name, pattern))
-            && name.is_none_or(|name| matches(&image.name, name))
+            && matches(&image.name, &references)
+            && matches(&image.name, &names)
     };
     Ok(images.iter().filter(keeps).cloned().collect())
 }
@@ -63,34 +67,13 @@ pub(super) fn named<'a>(images: &'a [Image], name: &str) -> anyhow::Result<&'a I
 }
 
 /// Whether the image's name matches a pattern such as `web`, `web:1`, `me/*` or `*:latest`.
-fn matches(name: &str, pattern: &str) -> bool {
+fn matches(name: &str, patterns: &Patterns) -> bool {
     let (repository, tag) = repository(name);
     let tagged = format!("{repository}:{tag}");
     // Docker accepts patterns for both the short and the full name.
     let full = name.split_once('@').map_or(name, |(name, _)| name);
     let bare = full.strip_suffix(&format!(":{tag}")).unwrap_or(full);
-    [repository.as_str(), &tagged, full, bare, name].iter().any(|text| glob(text, pattern))
-}
-
-/// Matches a pattern: `*` stands for any characters except `/`, `?` for one of them.
-fn glob(text: &str, pattern: &str) -> bool {
-    let mut rest = pattern.chars();
-    match rest.next() {
-        None => text.is_empty(),
-        Some('*') => {
-            let ends = text.char_indices().map(|(at, letter)| (at, letter == '/'));
-            let stop = ends.clone().find(|(_, slash)| *slash).map_or(text.len(), |(at, _)| at);
-            let starts = ends.map(|(at, _)| at).chain([text.len()]).take_while(|at| *at <= stop);
-            starts.into_iter().any(|at| glob(&text[at..], rest.as_str()))
-        }
-        Some(wanted) => {
-            let mut letters = text.chars();
-            letters.next().is_some_and(|letter| {
-                (letter == wanted || wanted == '?' && letter != '/')
-                    && glob(letters.as_str(), rest.as_str())
-            })
-        }
-    }
+    [repository.as_str(), &tagged, full, bare, name].iter().any(|text| patterns.matches(text))
 }
 
 #[cfg(test)]
@@ -107,6 +90,7 @@ mod tests {
             repo_digests: Vec::new(),
             labels: BTreeMap::new(),
             containers: 0,
+            layers: Vec::new(),
         };
         let images = [
             image("docker.io/library/web:1", "a", 1),
@@ -139,7 +123,11 @@ mod tests {
             ("r.io:5000/a/web:1", "r.io:5000/*/web:1", true),
             ("docker.io/library/website:1", "web", false),
         ] {
-            assert_eq!(matches(name, pattern), is, "{name} {pattern}");
+            assert_eq!(
+                matches(name, &Patterns::globs(&[pattern]).unwrap()),
+                is,
+                "{name} {pattern}"
+            );
         }
     }
 }

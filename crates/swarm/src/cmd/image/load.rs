@@ -43,8 +43,10 @@ pub(crate) async fn run(args: Load, client: &Client, out: &mut Printer) -> anyho
     for image in client.load_images(source, name).await.context("load images")? {
         if out.quiet() {
             out.line(&image.digest)?;
-        } else {
+        } else if image.has_tag() {
             out.line(format_args!("Loaded image: {}", short_name(&image.name)))?;
+        } else {
+            out.line(format_args!("Loaded image ID: {}", image.digest))?;
         }
     }
     Ok(())

@@ -145,6 +145,7 @@ mod tests {
             repo_digests: Vec::new(),
             labels: [("tier".to_owned(), "back".to_owned())].into(),
             containers: 2,
+            layers: Vec::new(),
         }
     }
 

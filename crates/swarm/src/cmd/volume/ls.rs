@@ -76,7 +76,7 @@ type Listings = BTreeMap<NodeId, Vec<LocalVolume>>;
 
 pub(super) async fn run(args: &Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = args.filter.of(&["dangling", "driver", "label", "name"])?;
-    let dangling = filters.flag("dangling")?;
+    let (dangling, names) = (filters.flag("dangling")?, filters.expressions("name")?);
     let sizes = if out.quiet() { Sizes::Skip } else { Sizes::Measure };
     let (kind, mut entries) = match (ClusterVolumes::read(client).await?, args.node.as_deref()) {
         (None, None | Some("self")) => {
@@ -95,7 +95,7 @@ pub(super) async fn run(args: &Ls, client: &Client, out: &mut Printer) -> anyhow
     entries.retain(|Entry { volume, services, .. }| {
         dangling.is_none_or(|it| it == (volume.containers == 0 && services.is_empty()))
             && filters.any("driver", |driver| volume.driver == driver)
-            && filters.any("name", |part| volume.name.contains(part))
+            && names.matches(&volume.name)
             && filters.labels("label", &volume.labels)
     });
     out.list(&list(kind, entries))

@@ -117,6 +117,8 @@ fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {
     is_denied(laptop.swarm("image pull 127.0.0.1:1/x"));
     for line in [
         "pull 127.0.0.1:1/x",
+        "swarm join-token worker",
+        "push busybox:test",
         "volume create blog_scripts",
         "create busybox:test",
         &format!("exec {agent} true"),
@@ -130,6 +132,10 @@ fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {
 
 fn viewer_reads_no_values(vic: &Laptop<'_>, web: &str, agent: &str) {
     let docker = docker(vic);
+    for line in ["tag busybox:test other:1", "rmi busybox:test", "save busybox:test"] {
+        let ran = docker(line);
+        assert!(ran.refusal().contains("permission denied"), "{ran}");
+    }
     for (ran, expected) in [
         (vic.swarm("service inspect blog_web"), "KEY="),
         (vic.swarm("config inspect blog_script"), "blog_script"),

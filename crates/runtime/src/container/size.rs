@@ -1,0 +1,61 @@
+//! Measures the files of a container, without its volumes.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use containerd_client::services::v1::snapshots::StatSnapshotRequest;
+use futures::future::BoxFuture;
+
+use super::top_layer;
+use crate::rpc::{QUICK, rpc};
+use crate::volumes::size::measure;
+use crate::{Error, Runtime};
+
+const CALL: &str = "measure a container";
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The files of a container, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ContainerSize {
+    /// The files that the container has created or changed.
+    pub written: u64,
+    /// The unpacked layers of its image.
+    pub image: u64,
+}
+
+impl Runtime {
+    /// Measures a container, running or not.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`], and [`Error::TimedOut`] if it has too many files for 10 s.
+    pub fn container_size<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<ContainerSize, Error>> {
+        Box::pin(async move {
+            let layers = self.layers(id).await?;
+            let work = move |_: &Path| {
+                let Some(upper) = layers.written() else { return Ok(0) };
+                let usage = measure(upper, Instant::now() + MEASURE_TIMEOUT);
+                let usage = usage.ok_or(Error::TimedOut { call: CALL, waited: MEASURE_TIMEOUT })?;
+                Ok(usage.content.saturating_sub(top_layer::bytes(upper)))
+            };
+            let mut size = ContainerSize { written: self.on_disk(CALL, work).await?, image: 0 };
+            let mut layer = self.parent_snapshot(id).await?;
+            while !layer.is_empty() {
+                size.image += self.layer_size(&layer).await?.unwrap_or_default();
+                layer = self.parent_snapshot(&layer).await?;
+            }
+            Ok(size)
+        })
+    }
+
+    /// The name of the snapshot below another one; empty below the first layer of an image.
+    async fn parent_snapshot(&self, snapshot: &str) -> Result<String, Error> {
+        let (snapshotter, key) = (self.options.snapshotter.clone(), snapshot.to_owned());
+        let request = StatSnapshotRequest { snapshotter, key };
+        let found = rpc("stat snapshot", QUICK, self.link.snapshots().stat(request)).await?;
+        Ok(found.info.unwrap_or_default().parent)
+    }
+}
