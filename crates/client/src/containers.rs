@@ -1,9 +1,7 @@
 //! Containers of the asked node that belong to no task.
 
 use futures::future::BoxFuture;
-use swarm_proto::v1::change_container_request::{
-    Change, Pause, Remove, Restart, Resume, Start, Stop,
-};
+use swarm_proto::v1::change_container_request::{Change, Pause, Remove, Resume, Start, Stop};
 use swarm_proto::v1::containers_client::ContainersClient;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{Task, TaskId};
@@ -17,15 +15,15 @@ use crate::{CALL_DEADLINE, Client, ClientError, LocalTask, LocalTasks, MAX_ANSWE
 /// Messages to a container that wait for the daemon.
 const IN_FLIGHT: usize = 16;
 
-/// A change of a container. Its time to end is in milliseconds; `None` means the container's own.
+/// A change of a container.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ContainerChange {
     /// Starts it.
     Start,
     /// Ends it, and keeps it so.
-    Stop(Option<u64>),
+    Stop(Stop),
     /// Ends and starts it.
-    Restart(Option<u64>),
+    Restart(Stop),
     /// Sends a signal, by name or number.
     Kill(String),
     /// Freezes its processes.
@@ -171,8 +169,8 @@ impl Client {
         Box::pin(async move {
             let change = match change {
                 ContainerChange::Start => Change::Start(Start {}),
-                ContainerChange::Stop(grace_ms) => Change::Stop(Stop { grace_ms }),
-                ContainerChange::Restart(grace_ms) => Change::Restart(Restart { grace_ms }),
+                ContainerChange::Stop(stop) => Change::Stop(stop),
+                ContainerChange::Restart(stop) => Change::Restart(stop),
                 ContainerChange::Kill(signal) => Change::Kill(signal),
                 ContainerChange::Pause => Change::Pause(Pause {}),
                 ContainerChange::Resume => Change::Resume(Resume {}),

@@ -42,7 +42,7 @@ use swarm_types::{IdSource, TaskId, Timestamp, validate};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::owner::{Asked, Live, Order, Owner, Shown, WrittenBy};
+use self::owner::{Asked, Live, Order, Owner, Shown, Stopping, WrittenBy};
 use self::peers::{Peer, Peers};
 use self::records::Records;
 use crate::executor::containerd::Containerd;
@@ -385,7 +385,10 @@ impl Containers {
         match shown.container.phase() {
             Phase::Running | Phase::Paused => {}
             Phase::Restarting if stops => {
-                return self.order(id, Order::Stop(Some(Duration::ZERO))).await.map(drop);
+                return self
+                    .order(id, Order::Stop(Stopping { grace: Some(Duration::ZERO), signal: None }))
+                    .await
+                    .map(drop);
             }
             Phase::Restarting => return Ok(()),
             _ => {
@@ -456,9 +459,4 @@ fn check_api_label(spec: &TaskSpec) -> Result<(), ContainerError> {
 fn show(id: TaskId, shown: &Shown) -> LocalContainer {
     let health = shown.health.as_ref().map(|health| health.to_proto(id));
     LocalContainer { health, ..shown.container.clone() }
-}
-
-/// The time that a request leaves between stop signal and SIGKILL.
-fn grace(millis: Option<u64>) -> Option<Duration> {
-    millis.map(Duration::from_millis)
 }

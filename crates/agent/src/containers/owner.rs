@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_proto::v1::change_container_request::Update;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, ContainerRecord, LocalContainer};
+use swarm_runtime::Signal;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
@@ -29,8 +30,8 @@ pub(super) enum Order {
     /// A client attaches before the next start.
     Attach,
     Start,
-    Stop(Option<Duration>),
-    Restart(Option<Duration>),
+    Stop(Stopping),
+    Restart(Stopping),
     /// A user sends a signal that ends it.
     Killed,
     Pause,
@@ -46,6 +47,14 @@ pub(super) enum Order {
         /// Leaves its anonymous volumes.
         keep_volumes: bool,
     },
+}
+
+/// How a container is stopped. `None` means its own setting.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stopping {
+    /// Time between the signal and SIGKILL.
+    pub(super) grace: Option<Duration>,
+    pub(super) signal: Option<Signal>,
 }
 
 /// An order, and whom to tell whether it changed something.
@@ -238,14 +247,14 @@ impl Owner {
                 self.keep().map(|()| true)
             }
             Order::Stop(_) if !runs => Ok(false),
-            Order::Stop(grace) => self.stop(grace).await.map(|()| true),
+            Order::Stop(how) => self.stop(how).await.map(|()| true),
             Order::Killed => {
                 self.record.stopped = true;
                 self.keep().map(|()| true)
             }
-            Order::Restart(grace) => {
+            Order::Restart(how) => {
                 if runs {
-                    self.stop(grace).await?;
+                    self.stop(how).await?;
                 }
                 (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
                 self.start().await.map(|()| true)

@@ -9,7 +9,7 @@ use swarm_types::{StartFailure, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::owner::{Owner, RETRY};
+use super::owner::{Owner, RETRY, Stopping};
 use super::{ContainerError, restart};
 use crate::executor::{ExecError, Executor, Exit};
 
@@ -131,14 +131,17 @@ impl Owner {
     }
 
     /// Ends the process and writes down that a user wanted it.
-    pub(super) async fn stop(&mut self, grace: Option<Duration>) -> Result<(), ContainerError> {
+    pub(super) async fn stop(&mut self, how: Stopping) -> Result<(), ContainerError> {
         if self.record.phase() == Phase::Paused {
             self.resume().await?;
         }
         self.record.stopped = true;
         self.keep()?;
         let own = self.task.spec().container().map(|it| it.stop_grace_period);
-        let grace = grace.or(own).unwrap_or_default();
+        let grace = how.grace.or(own).unwrap_or_default();
+        if how.signal.is_some() {
+            self.parts.executor.runtime.stop(self.id().as_str(), how.signal, grace).await?;
+        }
         let exit = self.parts.executor.stop(self.id(), grace).await?;
         self.ended(exit).await;
         Ok(())

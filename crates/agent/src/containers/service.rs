@@ -8,19 +8,19 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use swarm_proto::v1::attach_request::Part as Sent;
 use swarm_proto::v1::attach_response::{Attached as AttachedEvent, Part};
-use swarm_proto::v1::change_container_request::Change;
+use swarm_proto::v1::change_container_request::{Change, Stop};
 use swarm_proto::v1::containers_server;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::{field, v1};
 use swarm_runtime::{
-    Attached, ContainerInput, Error, LogLine, LogQuery, LogReader, LogStream, TerminalSize,
+    Attached, ContainerInput, Error, LogLine, LogQuery, LogReader, LogStream, Signal, TerminalSize,
 };
 use swarm_types::TaskId;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{ContainerError, Containers, Order, grace};
+use super::{ContainerError, Containers, Order, Stopping};
 use crate::executor::ExecError;
 
 /// Least time between two lists, so that a burst of changes is one answer.
@@ -69,8 +69,8 @@ impl containers_server::Containers for Containers {
         let missing = || Status::invalid_argument("the request names no change");
         let order = match request.change.ok_or_else(missing)? {
             Change::Start(_) => Order::Start,
-            Change::Stop(stop) => Order::Stop(grace(stop.grace_ms)),
-            Change::Restart(restart) => Order::Restart(grace(restart.grace_ms)),
+            Change::Stop(stop) => Order::Stop(stopping(&stop)?),
+            Change::Restart(stop) => Order::Restart(stopping(&stop)?),
             Change::Pause(_) => Order::Pause,
             Change::Resume(_) => Order::Resume,
             Change::Rename(name) => Order::Rename(self.reserve(&name, id).map_err(refused)?),
@@ -245,6 +245,12 @@ fn part_of(stream: LogStream, data: Vec<u8>) -> Part {
         LogStream::Stdout => Part::Stdout(data),
         LogStream::Stderr => Part::Stderr(data),
     }
+}
+
+fn stopping(stop: &Stop) -> Result<Stopping, Status> {
+    let signal = (!stop.signal.is_empty()).then(|| stop.signal.parse::<Signal>()).transpose();
+    let signal = signal.map_err(|unknown| Status::invalid_argument(unknown.to_string()))?;
+    Ok(Stopping { grace: stop.grace_ms.map(Duration::from_millis), signal })
 }
 
 fn container(bytes: &[u8]) -> Result<TaskId, Status> {
