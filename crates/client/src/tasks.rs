@@ -135,6 +135,7 @@ pub enum ExecOutput {
 pub struct Exec {
     stream: Streaming<v1::ExecResponse>,
     target: String,
+    pid: u32,
 }
 
 /// Sends input to a command. Dropping it closes the input.
@@ -267,7 +268,7 @@ impl Client {
         let mut service = self.task_service();
         let call = service.exec(ReceiverStream::new(receiver));
         let stream = self.call_once(call, CALL_DEADLINE).await?;
-        Ok((Exec { stream, target: self.target.clone() }, ExecSender(sender)))
+        Ok((Exec { stream, target: self.target.clone(), pid: 0 }, ExecSender(sender)))
     }
 
     /// Restarts a task: it stops, and its service starts a new task in the same slot.
@@ -369,6 +370,12 @@ fn log_line(task: TaskId, line: v1::LogLine) -> LogPart {
 }
 
 impl Exec {
+    /// The process id of the command on its node; 0 before [`ExecOutput::Started`].
+    #[must_use]
+    pub const fn pid(&self) -> u32 {
+        self.pid
+    }
+
     /// The next message; `None` at the end of the stream, which follows the exit.
     ///
     /// # Errors
@@ -383,7 +390,10 @@ impl Exec {
             let Some(message) = message else { return Ok(None) };
             return Ok(Some(match message.part {
                 None | Some(Part::Done(_)) => continue,
-                Some(Part::Started(_)) => ExecOutput::Started,
+                Some(Part::Started(started)) => {
+                    self.pid = started.pid;
+                    ExecOutput::Started
+                }
                 Some(Part::Stdout(bytes)) => ExecOutput::Stdout(bytes),
                 Some(Part::Stderr(bytes)) => ExecOutput::Stderr(bytes),
                 Some(Part::Exit(exit)) => ExecOutput::Exit { code: exit.code, why: exit.why },

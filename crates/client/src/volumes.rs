@@ -40,6 +40,8 @@ pub struct LocalVolume {
     pub mark: Option<CopyMark>,
     /// Disk usage in bytes; `None` if it is unknown.
     pub size: Option<u64>,
+    /// The lengths of its files in bytes; `None` if they are unknown.
+    pub content_bytes: Option<u64>,
 }
 
 /// The outcome of a prune.
@@ -47,7 +49,7 @@ pub struct LocalVolume {
 pub struct PrunedVolumes {
     /// Names of the removed volumes.
     pub removed: Vec<String>,
-    /// Their disk usage in bytes, as far as the node could measure it.
+    /// The lengths of their files in bytes, as far as the node could measure them.
     pub freed_bytes: u64,
     /// Why the node has kept unused volumes, for the user.
     pub skipped: Vec<String>,
@@ -67,6 +69,7 @@ impl From<v1::LocalVolume> for LocalVolume {
             containers: volume.containers,
             mark: volume.mark.and_then(|mark| mark.try_into().ok()),
             size: volume.size_bytes,
+            content_bytes: volume.content_bytes,
         }
     }
 }
@@ -154,7 +157,7 @@ impl Client {
             match call!(self.volume_store().remove(request)) {
                 Ok(_) => {
                     pruned.removed.push(name);
-                    pruned.freed_bytes += volume.size.unwrap_or_default();
+                    pruned.freed_bytes += volume.content_bytes.unwrap_or_default();
                 }
                 Err(error) if error.is_missing() => {}
                 Err(error) if error.is_in_the_way() => pruned.skipped.push(error.to_string()),

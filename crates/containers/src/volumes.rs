@@ -102,7 +102,8 @@ pub(crate) async fn add_sizes(local: &LocalNode, volumes: &mut [v1::LocalVolume]
     let sizes = timeout(MEASURE_TIMEOUT * 3 / 2, local.runtime.volume_sizes(MEASURE_TIMEOUT)).await;
     let Ok(Ok(sizes)) = sizes else { return };
     for volume in volumes {
-        volume.size_bytes = sizes.get(&volume.name).copied();
+        let size = sizes.get(&volume.name);
+        (volume.size_bytes, volume.content_bytes) = size.map(|it| (it.disk, it.content)).unzip();
     }
 }
 

@@ -97,12 +97,13 @@ fn node_routes() -> Vec<Route> {
         get("/_ping", system::ping),
         get("/version", system::version),
         get("/info", info::info).differs("what only the Docker Engine has is empty"),
-        get("/events", events::events)
-            .differs("events of images and volumes only when this API changed them; past events for admins only"),
+        get("/events", events::events).differs(
+            "none for mounts and for connections to networks; past events for admins only",
+        ),
         post("/auth", registry::login),
         get("/distribution/{name}/json", registry::distribution)
             .differs("without media type and size"),
-        get("/system/df", disk_usage::disk_usage).differs("images count compressed, volumes in whole blocks"),
+        get("/system/df", disk_usage::disk_usage).differs("images count compressed"),
         get("/plugins", system::plugins).differs("there are no plugins to show"),
         refused("POST", "/build", build::SETUP),
         post("/build/prune", system::prune_builds).differs("there are no builds to remove"),

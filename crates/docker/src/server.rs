@@ -1,5 +1,6 @@
 //! Serves connections of the API.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -53,6 +54,15 @@ impl Server {
             own.stopping.run_until_cancelled(work).await;
         });
         server
+    }
+
+    /// A function that publishes a change of this node: the type of the object, the action, the id of the
+    /// object, and its attributes.
+    pub fn publisher(
+        &self,
+    ) -> impl Fn(&'static str, &'static str, String, BTreeMap<String, String>) + use<> {
+        let events = self.events.clone();
+        move |kind, action, id, attributes| events.local(kind, action, id, attributes)
     }
 
     /// Serves one connection of `principal`. A connection that `attach` or `exec` has taken over stays

@@ -20,6 +20,7 @@
 //! - `volumes`: directories that outlive containers.
 //! - `stats`: CPU, memory and I/O of a container.
 //! - `disk_space`: the free space that all writers leave on the disk.
+//! - `events`: changes of images and volumes.
 //! - `purge`: removes everything.
 
 mod archive;
@@ -28,6 +29,7 @@ mod container;
 mod content;
 mod disk_space;
 mod error;
+mod events;
 mod exec;
 mod image;
 mod input;
@@ -54,6 +56,7 @@ pub use container::{
     Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
+pub use events::{Event, Events};
 pub use exec::{
     Exec, ExecConfig, ExecControl, ExecEvent, ExecInput, Probe, ProbeEnd, Rights, Stdin, Terminal,
     TerminalSize,
@@ -71,4 +74,4 @@ pub use reference::full_name;
 pub use registry::{Auth, RegistryError};
 pub use signal::{Signal, UnknownSignal};
 pub use stats::Stats;
-pub use volumes::{NewVolume, StagingDir, Volume};
+pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

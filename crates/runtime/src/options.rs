@@ -119,6 +119,7 @@ pub struct Runtime {
     pub(crate) volumes: Arc<Locks<()>>,
     pub(crate) volume_changes: watch::Sender<()>,
     pub(crate) activity: Arc<Mutex<Activity>>,
+    pub(crate) events: crate::Events,
     version: Arc<str>,
 }
 
@@ -163,6 +164,7 @@ impl Runtime {
                 volumes: Arc::default(),
                 volume_changes: watch::Sender::default(),
                 activity: Arc::default(),
+                events: crate::Events::default(),
                 version: version.into(),
             })
         })

@@ -108,9 +108,9 @@ fn volumes(volumes: &[LocalVolume]) -> Usage {
     for volume in volumes {
         let mut view = json::volume(volume);
         // -1 means that the size is not known.
-        let size = volume.size.map_or(Value::from(-1), Value::from);
+        let size = volume.content_bytes.map_or(Value::from(-1), Value::from);
         view["UsageData"] = object!({ "Size": size, "RefCount": volume.containers });
-        usage.add(view, volume.size.unwrap_or_default(), volume.containers > 0);
+        usage.add(view, volume.content_bytes.unwrap_or_default(), volume.containers > 0);
     }
     usage
 }

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use serde_json::{Value, json as object};
-use swarm_client::{Consistency, Info, LocalState, LocalTask};
+use swarm_client::{Consistency, Info, LocalState};
 use swarm_types::{NodeId, Timestamp};
 
 use super::{Api, Shared};
@@ -14,14 +14,14 @@ use crate::view::json;
 pub(crate) async fn info(State(api): Shared, version: Version) -> Outcome {
     let (info, images, containers) =
         tokio::join!(api.client.info(), api.client.images(), containers(&api));
-    let (info, (running, stopped)) = (info?, containers);
+    let (info, (running, paused, stopped)) = (info?, containers);
     // Show the rest also when containerd does not answer.
     let images = super::images::list::distinct(&images.unwrap_or_default()).len();
     let mut body = object!({
         "ID": info.node.map(|id| id.to_string()).unwrap_or_default(),
-        "Containers": running + stopped,
+        "Containers": running + paused + stopped,
         "ContainersRunning": running,
-        "ContainersPaused": 0,
+        "ContainersPaused": paused,
         "ContainersStopped": stopped,
         "Images": images,
         "SystemTime": json::time(Timestamp::now()),
@@ -106,12 +106,12 @@ fn kernel() -> Value {
     })
 }
 
-/// Containers of this node that run, and that ended.
-async fn containers(api: &Api) -> (usize, usize) {
+/// Containers of this node that run, that are paused, and all others.
+async fn containers(api: &Api) -> (usize, usize, usize) {
     let tasks = super::containers::own(&api.client).await.unwrap_or_default();
-    let running = |local: &&LocalTask| json::container_state(local) == "running";
-    let running = tasks.iter().filter(running).count();
-    (running, tasks.len() - running)
+    let count = |state| tasks.iter().filter(|it| json::container_state(it) == state).count();
+    let (running, paused) = (count("running"), count("paused"));
+    (running, paused, tasks.len() - running - paused)
 }
 
 fn cgroup_version() -> &'static str {

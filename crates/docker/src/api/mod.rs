@@ -57,6 +57,14 @@ impl Api {
     pub(crate) fn is_admin(&self) -> bool {
         self.node.is_admin(&self.principal)
     }
+
+    /// Publishes the end of a prune. That of any other caller than an admin has seen only its own objects.
+    fn pruned(&self, kind: &'static str, bytes: u64) {
+        if self.is_admin() {
+            let attributes = [("reclaimed".to_owned(), bytes.to_string())].into();
+            self.events.local(kind, "prune", String::new(), attributes);
+        }
+    }
 }
 
 /// The first argument of every call.

@@ -233,7 +233,6 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
         "" if body.text("Scope")? == "swarm" || spec.ingress => {}
         "" | "bridge" => {
             let network = api.client.create_bridge_network(&spec).await?;
-            api.events.local("network", "create", network.id.as_str());
             return reply::created(&object!({ "Id": network.id.as_str(), "Warning": "" }));
         }
         _ => {
@@ -287,7 +286,6 @@ pub(crate) async fn disconnect(
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
     if let Some(network) = find_local(&api, &name).await? {
         api.client.remove_bridge_network(network.id).await?;
-        api.events.local("network", "destroy", network.id.as_str());
         return reply::no_content();
     }
     let network = match api.client.network(&name, Consistency::Linearizable).await {
@@ -355,6 +353,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
             Err(error) => return Err(error.into()),
         }
     }
+    api.pruned("network", 0);
     reply::json(&object!({ "NetworksDeleted": super::or_null(removed) }))
 }
 

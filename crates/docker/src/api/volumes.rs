@@ -7,6 +7,7 @@ use swarm_client::{LocalVolume, Missing};
 use super::{Api, Shared};
 use crate::http::ApiError;
 use crate::http::body::Json;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::view::json;
@@ -37,7 +38,6 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
         ..LocalVolume::default()
     };
     let volume = api.client.create_volume(&wanted).await?;
-    api.events.local("volume", "create", &volume.name);
     reply::created(&json::volume(&volume))
 }
 
@@ -48,18 +48,18 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Out
 async fn find(api: &Api, name: &str) -> Result<LocalVolume, ApiError> {
     let volumes = api.client.volumes().await?;
     let found = volumes.into_iter().find(|volume| volume.name == name);
-    found.ok_or_else(|| {
-        ApiError::new(axum::http::StatusCode::NOT_FOUND, format!("get {name}: no such volume"))
-    })
+    found.ok_or_else(|| no_such(name))
+}
+
+fn no_such(name: &str) -> ApiError {
+    ApiError::new(axum::http::StatusCode::NOT_FOUND, format!("get {name}: no such volume"))
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let missing = if query.flag("force") { Missing::Ignore } else { Missing::Refuse };
     match api.client.remove_volume(&name, missing).await {
-        Ok(()) => {
-            api.events.local("volume", "destroy", &name);
-            reply::no_content()
-        }
+        Ok(()) => reply::no_content(),
+        Err(error) if error.is_missing() => Err(no_such(&name)),
         Err(error) if error.is_in_the_way() => {
             Err(ApiError::new(axum::http::StatusCode::CONFLICT, error.to_string()))
         }
@@ -67,10 +67,12 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
     }
 }
 
-pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn prune(State(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(&["all", "label", "label!"])?;
-    let all = filters.flag("all")?.unwrap_or_default();
+    // Before 1.42, a prune also removed named volumes.
+    let all = filters.flag("all")?.unwrap_or(version.0 < 42);
     let pruned = api.client.prune_volumes(all, |it| filters.prunes(&it.labels)).await?;
+    api.pruned("volume", pruned.freed_bytes);
     match pruned.failed.into_iter().next() {
         Some(error) => Err(error.into()),
         None => reply::json(

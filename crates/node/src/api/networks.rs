@@ -4,6 +4,7 @@ use std::path::Path;
 
 use swarm_agent::LocalNetworkError;
 use swarm_net::{ClusterNetwork, NetError, dns};
+use swarm_runtime::Event;
 use swarm_types::spec::Driver;
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::text::with_causes;
@@ -15,6 +16,13 @@ pub(crate) fn read(run_dir: &Path) -> Result<Vec<Network>, NetError> {
     // An id that cannot be read belongs to a newer version.
     let of_cluster = dns::networks(run_dir)?.into_iter().filter(|network| !network.is_local());
     Ok(of_cluster.filter_map(network).collect())
+}
+
+/// The event for a change of a local network.
+pub(crate) fn event(action: &'static str, network: &Network) -> Event {
+    let attributes = [("name", network.spec.annotations.name.as_str()), ("type", "bridge")];
+    let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    Event { kind: "network", action, id: network.id.to_string(), attributes }
 }
 
 /// The error of a local network for the caller.

@@ -141,8 +141,9 @@ impl NodeLocal for NodeService {
         let spec =
             spec.map_err(|error: DecodeError| Status::invalid_argument(error.to_string()))?;
         let network = self.daemon.networks.create(spec).await;
-        let network = Some((&network.map_err(|error| networks::refused(&error))?).into());
-        Ok(Response::new(v1::CreateLocalNetworkResponse { network }))
+        let network = network.map_err(|error| networks::refused(&error))?;
+        self.daemon.runtime.events().publish(networks::event("create", &network));
+        Ok(Response::new(v1::CreateLocalNetworkResponse { network: Some((&network).into()) }))
     }
 
     async fn remove_network(
@@ -151,7 +152,11 @@ impl NodeLocal for NodeService {
     ) -> Result<Response<v1::RemoveLocalNetworkResponse>, Status> {
         let id = field::id(&request.into_inner().network, "network");
         let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let network = self.daemon.networks.local().into_iter().find(|it| it.id == id);
         self.daemon.networks.remove(id).map_err(|error| networks::refused(&error))?;
+        if let Some(network) = &network {
+            self.daemon.runtime.events().publish(networks::event("destroy", network));
+        }
         Ok(Response::new(v1::RemoveLocalNetworkResponse {}))
     }
 

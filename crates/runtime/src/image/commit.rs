@@ -70,8 +70,10 @@ impl Runtime {
         let diff_id = diff_id.unwrap_or_else(|| layer.digest.clone());
 
         let created = Timestamp::now().to_string();
+        let command = wanted.config["Cmd"].as_array().into_iter().flatten();
+        let command: Vec<&str> = command.filter_map(Value::as_str).collect();
         let history = json!({
-            "created": created, "created_by": "commit", "author": wanted.author, "comment": wanted.comment
+            "created": created, "created_by": command.join(" "), "author": wanted.author, "comment": wanted.comment
         });
         push(&mut document["history"], history);
         push(&mut document["rootfs"]["diff_ids"], diff_id.into());
@@ -97,6 +99,9 @@ impl Runtime {
         let size = bytes.len() as u64;
         let named = Named { name: &name, media_type: &media_type, digest: &made, size, origin: "" };
         store.name(named).await?;
+        if !wanted.name.is_empty() {
+            self.events.image("tag", &made, Some(&name), &self.image_labels(&made).await);
+        }
         Ok(made)
     }
 

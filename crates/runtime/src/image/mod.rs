@@ -28,6 +28,7 @@ mod shared;
 mod store;
 mod unused;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use containerd_client::services::v1::{GetImageRequest, Image as Record, ListImagesRequest};
@@ -124,7 +125,11 @@ impl Runtime {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);
         let contents = archive::read(archive, name.map(str::to_owned), &spool, *limits).await?;
-        self.store_bundles(&contents.bundles).await
+        let images = self.store_bundles(&contents.bundles).await?;
+        for image in &images {
+            self.events.image("load", &image.digest, None, &image.config.labels);
+        }
+        Ok(images)
     }
 
     /// Makes an image of a tar of files, which may be compressed as for [`Self::load`].
@@ -140,7 +145,14 @@ impl Runtime {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);
         let (bundle, _files) = archive::import::read(tar, wanted, spool, *limits).await?;
-        self.store_bundles(&[bundle]).await
+        let images = self.store_bundles(&[bundle]).await?;
+        for Image { name, digest, config, .. } in &images {
+            if !name.contains('@') {
+                self.events.image("tag", digest, Some(name), &config.labels);
+            }
+            self.events.image("import", digest, None, &config.labels);
+        }
+        Ok(images)
     }
 
     async fn store_bundles(&self, bundles: &[Bundle]) -> Result<Vec<Image>, Error> {
@@ -240,6 +252,12 @@ impl Runtime {
         Ok(Some(facts))
     }
 
+    /// The labels of an image for its events; none if they cannot be read.
+    async fn image_labels(&self, digest: &str) -> BTreeMap<String, String> {
+        let facts = self.facts(digest).await.ok().flatten();
+        facts.map(|facts| facts.document.config.labels.clone()).unwrap_or_default()
+    }
+
     /// Returns the error for an image without a snapshot. Also forgets the cached facts of the
     /// image, because its content may be missing too.
     pub(crate) fn lost(&self, image: &Unpacked) -> Error {
@@ -261,7 +279,7 @@ impl Runtime {
 }
 
 /// A full name without tag or digest.
-fn repository(name: &str) -> &str {
+pub(crate) fn repository(name: &str) -> &str {
     let name = name.split('@').next().unwrap_or(name);
     match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => repository,

@@ -106,6 +106,9 @@ impl Runtime {
             return Ok(pulled.result.clone()?);
         }
         let pulled = self.pull_alone(&image, &name, platform, auth, &progress).await;
+        if let Ok(image) = &pulled {
+            self.events.transfer("pull", &name, &image.config.labels);
+        }
         let result = match &pulled {
             Ok(image) => Some(Ok(image.clone())),
             Err(Error::Registry(refusal)) => Some(Err(refusal.clone())),

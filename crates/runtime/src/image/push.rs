@@ -95,6 +95,7 @@ impl Runtime {
             let named = Named { name: &name, media_type, digest, size, origin: digest };
             Store::new(self, lease).name(named).await?;
         }
+        self.events.transfer("push", &name, &self.image_labels(&target.digest).await);
         Ok(Pushed { digest: target.digest, size })
     }
 

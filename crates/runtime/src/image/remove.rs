@@ -60,17 +60,19 @@ impl Runtime {
             let digest = digest.digest;
             let mut blobs = vec![(digest.clone(), 0)];
             if let Some(manifest) = self.manifest(&digest).await? {
-                let parts = [manifest.config].into_iter().chain(manifest.layers);
-                blobs.extend(parts.map(|part| (part.digest, part.size)));
+                // The configuration goes with the manifest, and users know no digest of it.
+                blobs[0].1 = manifest.config.size;
+                blobs.extend(manifest.layers.into_iter().map(|layer| (layer.digest, layer.size)));
             }
             let layers = self.unpacked_layers(&digest).await?;
             let containers = self.containers().await?;
             for record in &records {
                 unused(&containers, &record.name, spare)?;
             }
-            let mut untagged = Vec::new();
+            let (mut untagged, labels) = (Vec::new(), self.image_labels(&digest).await);
             for record in records {
                 if self.drop_name(&record, spare).await? == Dropped::Gone {
+                    self.events.image("untag", &digest, None, &labels);
                     untagged.push(record.name);
                 }
             }
@@ -89,6 +91,9 @@ impl Runtime {
                 if self.layer_size(&layer).await?.is_none() {
                     freed += size;
                 }
+            }
+            if deleted.contains(&digest) {
+                self.events.image("delete", &digest, None, &Default::default());
             }
             Ok(Removed { untagged, deleted, freed })
         })

@@ -63,7 +63,14 @@ impl Runtime {
             };
             let tagged = Store::new(self, &lease).name(named).await;
             lease::release(&self.link, &lease).await?;
-            tagged.map(drop)
+            tagged?;
+            self.events.image(
+                "tag",
+                &target.digest,
+                Some(&name),
+                &self.image_labels(&target.digest).await,
+            );
+            Ok(())
         })
     }
 
@@ -114,6 +121,9 @@ impl Runtime {
                 {
                     image.names.push(record.name);
                 }
+            }
+            for digest in images.keys() {
+                self.events.image("save", digest, None, &self.image_labels(digest).await);
             }
             Ok(ImageArchive { link: self.link.clone(), images: images.into_values().collect() })
         })

@@ -84,8 +84,16 @@ impl Runtime {
                 names.insert(source.clone());
             }
             let held = self.hold_volumes(names).await?;
-            self.change(&held, "provide a volume", move |dir| provide(dir, &volume, &required))
-                .await
+            let events = self.events.clone();
+            let work = move |dir: &Path| {
+                let existed = dir.join(&volume.name).exists();
+                provide(dir, &volume, &required)?;
+                if !existed && dir.join(&volume.name).exists() {
+                    events.volume("create", &volume.name);
+                }
+                Ok(())
+            };
+            self.change(&held, "provide a volume", work).await
         })
     }
 
@@ -119,7 +127,9 @@ impl Runtime {
         name: &'a str,
         copy: CopyId,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.change_stale_copy(name, copy, |dir, name, _| store::remove(dir, name)))
+        let events = self.events.clone();
+        let remove = move |dir: &Path, name: &str, _| super::remove(dir, name, &events);
+        Box::pin(self.change_stale_copy(name, copy, remove))
     }
 
     /// Renames a volume to `NAME.stale-N` if it is still that copy, so that no new container mounts it
@@ -140,7 +150,7 @@ impl Runtime {
         &self,
         name: &str,
         copy: CopyId,
-        change: fn(&Path, &str, CopyMark) -> Result<(), Error>,
+        change: impl FnOnce(&Path, &str, CopyMark) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
         let held = self.hold_volumes([name.to_owned()].into()).await?;
         let mark = self.reported_volume(name).await?.and_then(|it| it.mark);

@@ -38,7 +38,8 @@ use futures::future::BoxFuture;
 use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 use crate::locks::Locks;
-use crate::{Error, Runtime};
+use crate::{Error, Events, Runtime};
+pub use size::VolumeSize;
 pub use staging::StagingDir;
 
 /// Longest wait for disks and for the servers of mounted volumes.
@@ -92,8 +93,8 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Volume, Error>> {
         Box::pin(async move {
             let held = self.hold_volumes([wanted.name.clone()].into()).await?;
-            let wanted = wanted.clone();
-            self.change(&held, "create a volume", move |dir| store::create(dir, &wanted)).await
+            let (wanted, events) = (wanted.clone(), self.events.clone());
+            self.change(&held, "create a volume", move |dir| create(dir, &wanted, &events)).await
         })
     }
 
@@ -134,8 +135,8 @@ impl Runtime {
                 return Err(Error::VolumeInUse { name: name.into(), container });
             }
             self.forget_starts(name);
-            let name = name.to_owned();
-            self.change(&held, "remove a volume", move |dir| store::remove(dir, &name)).await
+            let (name, events) = (name.to_owned(), self.events.clone());
+            self.change(&held, "remove a volume", move |dir| remove(dir, &name, &events)).await
         })
     }
 
@@ -182,6 +183,21 @@ impl Runtime {
             Err(_) => Err(Error::TimedOut { call, waited: IO_TIMEOUT }),
         }
     }
+}
+
+/// Creates a volume unless it exists, and publishes that.
+pub(crate) fn create(dir: &Path, wanted: &NewVolume, events: &Events) -> Result<Volume, Error> {
+    let is_new = wanted.name.is_empty() || !dir.join(&wanted.name).exists();
+    let volume = store::create(dir, wanted)?;
+    if is_new {
+        events.volume("create", &volume.name);
+    }
+    Ok(volume)
+}
+
+/// Removes a volume, and publishes that.
+pub(crate) fn remove(dir: &Path, name: &str, events: &Events) -> Result<(), Error> {
+    store::remove(dir, name).inspect(|()| events.volume("destroy", name))
 }
 
 /// In order of their names, so that no two wait for each other.

@@ -27,7 +27,7 @@ impl Runtime {
     pub fn volume_sizes(
         &self,
         limit: Duration,
-    ) -> BoxFuture<'_, Result<BTreeMap<String, u64>, Error>> {
+    ) -> BoxFuture<'_, Result<BTreeMap<String, VolumeSize>, Error>> {
         Box::pin(async move {
             let end = Instant::now() + limit;
             self.on_disk("measure volumes", move |dir| {
@@ -39,7 +39,7 @@ impl Runtime {
                         let (now, count) = (Instant::now(), left.len() - index);
                         let share = end.saturating_duration_since(now)
                             / count.try_into().unwrap_or(u32::MAX);
-                        let size = measure(&volume.mountpoint, now + share).map(|it| it.disk);
+                        let size = measure(&volume.mountpoint, now + share);
                         sizes.extend(size.map(|size| (volume.name.clone(), size)));
                     }
                     left.retain(|volume| !sizes.contains_key(&volume.name));
@@ -53,20 +53,20 @@ impl Runtime {
 
 /// The bytes below a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Usage {
+pub struct VolumeSize {
     /// In whole blocks, with those of directories.
-    pub(crate) disk: u64,
+    pub disk: u64,
     /// The lengths of the files.
-    pub(crate) content: u64,
+    pub content: u64,
 }
 
 /// `None` after the deadline, and if a directory cannot be read or is nested too deeply.
-pub(crate) fn measure(top: &Path, deadline: Instant) -> Option<Usage> {
+pub(crate) fn measure(top: &Path, deadline: Instant) -> Option<VolumeSize> {
     let (flags, fields) = (AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS);
     let device = |stat: &Statx| (stat.stx_dev_major, stat.stx_dev_minor);
     let own = device(&statx(CWD, top, flags, fields).ok()?);
     let mut open = vec![Dir::new(openat(CWD, top, DIRECTORY, Mode::empty()).ok()?).ok()?];
-    let mut total = Usage::default();
+    let mut total = VolumeSize::default();
     while let Some(dir) = open.last_mut() {
         let entry = match dir.next() {
             None | Some(Err(Errno::NOENT)) => {

@@ -190,7 +190,7 @@ async fn removing_takes_the_content_with_the_last_name_but_not_from_a_container(
     assert!(matches!(unclear, Err(Error::ImageUsed { .. })), "{unclear:?}");
     assert_eq!((first.untagged, first.deleted), (vec![by_tag], vec![]));
     assert_eq!(last.untagged, [by_digest]);
-    assert_eq!(last.deleted.len(), 4, "{:?}", last.deleted);
+    assert_eq!(last.deleted.len(), 3, "{:?}", last.deleted);
     assert_eq!(last.deleted[0], digest);
     assert!(matches!(again, Err(Error::ImageMissing { .. })), "{again:?}");
     assert_eq!(world.holdings(), before);

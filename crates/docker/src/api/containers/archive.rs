@@ -13,15 +13,13 @@ use swarm_proto::v1::FileStat;
 use swarm_proto::v1::file_change::Kind;
 use swarm_proto::v1::write_files_request::Header;
 use swarm_types::Timestamp;
-use tokio_stream::StreamExt;
-use tokio_util::io::StreamReader;
 
 use super::super::{Api, Shared};
 use super::{find, own};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::http::stream;
+use crate::http::{body, stream};
 use crate::view::json;
 
 /// Header with what the path is.
@@ -56,8 +54,7 @@ pub(crate) async fn write(
         keep_kinds: query.flag("noOverwriteDirNonDir"),
         for_user: query.flag("copyUIDGID"),
     };
-    let pieces = body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other));
-    api.client.write_files(to, StreamReader::new(pieces)).await?;
+    api.client.write_files(to, body::reader(body)).await?;
     api.events.container(&task, "extract-to-dir");
     reply::done()
 }
@@ -82,7 +79,7 @@ pub(crate) async fn changes(State(api): Shared, Path(name): Path<String>) -> Out
         };
         object!({ "Path": change.path, "Kind": kind })
     });
-    reply::json(&rendered.collect::<Vec<Value>>().into())
+    reply::json(&super::super::or_null(rendered.collect::<Vec<Value>>()))
 }
 
 /// The container of that name, if it is on this node.

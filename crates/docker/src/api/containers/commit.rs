@@ -29,7 +29,7 @@ pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outc
     };
     let request = CommitRequest {
         container: field::put_id(local.task.id),
-        name: name.clone(),
+        name,
         config: config.to_string().into_bytes(),
         author: query.text("author").to_owned(),
         comment: query.text("comment").to_owned(),
@@ -43,9 +43,6 @@ pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outc
         let is_paused = pauses && pause.await.is_ok();
         let made = client.commit(request).await;
         if made.is_ok() {
-            if !name.is_empty() {
-                events.local("image", "tag", &name);
-            }
             events.container(&task, "commit");
         }
         if is_paused {

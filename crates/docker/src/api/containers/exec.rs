@@ -25,6 +25,7 @@ use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::http::stream::{self, Channel};
 use crate::read::Object;
+use crate::view::json;
 
 /// Characters of a program's name that events show.
 const MAX_PROGRAM: usize = 256;
@@ -62,6 +63,10 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
     if args.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
     }
+    if json::container_state(&super::find_local(&api.client, &name).await?) == "paused" {
+        let text = format!("Container {name} is paused, unpause the container before exec");
+        return Err(ApiError::new(StatusCode::CONFLICT, text));
+    }
     let task = super::running(&api, &name).await?;
     authorize(&api, task.id).await?;
     let command = ExecCommand {
@@ -85,6 +90,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         stdout: body.flag("AttachStdout")?,
         stderr: body.flag("AttachStderr")?,
         detach_keys,
+        pid: 0,
         stage: Stage::Created,
         input: None,
     })?;
@@ -257,7 +263,9 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
     let tty = command.command.tty;
     loop {
         match output.next().await {
-            Ok(Some(ExecOutput::Started)) => {}
+            Ok(Some(ExecOutput::Started)) => {
+                let _ = api.execs.with(&command.id, |it| it.pid = output.pid());
+            }
             Ok(Some(ExecOutput::Stdout(data))) if command.stdout || tty => {
                 return Some(stream::frame(tty, Channel::Stdout, &data));
             }
@@ -304,7 +312,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outco
     let command = &it.command;
     let (program, arguments) = command.args.split_first().map_or(("", &[][..]), |(a, b)| (a, b));
     let exit = if let Stage::Exited(code) = it.stage { Some(code) } else { None };
-    reply::json(&object!({
+    let mut view = object!({
         "ID": it.id,
         "Running": it.stage == Stage::Running,
         "ExitCode": exit,
@@ -313,7 +321,6 @@ pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outco
             "entrypoint": program,
             "arguments": arguments,
             "privileged": command.privileged,
-            "user": command.user,
         },
         "OpenStdin": command.stdin,
         "OpenStdout": it.stdout,
@@ -321,6 +328,10 @@ pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outco
         "CanRemove": false,
         "ContainerID": command.task.to_hex(),
         "DetachKeys": STANDARD.encode(&it.detach_keys),
-        "Pid": 0,
-    }))
+        "Pid": it.pid,
+    });
+    if !command.user.is_empty() {
+        view["ProcessConfig"]["user"] = command.user.as_str().into();
+    }
+    reply::json(&view)
 }

@@ -36,6 +36,8 @@ pub(super) struct Command {
     pub(super) stderr: bool,
     /// The keys with which its user leaves it; empty for the default.
     pub(super) detach_keys: Vec<u8>,
+    /// Its process id on its node; 0 before its start.
+    pub(super) pid: u32,
     pub(super) stage: Stage,
     /// To a command with a terminal, for its size.
     pub(super) input: Option<Arc<ExecSender>>,
@@ -178,6 +180,7 @@ mod tests {
             stdout: false,
             stderr: false,
             detach_keys: Vec::new(),
+            pid: 0,
             stage,
             input: None,
         }

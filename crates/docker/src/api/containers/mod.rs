@@ -170,8 +170,11 @@ pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Qu
         let mut end = api.client.watch_container(local.task.id, condition).await?;
         return Ok(stream::answer("application/json", |sender| async move {
             let (code, why) = end.reached().await.unwrap_or_else(|error| (1, error.to_string()));
-            let error = if why.is_empty() { Value::Null } else { object!({ "Message": why }) };
-            sender.send_json(&object!({ "StatusCode": code, "Error": error })).await;
+            let mut answer = object!({ "StatusCode": code });
+            if !why.is_empty() {
+                answer["Error"] = object!({ "Message": why });
+            }
+            sender.send_json(&answer).await;
         }));
     }
     Ok(stream::answer("application/json", |sender| async move {
@@ -216,6 +219,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
             Err(error) => return Err(error.into()),
         }
     }
+    api.pruned("container", freed);
     reply::json(&object!({ "ContainersDeleted": super::or_null(removed), "SpaceReclaimed": freed }))
 }
 
@@ -226,6 +230,9 @@ pub(crate) async fn logs(
     version: Version,
 ) -> Outcome {
     let task = find(&api, &name).await?;
+    if task.spec().log_driver.as_ref().is_some_and(|driver| driver.name == "none") {
+        return Err(ApiError::not_supported("configured logging driver does not support reading"));
+    }
     super::logs::task_logs(api, task, &query, version)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use swarm_client::ContainerChange;
+use swarm_proto::v1::change_container_request::Stop;
 use swarm_types::Task;
 use swarm_types::spec::task::RestartCondition;
 use tokio::time::{Instant, sleep};
@@ -25,12 +26,18 @@ pub(crate) async fn kill(State(api): Shared, Path(name): Path<String>, query: Qu
         "" => "SIGKILL",
         signal => signal,
     };
-    if let Some(done) = change_own(&api, &name, ContainerChange::Kill(signal.to_owned())).await? {
+    send_signal(&api, &name, signal).await.map_err(|error| {
+        ApiError::new(error.status, format!("cannot kill container: {name}: {error}"))
+    })
+}
+
+async fn send_signal(api: &Api, name: &str, signal: &str) -> Outcome {
+    if let Some(done) = change_own(api, name, ContainerChange::Kill(signal.to_owned())).await? {
         return Ok(done);
     }
-    let task = running(&api, &name).await?;
+    let task = running(api, name).await?;
     match is_kill(signal) {
-        true => kill_task(&api, &task).await?,
+        true => kill_task(api, &task).await?,
         false => api.client.signal_task(task.id, signal).await?,
     }
     reply::no_content()
@@ -66,11 +73,20 @@ async fn change_own(
         ContainerChange::Restart(_) => Some("restart"),
         _ => None,
     };
-    // A container that runs is not removed without force.
-    let kills = !matches!(change, ContainerChange::Remove { force: false, .. });
+    let own = local.task.spec().container().map(|it| it.stop_signal.as_str());
+    let signal = match &change {
+        ContainerChange::Kill(signal) => Some(signal.as_str()),
+        ContainerChange::Stop(it) | ContainerChange::Restart(it) if !it.signal.is_empty() => {
+            Some(it.signal.as_str())
+        }
+        // A container that runs is not removed without force.
+        ContainerChange::Remove { force, .. } => force.then_some("SIGKILL"),
+        _ => own.filter(|signal| !signal.is_empty()).or(Some("SIGTERM")),
+    };
     // The event must precede the container's end, so the node has not authorized the call yet.
-    if kills && api.is_admin() && matches!(json::container_state(&local), "running" | "paused") {
-        api.events.container(&local.task, "kill");
+    let runs = matches!(json::container_state(&local), "running" | "paused");
+    if let Some(signal) = signal.filter(|_| runs && api.is_admin()) {
+        api.events.kill(&local.task, signal);
     }
     let changed = apply(api, local.task.id, change).await?;
     if let Some(action) = action.filter(|_| changed) {
@@ -80,16 +96,16 @@ async fn change_own(
     answer.map(Some)
 }
 
-/// The time to end that a request gives, in milliseconds. A negative one has no bound.
-fn grace(query: &Query) -> Result<Option<u64>, ApiError> {
-    let seconds = query.number::<i64>("t")?;
-    Ok(seconds
-        .map(|it| u64::try_from(it).map_or(u64::from(u32::MAX), |it| it.saturating_mul(1000))))
+/// The signal and the time to end that a request gives. A negative time has no bound.
+fn stopping(query: &Query) -> Result<Stop, ApiError> {
+    let millis = |it| u64::try_from(it).map_or(u64::from(u32::MAX), |it| it.saturating_mul(1000));
+    let grace_ms = query.number::<i64>("t")?.map(millis);
+    Ok(Stop { grace_ms, signal: query.text("signal").to_owned() })
 }
 
 /// Returns when the container has ended.
 pub(crate) async fn stop(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
-    if let Some(done) = change_own(&api, &name, ContainerChange::Stop(grace(&query)?)).await? {
+    if let Some(done) = change_own(&api, &name, ContainerChange::Stop(stopping(&query)?)).await? {
         return Ok(done);
     }
     if find(&api, &name).await?.status.state.is_terminal() {
@@ -102,7 +118,8 @@ pub(crate) async fn stop(State(api): Shared, Path(name): Path<String>, query: Qu
 /// Managers start another container under every restart policy. A worker cannot ask for that, so it
 /// refuses unless the policy replaces every container that ends.
 pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
-    if let Some(done) = change_own(&api, &name, ContainerChange::Restart(grace(&query)?)).await? {
+    if let Some(done) = change_own(&api, &name, ContainerChange::Restart(stopping(&query)?)).await?
+    {
         return Ok(done);
     }
     let task = running(&api, &name).await?;
@@ -141,6 +158,11 @@ async fn end(api: &Api, task: &Task, query: &Query) -> Result<(), ApiError> {
 }
 
 fn time_to_end(task: &Task, query: &Query) -> Result<Duration, ApiError> {
+    if !query.text("signal").is_empty() {
+        let text =
+            "not supported yet: signal for a container of a service: use `docker kill --signal`";
+        return Err(ApiError::not_supported(text));
+    }
     let spec = task.spec().container();
     let own = spec.map_or(Duration::ZERO, |it| it.stop_grace_period + it.shutdown_delay);
     let requested_timeout =

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClientError, LocalTask, LocalTasks, ObjectEvent};
 use swarm_types::{Task, TaskId, Timestamp};
@@ -112,16 +113,30 @@ impl Events {
         }
     }
 
-    /// Publishes a change of an image or a volume that came through this API.
-    pub(crate) fn local(&self, kind: &'static str, action: &str, id: &str) {
-        let attributes = [("name".to_owned(), id.to_owned())].into();
-        let (action, id, at) = (action.to_owned(), id.to_owned(), Timestamp::now());
+    /// Publishes a change of an image, a volume or a network of this node.
+    pub(crate) fn local(
+        &self,
+        kind: &'static str,
+        action: &str,
+        id: String,
+        attributes: BTreeMap<String, String>,
+    ) {
+        let (action, at) = (action.to_owned(), Timestamp::now());
         self.publish(Event { kind, action, id, attributes, scope: "local", at });
     }
 
     /// Publishes a use of a container that changes no state of it, such as `archive-path`.
     pub(crate) fn container(&self, task: &Task, action: &str) {
         self.publish(containers::event(task, action, Timestamp::now()));
+    }
+
+    /// Publishes that a container gets a signal, by its name or number.
+    pub(crate) fn kill(&self, task: &Task, signal: &str) {
+        let mut event = containers::event(task, "kill", Timestamp::now());
+        let name = format!("SIG{}", signal.to_ascii_uppercase().trim_start_matches("SIG"));
+        let number = name.parse::<Signal>().map(|it| (it as i32).to_string());
+        event.attributes.insert("signal".to_owned(), number.unwrap_or_else(|_| signal.to_owned()));
+        self.publish(event);
     }
 
     /// The events from now on, for a call that causes one.

@@ -24,7 +24,17 @@ impl Plain {
         let mut events = Vec::new();
         for (id, local) in &found {
             for (action, at) in steps(before.get(id), local, now) {
-                events.push(event(&local.task, &action, at));
+                let mut event = event(&local.task, &action, at);
+                if let Some(before) = before.get(id).filter(|_| action == "rename") {
+                    event
+                        .attributes
+                        .insert("oldName".to_owned(), format!("/{}", before.task.name()));
+                }
+                if action == "die" {
+                    let seconds = at.since(local.task.ran_at).as_secs();
+                    event.attributes.insert("execDuration".to_owned(), seconds.to_string());
+                }
+                events.push(event);
             }
         }
         for (_, local) in before.iter().filter(|(id, _)| !found.contains_key(id)) {

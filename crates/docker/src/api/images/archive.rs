@@ -30,7 +30,6 @@ pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome
                 true => ("Loaded image", short_name(&image.name)),
                 false => ("Loaded image ID", image.digest),
             };
-            api.events.local("image", "load", &name);
             sender.send_json(&object!({ "stream": format!("{label}: {name}\n") })).await;
         }
     }))

@@ -26,6 +26,5 @@ pub(super) async fn import(api: &Api, query: &Query, tar: Body) -> Outcome {
     let name = Some(query.text("repo")).filter(|name| !name.is_empty());
     let name = name.map(|name| reference(name, query.text("tag")));
     let image = api.client.import_image(body::reader(tar), name.as_deref(), import).await?;
-    api.events.local("image", "import", &image.digest);
     reply::json(&object!({ "status": image.digest }))
 }

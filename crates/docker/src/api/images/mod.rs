@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json as object};
 use swarm_client::{Image, ImageRemoval, RemovedImage};
 use swarm_types::Timestamp;
-use swarm_types::image::{ImageRef, NAMELESS};
+use swarm_types::image::{ImageRef, InvalidImage, NAMELESS};
 
 use super::{Api, Shared, list as list_of, or_null};
 use crate::http::ApiError;
@@ -51,8 +51,8 @@ pub(crate) async fn history(State(api): Shared, Path(name): Path<String>, query:
 
 pub(crate) async fn tag(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let target = pull::reference(query.text("repo"), query.text("tag"));
+    target.parse::<ImageRef>().map_err(|why| invalid_name(&target, why))?;
     api.client.tag_image(&reference_of(&api, &name).await?, &target).await?;
-    api.events.local("image", "tag", &target);
     reply::created_empty()
 }
 
@@ -66,6 +66,12 @@ async fn reference_of(api: &Api, name: &str) -> Result<String, ApiError> {
     let image = find(&images, name)?;
     let is_name = name.parse::<ImageRef>().is_ok_and(|it| it.canonical() == image.name);
     Ok(if is_name { image.name.clone() } else { image.digest.clone() })
+}
+
+/// Scripts search for the beginning of this text.
+fn invalid_name(name: &str, why: InvalidImage) -> ApiError {
+    const PREFIX: &str = "invalid reference format: ";
+    ApiError::invalid(format!("{PREFIX}{name}: {}", why.to_string().trim_start_matches(PREFIX)))
 }
 
 /// The image of that name, or whose digest begins so.
@@ -86,6 +92,11 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     let mut found = images.iter().filter(begins);
     let missing = || {
         let is_id = name.starts_with("sha256:");
+        if let Some(why) =
+            name.parse::<ImageRef>().err().filter(|it| !is_id && *it != InvalidImage::LooksLikeId)
+        {
+            return invalid_name(name, why);
+        }
         let name = if is_id { name.to_owned() } else { short_name(name) };
         ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))
     };
@@ -105,22 +116,14 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
         let error = ApiError::from(error);
         if in_use { ApiError::new(StatusCode::CONFLICT, error.message) } else { error }
     })?;
-    list_of(report(&api, &removed).into_iter())
+    list_of(steps(&removed))
 }
 
-/// Publishes the events of a removal, and returns its steps as Docker lists them.
-fn report(api: &Api, removed: &RemovedImage) -> Vec<Value> {
-    let mut steps = Vec::new();
-    for name in removed.untagged.iter().filter(|name| !name.starts_with(&format!("{NAMELESS}@"))) {
-        let name = short_name(name);
-        api.events.local("image", "untag", &name);
-        steps.push(object!({ "Untagged": name }));
-    }
-    if let Some(image) = removed.deleted.first() {
-        api.events.local("image", "delete", image);
-    }
-    steps.extend(removed.deleted.iter().map(|digest| object!({ "Deleted": digest })));
-    steps
+/// The steps of a removal as Docker lists them.
+fn steps(removed: &RemovedImage) -> impl Iterator<Item = Value> {
+    let names = removed.untagged.iter().filter(|name| !name.starts_with(&format!("{NAMELESS}@")));
+    let untagged = names.map(|name| object!({ "Untagged": short_name(name) }));
+    untagged.chain(removed.deleted.iter().map(|digest| object!({ "Deleted": digest })))
 }
 
 pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
@@ -139,12 +142,13 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         match api.client.remove_image(&image.name, ImageRemoval::Careful).await {
             Ok(it) => {
                 freed += it.freed_bytes;
-                removed.extend(report(&api, &it));
+                removed.extend(steps(&it));
             }
             Err(error) if error.is_in_the_way() || error.is_missing() => {}
             Err(error) => return Err(error.into()),
         }
     }
+    api.pruned("image", freed);
     reply::json(&object!({ "ImagesDeleted": or_null(removed), "SpaceReclaimed": freed }))
 }
 

@@ -46,7 +46,7 @@ pub(crate) async fn create(
     }
     let name = reference(query.text("fromImage"), query.text("tag"));
     let parsed: Result<ImageRef, _> = name.parse();
-    let parsed = parsed.map_err(|why| ApiError::invalid(format!("{name}: {why}")))?;
+    let parsed = parsed.map_err(|why| super::invalid_name(&name, why))?;
     let before = api.client.images().await?;
     let before = super::find(&before, &name).ok().map(|image| image.digest.clone());
     let (client, auth) = (api.client.clone(), login(&headers));
@@ -55,24 +55,36 @@ pub(crate) async fn create(
     let mut pull = Box::pin(async move {
         client.pull_image(&name, &platform, &auth, move |step| drop(steps.try_send(step))).await
     });
-    // Clients see a failure only by the status, so the answer begins when the registry has the image.
-    let (first, pulled) = tokio::select! {
-        biased;
-        pulled = &mut pull => (None, Some(pulled.map_err(|error| failure(&parsed, error.into()))?)),
-        Some(step) = progress.recv() => (Some(step), None),
+    // Clients see a failure only by the status, so the answer begins with the first download.
+    let mut early = Vec::new();
+    let pulled = loop {
+        tokio::select! {
+            biased;
+            Some(step) = progress.recv() => {
+                let is_slow = matches!(step.phase, PullPhase::Downloading | PullPhase::Unpacking);
+                early.push(step);
+                if is_slow {
+                    break None;
+                }
+            }
+            pulled = &mut pull => break Some(pulled.map_err(|error| failure(&parsed, error.into()))?),
+        }
     };
+    if pulled.as_ref().is_some_and(|image| before.as_ref() == Some(&image.digest)) {
+        early.clear();
+        while progress.try_recv().is_ok() {}
+    }
     Ok(stream::answer("application/json", |sender| async move {
         let id = parsed.digest().or(parsed.tag());
         sender
             .send_json(&object!({ "status": format!("Pulling from {}", parsed.path()), "id": id }))
             .await;
-        if let Some(step) = first {
+        for step in early {
             sender.send_json(&line(&step)).await;
         }
         let pull = async { if let Some(image) = pulled { Ok(image) } else { pull.await } };
         match tokio::join!(pull, send_progress(progress, &sender)).0 {
             Ok(image) => {
-                api.events.local("image", "pull", &parsed.to_string());
                 for status in outcome(&parsed, &image, before.as_deref()) {
                     sender.send_json(&object!({ "status": status })).await;
                 }

@@ -24,7 +24,7 @@ pub(crate) async fn push(
 ) -> Outcome {
     let name = reference(&name, query.text("tag"));
     let wanted: Result<ImageRef, _> = name.parse();
-    let wanted = wanted.map_err(|why| ApiError::invalid(format!("{name}: {why}")))?;
+    let wanted = wanted.map_err(|why| super::invalid_name(&name, why))?;
     let auth = login(&headers);
     if !api.is_admin() {
         // The node refuses it, and the refusal has to precede the stream.
@@ -54,7 +54,6 @@ pub(crate) async fn push(
                 Ok(pushed) => pushed,
                 Err(error) => return sender.send_error(&ApiError::from(error).message).await,
             };
-            api.events.local("image", "push", &image.to_string());
             let (tag, digest, size) =
                 (image.tag().unwrap_or("latest"), pushed.digest, pushed.size_bytes);
             let status = format!("{tag}: digest: {digest} size: {size}");

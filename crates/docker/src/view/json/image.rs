@@ -99,6 +99,28 @@ pub(crate) fn image_with(
             shown[key] = value.clone();
         }
     }
+    if version.0 < 52 && shown["Config"].is_object() {
+        let mut defaults = json!({
+            "Cmd": null, "Entrypoint": null, "Env": null, "Labels": null, "OnBuild": null, "User": "",
+            "Volumes": null, "WorkingDir": "",
+        });
+        if version.0 < 50 {
+            // Old versions show the configuration of a container.
+            for key in ["Domainname", "Hostname", "Image"] {
+                defaults[key] = "".into();
+            }
+            for key in
+                ["AttachStderr", "AttachStdin", "AttachStdout", "OpenStdin", "StdinOnce", "Tty"]
+            {
+                defaults[key] = false.into();
+            }
+        }
+        for (key, value) in document["config"].as_object().into_iter().flatten() {
+            defaults[key] = value.clone();
+        }
+        shown["Config"] = defaults;
+    }
+    shown["Metadata"] = json!({ "LastTagTime": super::no_time() });
     shown["RootFS"] = json!({ "Type": "layers", "Layers": document["rootfs"]["diff_ids"] });
     shown["GraphDriver"] = json!({ "Name": "overlayfs", "Data": Value::Null });
     shown

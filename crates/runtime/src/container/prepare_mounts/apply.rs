@@ -60,10 +60,10 @@ impl Runtime {
         }
         let held = self.hold_volumes(turns(id, &plan.stored_volumes())).await?;
         let (rootfs, reserve) = (rootfs.to_vec(), self.options.disk_reserve);
-        let forbidden = plan.forbidden.clone();
+        let (forbidden, events) = (plan.forbidden.clone(), self.events.clone());
         let work = move |dir: &Path| {
             for volume in &volumes {
-                store::create(dir, volume)?;
+                crate::volumes::create(dir, volume, &events)?;
                 mount(dir, &volume.name)?;
                 let label = format!("volume {}", volume.name);
                 control::refuse(&store::data(dir, &volume.name), &label, &forbidden)?;
@@ -148,6 +148,7 @@ impl Runtime {
             }
         }
         let (id, prefix) = (id.to_owned(), own_prefix(id));
+        let events = self.events.clone();
         let work = move |dir: &Path| {
             subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))?;
             for (name, _turn) in &idle {
@@ -156,7 +157,7 @@ impl Runtime {
             }
             let own = own_volumes(dir, &prefix)?;
             let mut unwanted = own.iter().filter(|name| !dir.join(name).join(store::LEFT).exists());
-            unwanted.try_for_each(|name| store::remove(dir, name))
+            unwanted.try_for_each(|name| crate::volumes::remove(dir, name, &events))
         };
         self.change(&held, "release volumes", work).await
     }
