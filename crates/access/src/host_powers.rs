@@ -99,7 +99,7 @@ fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,
         pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, api_role: _,
-        attached: _,
+        attached: _, domain_name: _,
     } = spec;
     let mut powers = Vec::new();
     if *privileged {

@@ -36,7 +36,7 @@ fn container(spec: &mut v1::ContainerSpec) {
         stop_grace_period_ns: _, healthcheck: _, hosts: _, dns: _, secrets: _, configs: _,
         isolation: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _, oom_score_adj: _,
         shutdown_delay_ns: _, privileged: _, devices: _, ipc: _, pid: _, userns_mode: _,
-        shm_size_bytes: _, api_role: _, attached: _, stop_after_disconnect_ns: _,
+        shm_size_bytes: _, api_role: _, attached: _, stop_after_disconnect_ns: _, domain_name: _,
     } = spec;
     env.iter_mut().for_each(env_value);
     let drivers = mounts.iter_mut().filter_map(|it| it.volume.as_mut()?.driver.as_mut());
@@ -101,7 +101,6 @@ pub(crate) fn plain_container(container: &mut v1::LocalContainer) {
     container.health.iter_mut().for_each(health);
     if let Some(request) = &mut container.request {
         request.spec.iter_mut().for_each(task_spec);
-        request.docker.clear();
     }
 }
 

@@ -106,7 +106,7 @@ impl Client {
         ContainersClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 
-    /// Makes a container on the asked node, without starting it. Returns its id and name.
+    /// Makes a container on the asked node, without starting it. Returns its id, and warnings for the user.
     ///
     /// # Errors
     ///
@@ -114,13 +114,13 @@ impl Client {
     pub fn create_container(
         &self,
         request: v1::CreateContainerRequest,
-    ) -> BoxFuture<'_, Result<(TaskId, String), ClientError>> {
+    ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ClientError>> {
         Box::pin(async move {
             let mut service = self.container_service();
             // A second call would make a second container.
             let answer = self.call_once(service.create(request), CALL_DEADLINE).await?;
             let id = field::id(&answer.container, "container");
-            Ok((id.map_err(|source| self.unreadable(source))?, answer.name))
+            Ok((id.map_err(|source| self.unreadable(source))?, answer.warnings))
         })
     }
 

@@ -12,6 +12,7 @@ mod check_node;
 mod cluster;
 mod cluster_volumes;
 mod configs;
+mod container_lookup;
 mod containers;
 mod error;
 mod files;
@@ -63,6 +64,7 @@ pub use backup::{Backup, Restoring};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy};
+pub use container_lookup::pick_container;
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,
 };

@@ -61,7 +61,7 @@ impl Images for Store {
             false => Vec::new(),
         };
         let counted = |image: Image| {
-            let made = containers.iter().filter(|it| it.image == image.name).count();
+            let made = containers.iter().filter(|it| it.image_id == image.digest).count();
             v1::Image { containers: u32::try_from(made).unwrap_or(u32::MAX), ..to_proto(image) }
         };
         let images = images.into_iter().map(counted).collect();

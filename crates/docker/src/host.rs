@@ -21,7 +21,7 @@ impl HostInfo {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let release = text("/etc/os-release");
         Self {
-            name: text("/proc/sys/kernel/hostname").trim().to_owned(),
+            name: name(),
             kernel: text("/proc/sys/kernel/osrelease").trim().to_owned(),
             system: entry(&release, "PRETTY_NAME"),
             system_version: entry(&release, "VERSION_ID"),
@@ -39,6 +39,20 @@ impl HostInfo {
     pub(crate) fn go_architecture(&self) -> &'static str {
         go_architecture(self.architecture())
     }
+}
+
+/// The cgroup namespace that containers get by default.
+pub(crate) fn cgroupns_mode() -> &'static str {
+    if fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default() {
+        "private"
+    } else {
+        "host"
+    }
+}
+
+/// The name of this host.
+pub(crate) fn name() -> String {
+    fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
 /// The platform of the images that this host pulls, such as `linux/amd64`.

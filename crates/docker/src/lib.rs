@@ -5,7 +5,7 @@
 //!
 //! The table of all endpoints is in [`routes`]; `api` has a file for each kind of object, `read`
 //! turns Docker's JSON into specs, [`view`] objects into Docker's JSON. [`specs`] offers both
-//! conversions to other crates.
+//! conversions to other crates. `schema` has the typed messages about containers, which serve both directions.
 
 mod api;
 #[cfg(test)]
@@ -14,11 +14,11 @@ mod host;
 pub mod http;
 mod read;
 mod routes;
+mod schema;
 mod server;
 pub mod specs;
 pub mod view;
 
-pub use api::containers::create::container_request;
 pub use http::ApiError;
 pub use routes::{Endpoint, Support, endpoints};
 pub use server::{Node, Server};

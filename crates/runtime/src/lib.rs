@@ -51,9 +51,10 @@ mod volumes;
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
 pub use container::{
-    AppArmor, BindOptions, Change, ContainerConfig, ContainerSize, ContainerState, Device, Exit,
-    File, FileArchive, FileChange, FileStat, Log, Mount, Network, Privileges, Propagation,
-    Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions, Ulimit, Unpacking,
+    AppArmor, BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
+    ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat, Log, Mount,
+    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions,
+    Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};

@@ -56,6 +56,27 @@ pub const INGRESS_SIZE: u8 = 20;
 /// Smallest MTU of a link with IPv6 (RFC 8200).
 pub const IPV6_MTU: u32 = 1280;
 
+/// Size of `/dev/shm` in bytes, as in Docker.
+pub const SHM_SIZE_BYTES: i64 = 64 << 20;
+/// Paths that a container cannot read, as in Docker 28.
+pub const MASKED_PATHS: [&str; 12] = [
+    "/proc/asound",
+    "/proc/acpi",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/sys/firmware",
+    "/sys/devices/virtual/powercap",
+];
+/// Paths that a container cannot write, as in Docker 28.
+pub const READ_ONLY_PATHS: [&str; 5] =
+    ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+
 impl Default for UpdateConfig {
     fn default() -> Self {
         Self {
@@ -89,6 +110,7 @@ impl Default for ContainerSpec {
             command: Vec::new(),
             args: Vec::new(),
             hostname: String::new(),
+            domain_name: String::new(),
             env: Vec::new(),
             dir: String::new(),
             user: String::new(),

@@ -3,6 +3,7 @@
 //! - [`owner`]: one task for each container, which carries out orders. [`run`] starts and ends the
 //!   container, and [`connect`] connects it to networks.
 //! - [`peers`], [`links`]: what a container needs of other containers.
+//! - [`complete`]: adds the defaults of the image to a new container, and [`validate`] checks it.
 //! - [`health`]: probes a running container.
 //! - [`restart`]: decides whether a container that has ended starts again.
 //! - [`records`]: what the next daemon has to know of a container.
@@ -11,6 +12,7 @@
 //!
 //! The executor runs such a container as a task without a service.
 
+mod complete;
 mod connect;
 mod health;
 mod links;
@@ -21,6 +23,7 @@ mod restart;
 mod run;
 mod service;
 mod update;
+mod validate;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -32,13 +35,14 @@ use std::time::Duration;
 use swarm_net::NetError;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::wait_request::Condition;
-use swarm_proto::v1::{ContainerRecord, CreateContainerRequest, LocalContainer, WaitResponse};
+use swarm_proto::v1::{
+    ContainerRecord, CreateContainerRequest, CreateContainerResponse, LocalContainer, WaitResponse,
+};
 use swarm_proto::{DecodeError, field};
 use swarm_runtime::{Runtime, Signal, UnknownSignal};
-use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::text::causes;
-use swarm_types::{IdSource, TaskId, Timestamp, validate};
+use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -286,10 +290,14 @@ impl Containers {
     pub async fn create(
         &self,
         mut request: CreateContainerRequest,
-    ) -> Result<(TaskId, String), ContainerError> {
+    ) -> Result<CreateContainerResponse, ContainerError> {
         let id: TaskId = IdSource::system().draw();
         if request.name.is_empty() {
             request.name = id.short_hex();
+        }
+        let warnings = self.complete(&mut request).await?;
+        for network in &mut request.networks {
+            *network = self.0.parts.checked(std::mem::take(network))?;
         }
         let record = ContainerRecord {
             id: field::put_id(id),
@@ -298,22 +306,14 @@ impl Containers {
             phase: Phase::Created.into(),
             ..ContainerRecord::default()
         };
-        let task = records::task(&record)?;
-        check_api_label(task.spec())?;
-        let image = task.spec().container().map(|spec| spec.image.clone()).unwrap_or_default();
-        if self.0.parts.executor.runtime.image(&image).await?.is_none() {
-            return Err(ContainerError::NoImage(image));
-        }
-        for network in &mut request.networks {
-            *network = self.0.parts.checked(std::mem::take(network))?;
-        }
-        let record = ContainerRecord { request: Some(request.clone()), ..record };
+        // A record that cannot be read must not reach the disk.
+        records::task(&record)?;
         let reserved = self.reserve(&request.name, id)?;
         self.0.parts.records.keep(id.as_str(), &record).map_err(ContainerError::Record)?;
         self.spawn(record, WrittenBy::ThisDaemon)?;
         drop(reserved);
         self.order(id, Order::Make).await?;
-        Ok((id, request.name))
+        Ok(CreateContainerResponse { container: field::put_id(id), name: request.name, warnings })
     }
 
     /// Fails if another container has the name, or is about to get it.
@@ -445,15 +445,6 @@ impl Containers {
             WaitResponse { exit_code, error: status.err }
         })
     }
-}
-
-/// Refuses what a service with the label `swarm.api` cannot have either. Other rules of services do not apply.
-fn check_api_label(spec: &TaskSpec) -> Result<(), ContainerError> {
-    let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
-    let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
-    let mut broken = invalid.violations.into_iter();
-    let broken = broken.find(|it| it.rule.0.starts_with("api-"));
-    broken.map_or(Ok(()), |it| Err(ContainerError::Invalid(it.message)))
 }
 
 fn show(id: TaskId, shown: &Shown) -> LocalContainer {

@@ -1,5 +1,6 @@
 //! Owns one container: the only one that changes it and its record.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -329,6 +330,8 @@ impl Owner {
             container.exit_code =
                 (self.record.finished_at_ns != 0).then_some(self.record.exit_code);
         }
+        let once_started =
+            |path: PathBuf| if started == 0 { String::new() } else { path.display().to_string() };
         self.shown.send_modify(|shown| {
             // The health of an earlier run says nothing of this one.
             let runs = matches!(phase, Phase::Running | Phase::Paused);
@@ -346,6 +349,8 @@ impl Owner {
                 address: self.live.address.clone(),
                 gateway: self.live.gateway.clone(),
                 endpoints: self.live.endpoints.clone(),
+                files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),
+                netns: once_started(self.parts.networks.netns(task.id)),
             };
         });
         self.show_to_peers();

@@ -10,6 +10,7 @@ use swarm_types::object::task::{ContainerStatus, Template};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{EndpointSpec, PortConfig, PublishMode};
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
+use swarm_types::text::grammar::port_key;
 use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use crate::record_files::RecordFiles;
@@ -18,11 +19,20 @@ pub(super) type Records = RecordFiles<ContainerRecord>;
 
 /// The container as a task of no service, which is what the executor carries out.
 pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
-    let CreateContainerRequest { name, spec, ports, .. } =
+    let CreateContainerRequest { name, spec, ports, exposed_ports, publish_all, .. } =
         record.request.clone().unwrap_or_default();
-    let ports = ports
-        .into_iter()
-        .map(|port| Ok(PortConfig { mode: PublishMode::Host, ..PortConfig::try_from(port)? }));
+    let mut ports: Vec<PortConfig> =
+        ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
+    let exposed = exposed_ports.iter().filter(|_| publish_all).filter_map(|key| port_key(key).ok());
+    for (target, protocol) in exposed {
+        if ports.iter().all(|it| (it.target, it.protocol) != (target, protocol)) {
+            ports.push(PortConfig { target, protocol, ..PortConfig::default() });
+        }
+    }
+    for port in &mut ports {
+        (port.mode, port.host_ip) =
+            (PublishMode::Host, port.host_ip.filter(|it| !it.is_unspecified()));
+    }
     let mut spec: TaskSpec = spec.unwrap_or_default().try_into()?;
     if let TaskRuntime::Container(container) = &mut spec.runtime {
         container.api_role = container_api::role_of(&[&container.labels]);
@@ -31,10 +41,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         service: None,
         spec_version: 0,
         service_annotations: Annotations { name, ..Annotations::default() },
-        endpoint: EndpointSpec {
-            ports: ports.collect::<Result<_, DecodeError>>()?,
-            ..EndpointSpec::default()
-        },
+        endpoint: EndpointSpec { ports, ..EndpointSpec::default() },
         global: false,
         spec,
     };

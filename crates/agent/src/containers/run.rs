@@ -21,10 +21,14 @@ const CONTAINERD_RESTART: Duration = Duration::from_secs(30);
 impl Owner {
     /// Leaves nothing of a container that cannot be made.
     pub(super) async fn make(&mut self) -> Result<(), ContainerError> {
-        let made = self.parts.executor.make_plain(&self.task, self.network_of().as_ref()).await;
-        let Err(error) = made else { return Ok(()) };
+        let Err(error) = self.create().await else { return Ok(()) };
         self.remove().await?;
         Err(error.into())
+    }
+
+    async fn create(&self) -> Result<(), ExecError> {
+        let request = self.record.request.clone().unwrap_or_default();
+        self.parts.executor.make_plain(&self.task, &request, self.network_of().as_ref()).await
     }
 
     pub(super) async fn start(&mut self) -> Result<(), ContainerError> {
@@ -44,9 +48,7 @@ impl Owner {
     /// Lets the container start. Makes it if an earlier daemon was killed while it did so.
     pub(super) async fn allow_start(&mut self) -> Result<(), ExecError> {
         match self.parts.executor.allow_start(self.id()).await {
-            Err(ExecError::Gone) => {
-                self.parts.executor.make_plain(&self.task, self.network_of().as_ref()).await
-            }
+            Err(ExecError::Gone) => self.create().await,
             allowed => allowed,
         }
     }

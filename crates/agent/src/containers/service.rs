@@ -34,8 +34,7 @@ impl containers_server::Containers for Containers {
         &self,
         request: Request<v1::CreateContainerRequest>,
     ) -> Result<Response<v1::CreateContainerResponse>, Status> {
-        let (id, name) = self.create(request.into_inner()).await.map_err(refused)?;
-        Ok(Response::new(v1::CreateContainerResponse { container: field::put_id(id), name }))
+        self.create(request.into_inner()).await.map(Response::new).map_err(refused)
     }
 
     type ListStream = Answers<v1::ListContainersResponse>;

@@ -2,10 +2,12 @@
 
 use swarm_proto::v1::RestartMode;
 use swarm_proto::v1::change_container_request::Update;
+use swarm_runtime::CgroupSupport;
 
 use super::owner::Owner;
-use super::{ContainerError, records};
+use super::{ContainerError, records, validate};
 use crate::executor::config::resources;
+use crate::executor::host_options::{cgroup, refusal};
 
 impl Owner {
     pub(super) async fn update(&mut self, update: Update) -> Result<(), ContainerError> {
@@ -18,12 +20,22 @@ impl Owner {
         }
         request.restart = update.restart;
         request.most_restarts = update.most_restarts;
-        request.docker = update.docker;
         request.spec.get_or_insert_default().resources = update.resources;
+        request.options.get_or_insert_default().cgroup = update.cgroup;
+        let host = CgroupSupport::read();
+        if let Some(why) = validate::discard_unsupported(request, &host).pop() {
+            return Err(ContainerError::Invalid(why));
+        }
+        let request = request.clone();
         let task = records::task(&record)?;
+        validate::limits(&task.spec().resources, &request, &host)
+            .map_err(ContainerError::Invalid)?;
         if let Some(container) = task.spec().container() {
-            let limits = resources(task.spec(), container);
-            self.parts.executor.runtime.update(self.id().as_str(), limits).await?;
+            let (limits, cgroup) =
+                (resources(task.spec(), container), cgroup(task.spec(), &request));
+            let updated =
+                self.parts.executor.runtime.update(self.task.id.as_str(), limits, &cgroup).await;
+            updated.map_err(|error| refusal("update", error))?;
         }
         self.record = record;
         self.read_record()?;

@@ -24,7 +24,7 @@ use super::{ExecError, mounts};
 const GRACE: &str = "io.swarm.grace-ms";
 /// Mode of a namespace that is shared with the node. Containers never get a user namespace, so this
 /// mode has no effect there.
-const HOST: &str = "host";
+pub(crate) const HOST: &str = "host";
 /// Fields in the table of unsupported options that only managers use.
 const OF_MANAGERS: [&str; 3] =
     ["TaskTemplate.Placement", "TaskTemplate.Resources.Reservations", "TaskTemplate.ForceUpdate"];
@@ -61,6 +61,11 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         // Clients attach to the log writer, which keeps next to nothing.
         log = Log::Files { max_bytes: 1, max_files: 1 };
     }
+    let hostname = hostname(task, spec, &fill)?;
+    let mut sysctls = spec.sysctls.clone();
+    if hostname.is_some() && !spec.domain_name.is_empty() {
+        sysctls.insert("kernel.domainname".to_owned(), spec.domain_name.clone());
+    }
     Ok(ContainerConfig {
         id: task.id.to_string(),
         name: task.name(),
@@ -71,7 +76,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         dir: spec.dir.clone(),
         user: spec.user.clone(),
         groups: spec.groups.clone(),
-        hostname: hostname(task, spec, &fill)?,
+        hostname,
         labels: labels(task, spec),
         stop_signal,
         resources: resources(task.spec(), spec),
@@ -102,7 +107,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         read_only: spec.read_only,
         api_access: api_access(task, spec)?,
         mounts: mounts::of(spec, &task.volumes, &fill)?,
-        sysctls: spec.sysctls.clone(),
+        sysctls,
         ulimits: spec.ulimits.clone(),
         log,
         log_server,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
-use swarm_types::spec::container::{ContainerSpec, HealthConfig};
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
@@ -143,7 +143,7 @@ impl Containerd {
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.
-    pub(super) async fn create(
+    async fn create(
         &self,
         spec: &ContainerSpec,
         config: &ContainerConfig,
@@ -233,16 +233,9 @@ impl Executor for Containerd {
         {
             return Ok(None);
         }
-        let image = self.runtime.image(&spec.image).await;
-        let image = image.map_err(|error| read("look for the image of", error))?;
-        let image = image.and_then(|image| image.config.healthcheck).map(|check| HealthConfig {
-            test: check.test,
-            interval: check.interval,
-            timeout: check.timeout,
-            retries: check.retries,
-            start_period: check.start_period,
-            start_interval: check.start_interval,
-        });
+        let image = self.runtime.image_config_of(task.id.as_str()).await;
+        let image =
+            image.map_err(|error| read("look for the image of", error))?.defaults().healthcheck;
         Ok(Check::of(configured, image.as_ref()))
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod containerd;
 #[cfg(test)]
 pub(crate) mod fake;
 mod files;
+pub(crate) mod host_options;
 pub(crate) mod image;
 mod mounts;
 pub(crate) mod plain;

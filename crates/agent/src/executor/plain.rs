@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
+use swarm_proto::v1::CreateContainerRequest;
 use swarm_runtime::{Error, Network};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
 use super::containerd::{Containerd, local, read};
-use super::{ExecError, Pid, files, resolv};
+use super::{ExecError, Pid, files, host_options, resolv};
 use crate::network::Connected;
 
 /// A container whose network, host name and files in `/etc` another container shares.
@@ -50,17 +51,21 @@ impl Containerd {
     pub(crate) async fn make_plain(
         &self,
         task: &Task,
+        request: &CreateContainerRequest,
         shared: Option<&NetworkOf>,
     ) -> Result<(), ExecError> {
         let mut config = config::container(task, &self.node)?;
-        let field = "TaskTemplate";
-        let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
+        host_options::apply(&mut config, task, request);
         let netns = |task| self.networks.as_ref().map(|networks| networks.netns(task));
         if let Some(shared) = shared {
             config.network = Network::Netns(netns(shared.container).unwrap_or_default());
-            config.hostname = files::hostname(&shared.files);
+            config.hostname = config.hostname.and(files::hostname(&shared.files));
             config.files = files::existing(&shared.files);
-            return self.create(spec, &config).await;
+            return self
+                .runtime
+                .create(&config)
+                .await
+                .map_err(|error| host_options::refusal("prepare", error));
         }
         let connected = match config::place(task)? {
             NetworkMode::Host => None,
@@ -77,7 +82,7 @@ impl Containerd {
             let written = files::write(&self.files.join(task.id.as_str()), &wanted);
             config.files = written.map_err(local("prepare"))?;
         }
-        self.create(spec, &config).await
+        self.runtime.create(&config).await.map_err(|error| host_options::refusal("prepare", error))
     }
 
     /// Connects a container to the networks of `task`, also while it runs. Returns its ports, and its

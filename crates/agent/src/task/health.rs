@@ -33,9 +33,16 @@ impl Check {
         configured: Option<&HealthConfig>,
         image: Option<&HealthConfig>,
     ) -> Option<Self> {
-        let absent = HealthConfig::default();
-        let (configured, image) = (configured.unwrap_or(&absent), image.unwrap_or(&absent));
-        let test = if configured.test.is_empty() { &image.test } else { &configured.test };
+        let mut check = configured.cloned().unwrap_or_default();
+        let defaults = HealthConfig {
+            timeout: TIMEOUT,
+            interval: INTERVAL,
+            retries: RETRIES,
+            start_interval: START_INTERVAL,
+            ..HealthConfig::default()
+        };
+        image.into_iter().chain([&defaults]).for_each(|it| check.inherit(it));
+        let HealthConfig { test, interval, timeout, retries, start_period, start_interval } = check;
         let command = match test.split_first() {
             Some((kind, rest)) if kind == "CMD" && !rest.is_empty() => rest.to_vec(),
             Some((kind, [script, ..])) if kind == "CMD-SHELL" => {
@@ -43,18 +50,7 @@ impl Check {
             }
             _ => return None,
         };
-        let time = |of: fn(&HealthConfig) -> Duration, default| {
-            [of(configured), of(image)].into_iter().find(|time| !time.is_zero()).unwrap_or(default)
-        };
-        let retries = [configured.retries, image.retries].into_iter().find(|count| *count > 0);
-        Some(Self {
-            command,
-            timeout: time(|config| config.timeout, TIMEOUT),
-            interval: time(|config| config.interval, INTERVAL),
-            retries: retries.unwrap_or(RETRIES),
-            start_period: time(|config| config.start_period, Duration::ZERO),
-            start_interval: time(|config| config.start_interval, START_INTERVAL),
-        })
+        Some(Self { command, timeout, interval, retries, start_period, start_interval })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use swarm_types::text::grammar::PROPAGATIONS;
+use swarm_types::text::grammar::{PROPAGATIONS, PortBinding, ShortVolume, port_bindings};
 
 use super::Context;
 use crate::Dialect;
@@ -34,21 +34,14 @@ pub(super) fn volume(item: Item, context: &Context<'_>) -> Read<ServiceVolume> {
 fn short_volume(item: Item) -> Read<ServiceVolume> {
     let path = item.path.clone();
     let text = item.text()?;
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, options) = match *parts.as_slice() {
-        [target] if !target.is_empty() => ("", target, ""),
-        [source, target] if !source.is_empty() => (source, target, ""),
-        [source, target, options] if !source.is_empty() => (source, target, options),
-        _ => return Err(path.fault(format!("{text:?} is not [SOURCE:]TARGET[:OPTIONS]"))),
-    };
-    let is_path = source.starts_with(['.', '/', '~']);
+    let short = ShortVolume::split(&text).map_err(|error| path.fault(error.to_string()))?;
     let mut volume = ServiceVolume {
-        r#type: if is_path { "bind" } else { "volume" }.to_owned(),
-        source: source.to_owned(),
-        target: target.to_owned(),
+        r#type: if short.is_bind() { "bind" } else { "volume" }.to_owned(),
+        source: short.source.to_owned(),
+        target: short.target.to_owned(),
         ..ServiceVolume::default()
     };
-    for option in options.split(',') {
+    for option in short.options.split(',') {
         match option {
             "ro" => volume.read_only = true,
             "rw" => volume.read_only = false,
@@ -184,10 +177,8 @@ fn one_of_range(path: &Path, ports: &mut Vec<Port>, context: &mut Context<'_>) {
 fn short_ports(item: Item) -> Read<(String, Vec<Port>)> {
     let path = item.path.clone();
     let text = item.text()?;
-    let address = text.rsplitn(3, ':').nth(2).unwrap_or_default();
-    let short = text[address.len()..].trim_start_matches(':');
-    let ports = swarm_types::text::grammar::ports(short);
-    let ports = ports.map_err(|error| path.fault(format!("{text}: {error}")))?;
+    let bindings = port_bindings(&text).map_err(|error| path.fault(format!("{text}: {error}")))?;
+    let address = bindings.first().and_then(|it| it.port.host_ip);
     let port = |port: swarm_types::spec::service::PortConfig| Port {
         mode: "ingress".to_owned(),
         host_ip: String::new(),
@@ -195,7 +186,8 @@ fn short_ports(item: Item) -> Read<(String, Vec<Port>)> {
         published: port.published,
         protocol: port.protocol.as_str().to_owned(),
     };
-    Ok((address.to_owned(), ports.into_iter().map(port).collect()))
+    let ports = bindings.iter().flat_map(PortBinding::each).map(port).collect();
+    Ok((address.map(|it| it.to_string()).unwrap_or_default(), ports))
 }
 
 /// The address, and a port for each that `published` has in a range.

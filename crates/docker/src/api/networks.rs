@@ -20,6 +20,7 @@ use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read::{self, Networks};
+use crate::schema::{Connect, decode};
 use crate::view::filter::Filters;
 use crate::view::json::{self, NetworkNames};
 
@@ -266,10 +267,9 @@ async fn find_local(api: &Api, wanted: &str) -> Result<Option<Network>, ApiError
 
 /// Adds a network to a container of this node that belongs to no service, also while it runs.
 pub(crate) async fn connect(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
-    let body = body.object()?;
-    let network = read::endpoint(name, &body.object("EndpointConfig")?)?;
-    let change = ContainerChange::Connect(network);
-    super::containers::change::change(&api, &body.text("Container")?, change).await?;
+    let Connect { container, endpoint_config } = decode(&body.0)?;
+    let change = ContainerChange::Connect(read::endpoint(name, endpoint_config)?);
+    super::containers::change::change(&api, &container, change).await?;
     reply::done()
 }
 

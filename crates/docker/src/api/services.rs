@@ -130,5 +130,6 @@ fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
         it.pid.clone_from(&known.pid);
         it.userns_mode.clone_from(&known.userns_mode);
         it.shm_size_bytes = known.shm_size_bytes;
+        it.domain_name.clone_from(&known.domain_name);
     }
 }

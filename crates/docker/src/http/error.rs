@@ -55,7 +55,7 @@ impl IntoResponse for ApiError {
 impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match &error {
-            ReadError::Invalid { .. } => Self::invalid(error.to_string()),
+            ReadError::Invalid { .. } | ReadError::Refused(_) => Self::invalid(error.to_string()),
             ReadError::Unsupported { .. } => Self::not_supported(error.to_string()),
         }
     }

@@ -44,7 +44,7 @@ fn raft(spec: &Object<'_>) -> Result<RaftConfig, ReadError> {
 
 fn ca(spec: &Object<'_>) -> Result<CaConfig, ReadError> {
     let external = |it: &Object<'_>| {
-        Ok(ExternalCa {
+        Ok::<_, ReadError>(ExternalCa {
             protocol: it.text("Protocol")?,
             url: it.text("URL")?,
             options: it.map("Options")?,

@@ -55,7 +55,7 @@ fn dns(spec: &Object<'_>) -> Result<DnsConfig, ReadError> {
     })
 }
 
-pub(super) fn ulimit(spec: &Object<'_>) -> Result<Ulimit, ReadError> {
+fn ulimit(spec: &Object<'_>) -> Result<Ulimit, ReadError> {
     Ok(Ulimit {
         name: spec.text("Name")?,
         soft: spec.integer("Soft")?,

@@ -5,13 +5,13 @@
 
 mod cluster;
 mod container;
-mod ignored;
 mod image_config;
 mod mount;
 mod network;
 mod node;
 mod object;
 mod plain;
+mod plain_limits;
 mod plain_network;
 mod secret;
 mod service;
@@ -21,15 +21,13 @@ mod update;
 use swarm_types::spec::{Annotations, Driver};
 
 pub(crate) use cluster::cluster;
-pub(crate) use ignored::warnings;
 pub(crate) use image_config::image_config;
 pub(crate) use network::network;
 pub(crate) use node::{availability, node};
 pub(crate) use object::Object;
 pub use object::ReadError;
-pub(crate) use plain::plain;
+pub(crate) use plain::{Creation, image_defaults, plain};
 pub(crate) use plain_network::endpoint;
-pub(crate) use plain_network::port;
 pub(crate) use secret::{config, secret};
 pub(crate) use service::{names_replicas, service};
 pub(crate) use task::{Networks, named_networks};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
+use swarm_types::text::grammar::InvalidValue;
 
 /// A field that cannot be read. Names the field as Docker's API does.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -19,6 +20,9 @@ pub enum ReadError {
         /// The expected type or range.
         expected: String,
     },
+    /// The value has the right type, and breaks a rule. The text is Docker's.
+    #[error(transparent)]
+    Refused(#[from] InvalidValue),
     /// Docker has the field, this version does not serve it.
     #[error("not supported yet: {field}{hint}")]
     Unsupported {
@@ -52,6 +56,12 @@ impl<'a> Object<'a> {
         }
     }
 
+    /// As [`Self::root`], for the part of a body at `path`.
+    pub(crate) fn at(value: &'a Value, path: &str) -> Result<Self> {
+        let root = Self::root(value).map_err(|_| invalid(path, "an object"))?;
+        Ok(Self { path: path.to_owned(), ..root })
+    }
+
     /// Whether the request had the object.
     pub(crate) fn is_there(&self) -> bool {
         self.fields.is_some()
@@ -62,11 +72,6 @@ impl<'a> Object<'a> {
         let folded = || fields.iter().find(|(it, _)| it.eq_ignore_ascii_case(key));
         let value = fields.get(key).or_else(|| folded().map(|(_, value)| value));
         value.filter(|value| !value.is_null())
-    }
-
-    /// The names of its fields.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.fields.into_iter().flat_map(|fields| fields.keys()).map(String::as_str)
     }
 
     fn field(&self, key: &str) -> String {
@@ -158,12 +163,7 @@ impl<'a> Object<'a> {
     }
 
     pub(crate) fn texts(&self, key: &str) -> Result<Vec<String>> {
-        Ok(self.some_texts(key)?.unwrap_or_default())
-    }
-
-    /// As [`Self::texts`], where an empty array means something else than none.
-    pub(crate) fn some_texts(&self, key: &str) -> Result<Option<Vec<String>>> {
-        self.read(key, "an array of strings", texts)
+        Ok(self.read(key, "an array of strings", texts)?.unwrap_or_default())
     }
 
     pub(crate) fn text_lists(&self, key: &str) -> Result<Vec<Vec<String>>> {

@@ -2,49 +2,71 @@
 
 use serde_json::Value;
 use swarm_proto::v1::change_container_request::Update;
+use swarm_types::text::grammar::InvalidValue;
 
-use super::plain::{REFUSED, resources, restart};
-use super::{Object, ReadError};
+use super::ReadError;
+use super::plain_limits::{cgroup, refuse_unsupported, resources, restart};
+use crate::schema::{HostConfig, decode};
 
-/// Limits that can be changed. A zero keeps the container's current value.
-const CHANGED: [&str; 7] =
-    ["CpuPeriod", "CpuQuota", "Memory", "MemoryReservation", "MemorySwap", "NanoCpus", "PidsLimit"];
-
-/// The change of a container that was made with the request `made`, in JSON.
-pub(crate) fn update(body: &Value, made: &[u8]) -> Result<Update, ReadError> {
-    let change = Object::root(body)?;
-    for key in REFUSED.into_iter().chain(["CgroupParent", "Devices", "MemorySwappiness", "Ulimits"])
-    {
-        change.refuse(key, " (make the container anew)")?;
+/// The change of a container that has the settings `host`. A zero in the body keeps the present value.
+pub(crate) fn update(body: &Value, mut host: HostConfig) -> Result<Update, ReadError> {
+    let change: HostConfig = decode(body)?;
+    refuse_unsupported(&change)?;
+    refuse_fixed(&change)?;
+    if change.memory_swap == 0 && (1..change.memory).contains(&host.memory_swap) {
+        let why = "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at \
+                   the same time";
+        return Err(InvalidValue::from(why).into());
     }
-    let mut docker: Value = serde_json::from_slice(made).unwrap_or_default();
-    let mut set = |key: &str, value: Value| docker["HostConfig"][key] = value;
-    for key in CHANGED {
-        let Some(value) = change.some_integer::<i64>(key)?.filter(|value| *value != 0) else {
-            continue;
-        };
-        // `NanoCpus` and the pair of period and quota are alternative forms of the same CPU limit.
-        let others: &[&str] = match key {
-            "NanoCpus" => &["CpuPeriod", "CpuQuota"],
-            "CpuPeriod" | "CpuQuota" => &["NanoCpus"],
-            _ => &[],
-        };
-        others.iter().for_each(|other| set(other, Value::Null));
-        set(key, value.into());
-    }
-    let policy = change.object("RestartPolicy")?;
-    if !policy.text("Name")?.is_empty() {
-        set("RestartPolicy", body["RestartPolicy"].clone());
-    }
-    let whole = Object::root(&docker)?;
-    let host = whole.object("HostConfig")?;
-    let (restart, most_restarts) = restart(&host)?;
+    replace(&mut host.blkio_weight, change.blkio_weight);
+    replace(&mut host.cpu_period, change.cpu_period);
+    replace(&mut host.cpu_quota, change.cpu_quota);
+    replace(&mut host.cpu_shares, change.cpu_shares);
+    replace(&mut host.cpuset_cpus, change.cpuset_cpus);
+    replace(&mut host.cpuset_mems, change.cpuset_mems);
+    replace(&mut host.memory, change.memory);
+    replace(&mut host.memory_reservation, change.memory_reservation);
+    replace(&mut host.memory_swap, change.memory_swap);
+    replace(&mut host.nano_cpus, change.nano_cpus);
+    replace(&mut host.pids_limit, change.pids_limit);
+    replace(&mut host.restart_policy, change.restart_policy);
+    let (restart, most_restarts) = restart(&host.restart_policy)?;
     Ok(Update {
-        resources: Some((&resources(&host)?).into()),
+        resources: Some((&resources(&host)).into()),
         restart: restart.into(),
         most_restarts,
-        docker: docker.to_string().into_bytes(),
+        cgroup: Some(cgroup(&host)),
     })
+}
+
+fn replace<T: Default + PartialEq>(present: &mut T, given: T) {
+    if given != T::default() {
+        *present = given;
+    }
+}
+
+/// Refuses the limits that only a new container can get. Docker ignores them in silence.
+fn refuse_fixed(change: &HostConfig) -> Result<(), ReadError> {
+    let fixed = [
+        (!change.blkio_device_read_bps.is_empty(), "BlkioDeviceReadBps"),
+        (!change.blkio_device_read_iops.is_empty(), "BlkioDeviceReadIOps"),
+        (!change.blkio_device_write_bps.is_empty(), "BlkioDeviceWriteBps"),
+        (!change.blkio_device_write_iops.is_empty(), "BlkioDeviceWriteIOps"),
+        (!change.blkio_weight_device.is_empty(), "BlkioWeightDevice"),
+        (!change.cgroup_parent.is_empty(), "CgroupParent"),
+        (!change.device_cgroup_rules.is_empty(), "DeviceCgroupRules"),
+        (!change.devices.is_empty(), "Devices"),
+        (change.memory_swappiness.is_some_and(|it| it > 0), "MemorySwappiness"),
+        (change.oom_kill_disable, "OomKillDisable"),
+        (!change.ulimits.is_empty(), "Ulimits"),
+    ];
+    match fixed.into_iter().find(|(is_asked, _)| *is_asked) {
+        Some((_, key)) => Err(ReadError::Unsupported {
+            field: key.to_owned(),
+            hint: " (create the container again)",
+        }),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -55,32 +77,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_given_changes() {
-        let made = json!({
-            "Image": "db",
-            "HostConfig": { "Memory": 100, "CpuQuota": 50_000, "RestartPolicy": { "Name": "always" } },
-        });
+    fn only_given_limits_change() {
+        let present =
+            json!({ "Memory": 100, "CpuShares": 9, "RestartPolicy": { "Name": "always" } });
         // As the command line sends it.
         let body = json!({
             "CpuShares": 0, "Memory": 0, "NanoCpus": 2_000_000_000_i64, "PidsLimit": 7, "Devices": null,
             "RestartPolicy": { "Name": "", "MaximumRetryCount": 0 },
         });
 
-        let update = update(&body, &serde_json::to_vec(&made).unwrap()).unwrap();
+        let update = update(&body, decode(&present).unwrap()).unwrap();
 
         let limits = update.resources.clone().unwrap().limits.unwrap();
         assert_eq!((limits.memory_bytes, limits.nano_cpus, limits.pids), (100, 2_000_000_000, 7));
-        assert_eq!(update.restart(), RestartMode::Always);
-        let docker: Value = serde_json::from_slice(&update.docker).unwrap();
-        assert_eq!(
-            (&docker["Image"], &docker["HostConfig"]["PidsLimit"]),
-            (&json!("db"), &json!(7))
-        );
+        assert_eq!((update.restart(), update.cgroup.unwrap().cpu_shares), (RestartMode::Always, 9));
     }
 
     #[test]
-    fn other_limits_are_refused_by_name() {
-        let refused = update(&json!({ "CpusetCpus": "0" }), b"{}").unwrap_err().to_string();
-        assert!(refused.contains("CpusetCpus"), "{refused}");
+    fn fixed_limit_is_refused_by_name() {
+        let body = json!({ "Ulimits": [{ "Name": "core" }] });
+        let refused = update(&body, HostConfig::default()).unwrap_err().to_string();
+        assert!(refused.contains("Ulimits"), "{refused}");
     }
 }

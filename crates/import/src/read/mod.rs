@@ -121,6 +121,7 @@ impl Import {
             Ok(object) => return Some(object),
             Err(ReadError::Invalid { field, expected }) => format!("{field} is not {expected}"),
             Err(ReadError::Unsupported { field, .. }) => format!("{field} is not supported yet"),
+            Err(ReadError::Refused(why)) => why.to_string(),
         };
         self.warnings.push(format!("{kind} {name} is left out: {why}"));
         None

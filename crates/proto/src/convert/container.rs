@@ -20,6 +20,7 @@ mirror!(ContainerSpec {
     command: same,
     args: same,
     hostname: same,
+    domain_name: same,
     env: same,
     dir: same,
     user: same,

@@ -20,7 +20,7 @@ pub struct ContainerConfig {
     pub id: String,
     /// Its name for people.
     pub name: String,
-    /// Image, short or full name.
+    /// Image: a short or full name, or the digest of its manifest.
     pub image: String,
     /// Replaces the image's entry point, and its command with it, when not empty.
     pub command: Vec<String>,
@@ -44,6 +44,8 @@ pub struct ContainerConfig {
     pub network: Network,
     /// Upper bounds.
     pub resources: Resources,
+    /// Weights and further limits.
+    pub cgroup: CgroupSettings,
     /// Whether set-uid programs may raise privileges.
     pub privileges: Privileges,
     /// On top of Docker's default set: `CAP_NAME`, `NAME` or `ALL`.
@@ -62,6 +64,20 @@ pub struct ContainerConfig {
     pub devices: Vec<Device>,
     /// Shares the host's process ids.
     pub host_pid: bool,
+    /// Shares the process ids of this container, which must run at each start.
+    pub pid_of: Option<String>,
+    /// Whether it gets a cgroup namespace. `None` means only with cgroup v2, as in Docker.
+    pub own_cgroup_namespace: Option<bool>,
+    /// Further rules of the device cgroup, such as `c 188:* rwm`.
+    pub device_rules: Vec<String>,
+    /// Paths that it cannot read; `None` means Docker's list.
+    pub masked_paths: Option<Vec<String>>,
+    /// Paths that it cannot write; `None` means Docker's list.
+    pub read_only_paths: Option<Vec<String>>,
+    /// The shim of containerd that runs it, such as `io.containerd.runsc.v1`; `None` means that of runc.
+    pub shim: Option<String>,
+    /// Annotations of its OCI specification, for the runtime.
+    pub annotations: BTreeMap<String, String>,
     /// Shares the host's shared memory, semaphores and message queues.
     pub host_ipc: bool,
     /// Runs [`crate::Options::init`] as process 1. It reaps the orphaned processes of the command.
@@ -151,6 +167,46 @@ pub struct Resources {
     pub pids: u64,
     /// -1000 to 1000: who dies first when memory is short.
     pub oom_score_adj: i64,
+}
+
+/// Settings of the cgroup beside [`Resources`]. 0 and empty fields mean the kernel's default.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CgroupSettings {
+    /// Weight among the containers that compete for a CPU.
+    pub cpu_shares: u64,
+    /// Microseconds of CPU time in each period; -1 means unlimited. [`Resources::nano_cpus`] wins.
+    pub cpu_quota_us: i64,
+    /// Length of that period in microseconds.
+    pub cpu_period_us: u64,
+    /// The CPUs that it may use, such as `0-3,7`.
+    pub cpuset_cpus: String,
+    /// The memory nodes that it may use.
+    pub cpuset_mems: String,
+    /// Bytes of memory that the kernel reclaims last.
+    pub memory_reservation_bytes: i64,
+    /// Its processes wait for memory, instead of being killed.
+    pub oom_kill_disable: bool,
+    /// Weight among the containers that compete for a disk, 10 to 1000.
+    pub io_weight: u16,
+    /// That weight for single disks.
+    pub device_io_weights: Vec<DeviceValue>,
+    /// Bytes read per second.
+    pub read_bytes_per_s: Vec<DeviceValue>,
+    /// Bytes written per second.
+    pub write_bytes_per_s: Vec<DeviceValue>,
+    /// Reads per second.
+    pub reads_per_s: Vec<DeviceValue>,
+    /// Writes per second.
+    pub writes_per_s: Vec<DeviceValue>,
+}
+
+/// A weight or limit for one block device.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeviceValue {
+    /// The device on the host.
+    pub path: PathBuf,
+    /// The weight or limit.
+    pub value: u64,
 }
 
 /// A mount at `target`, an absolute path in the container. Symbolic links in the image are resolved

@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::prepare_mounts::{self, Plan};
 use super::spec::{self, HostFeatures, Parts};
-use super::{ContainerConfig, EXTENSION_KEY, NAME, RecordExtension, user};
+use super::{ContainerConfig, EXTENSION_KEY, IMAGE, NAME, RecordExtension, user};
 use crate::content::Labels;
 use crate::error::Tolerate;
 use crate::image::Unpacked;
@@ -31,8 +31,6 @@ struct RuncOptions {
 
 impl Runtime {
     /// Creates a container without starting it. Does not change an existing container with this id.
-    ///
-    /// # Errors
     ///
     /// # Errors
     ///
@@ -145,6 +143,7 @@ impl Runtime {
             volumes: plan.stored_volumes(),
             mount_points: plan.mount_points.clone(),
             sockets: plan.sockets.clone(),
+            pid_of: config.pid_of.clone(),
         };
         let any = |type_url: &str, value| prost_types::Any { type_url: type_url.into(), value };
         let encoded =
@@ -153,9 +152,13 @@ impl Runtime {
         let spec = any(SPEC, serde_json::to_vec(&spec).map_err(encoded)?);
         Ok(Container {
             id: config.id.clone(),
-            labels: [(NAME.to_owned(), config.name.clone())].into(),
+            labels: [(NAME.into(), config.name.clone()), (IMAGE.into(), image.digest.clone())]
+                .into(),
             image: image.name.clone(),
-            runtime: Some(Shim { name: SHIM.into(), options: self.shim_options() }),
+            runtime: Some(match &config.shim {
+                Some(name) => Shim { name: name.clone(), options: None },
+                None => Shim { name: SHIM.into(), options: self.shim_options() },
+            }),
             spec: Some(spec),
             snapshotter: self.options.snapshotter.clone(),
             snapshot_key: config.id.clone(),
@@ -169,7 +172,7 @@ impl Runtime {
         Path::new(&self.options.cgroup_parent).join(id)
     }
 
-    pub(super) fn shim_options(&self) -> Option<prost_types::Any> {
+    fn shim_options(&self) -> Option<prost_types::Any> {
         let root = self.options.runc_root.as_ref()?.to_string_lossy().into_owned();
         let value = RuncOptions { root }.encode_to_vec();
         Some(prost_types::Any { type_url: "containerd.runc.v1.Options".into(), value })

@@ -10,7 +10,9 @@ use containerd_client::types::v1::{Process, Status as TaskStatus};
 use futures::future::BoxFuture;
 use oci_spec::runtime::Spec;
 
-use super::{ContainerState, ENDED, EXTENSION_KEY, Exit, RecordExtension, STARTED, Status, time};
+use super::{
+    ContainerState, ENDED, EXTENSION_KEY, Exit, IMAGE, RecordExtension, STARTED, Status, time,
+};
 use crate::error::Tolerate;
 use crate::rpc::{QUICK, refusal, rpc};
 use crate::{Error, Runtime};
@@ -96,8 +98,9 @@ impl Runtime {
 fn state(task: Option<&Process>, record: Container) -> ContainerState {
     let extension = extension(&record);
     let status = status(task, &record);
-    let Container { id, image, .. } = record;
-    ContainerState { id, name: extension.name, image, labels: extension.labels, status }
+    let Container { id, image, mut labels, .. } = record;
+    let image_id = labels.remove(IMAGE).unwrap_or_default();
+    ContainerState { id, name: extension.name, image, image_id, labels: extension.labels, status }
 }
 
 /// Our extension of the record; empty for containers of other clients.

@@ -3,6 +3,7 @@
 //! - [`create`]: creates the root file system and the record.
 //! - [`run`]: starts the process, sends signals, waits for its end and cleans up.
 //! - [`again`]: lets a container start once more, and pauses it.
+//! - [`pid_namespace`]: lets it share the process ids of another container.
 //! - [`update`]: changes its limits.
 //! - [`remove`]: removes the container.
 //! - [`shim`]: ends shims without a container.
@@ -28,6 +29,7 @@ mod files;
 mod list;
 mod mount_points;
 mod mount_targets;
+mod pid_namespace;
 mod prepare_mounts;
 mod remove;
 mod restart;
@@ -47,13 +49,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::sockets::Binding;
 pub use config::{
-    AppArmor, BindOptions, ContainerConfig, Device, File, Log, Mount, Network, Privileges,
-    Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
+    AppArmor, BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, Log, Mount,
+    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
 pub use size::ContainerSize;
 pub(crate) use spec::CAPABILITIES;
+pub use spec::CgroupSupport;
 
 /// How a container's first process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,8 +95,10 @@ pub struct ContainerState {
     pub id: String,
     /// Its name for people.
     pub name: String,
-    /// Full name of its image.
+    /// Full name of its image, or its digest if the container was made by digest.
     pub image: String,
+    /// Digest of the image that it was made of. The name may mean another image by now.
+    pub image_id: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Where it is in its life.
@@ -116,6 +121,9 @@ struct RecordExtension {
     /// Its sockets of the node's APIs.
     #[serde(default)]
     sockets: Vec<Binding>,
+    /// The container whose process ids it shares.
+    #[serde(default)]
+    pid_of: Option<String>,
 }
 
 /// A volume that a container uses, running or not.
@@ -130,6 +138,8 @@ struct StoredVolume {
 const EXTENSION_KEY: &str = "io.swarm.container";
 /// Label with the container's name, for users of `ctr`.
 const NAME: &str = "io.swarm.name";
+/// Label with the digest of the image. Its key makes containerd keep the image's content.
+pub(crate) const IMAGE: &str = "containerd.io/gc.ref.content.image";
 /// Label set before the process runs.
 const STARTED: &str = "io.swarm.started";
 /// Label with how the process ended, set before containerd forgets it.

@@ -6,14 +6,14 @@
 mod apply;
 
 use std::collections::{BTreeMap, HashSet};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use swarm_types::defaults::ANONYMOUS_LABEL;
+use swarm_types::spec::mount::{anonymous_volume, clean_target};
 use swarm_types::spec_warnings::ENGINE_DIR;
 
 use super::spec::{Planned, Source};
 use super::{BindOptions, ContainerConfig, Mount, StoredVolume, api_sockets};
-use crate::archive::digest;
 use crate::image::ImageConfig;
 use crate::sockets::{ApiAccess, Binding};
 use crate::volumes::{NewVolume, store, subpath};
@@ -87,26 +87,16 @@ struct Volumes<'a> {
 impl Volumes<'_> {
     fn own(&self, target: &str) -> NewVolume {
         let labels = [(ANONYMOUS_LABEL.to_owned(), String::new())].into();
-        let name = format!("{}{}", own_prefix(self.id), short(target));
+        let name = anonymous_volume(self.id, target);
         NewVolume { name, labels, ..NewVolume::default() }
     }
 }
 
-/// How the names of a container's own volumes begin.
-fn own_prefix(id: &str) -> String {
-    short(id)
-}
-
-/// Names of a container's own volumes, which begin with its [`own_prefix`].
+/// Names of a container's own volumes, which begin with `prefix`.
 fn own_volumes(dir: &Path, prefix: &str) -> Result<Vec<String>, Error> {
     let mut names = store::names(dir).map_err(Error::io("list volumes"))?;
     names.retain(|name| name.len() == 64 && name.starts_with(prefix));
     Ok(names)
-}
-
-/// 32 characters of a digest, two of which are as long as Docker's names.
-fn short(text: &str) -> String {
-    digest(text.as_bytes()).trim_start_matches("sha256:").chars().take(32).collect()
 }
 
 pub(super) fn plan(
@@ -149,7 +139,7 @@ pub(super) fn plan(
 /// The paths that an image declares as volumes, except the `targets` of mounts.
 fn unmounted(image: &ImageConfig, mut targets: HashSet<String>) -> Vec<String> {
     // Docker also ignores an invalid path in an image.
-    let declared = image.volumes.iter().filter_map(|path| clean(path));
+    let declared = image.volumes.iter().filter_map(|path| clean_target(path));
     declared.filter(|target| targets.insert(target.clone())).collect()
 }
 
@@ -203,23 +193,7 @@ fn target(mount: &Mount) -> Result<String, Error> {
     let (Mount::Bind { target, .. } | Mount::Volume { target, .. } | Mount::Tmpfs { target, .. }) =
         mount;
     let none = || bad(format!("{target:?} is no place: it must be an absolute path other than /"));
-    clean(target).ok_or_else(none)
-}
-
-/// An absolute path other than `/`, without dots.
-fn clean(path: &str) -> Option<String> {
-    if !path.starts_with('/') || path.contains('\0') {
-        return None;
-    }
-    let mut clean = PathBuf::from("/");
-    for part in Path::new(path).components() {
-        match part {
-            Component::ParentDir => drop(clean.pop()),
-            Component::Normal(name) => clean.push(name),
-            Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
-        }
-    }
-    clean.to_str().filter(|path| *path != "/").map(String::from)
+    clean_target(target).ok_or_else(none)
 }
 
 fn bad(why: String) -> Error {

@@ -239,6 +239,9 @@ impl Runtime {
         extension: &RecordExtension,
     ) -> Result<bool, Error> {
         let id = record.id.as_str();
+        if let Some(other) = &extension.pid_of {
+            self.join_pid_namespace(record, other).await?;
+        }
         let rootfs = self.mounts(id).await?.ok_or_else(|| Error::NotFound { id: id.into() })?;
         if let Some(layers) = Layers::of(&rootfs) {
             top_layer::write(&layers).map_err(Error::io("prepare the root file system"))?;
@@ -258,7 +261,7 @@ impl Runtime {
             stdout: streams.stdout,
             stderr: streams.stderr,
             terminal: extension.tty,
-            options: self.shim_options(),
+            options: record.runtime.clone().and_then(|shim| shim.options),
             ..CreateTaskRequest::default()
         };
         let mut looks = SHIM_LOOKS;

@@ -2,12 +2,12 @@
 
 use containerd_client::services::v1::{Container, UpdateContainerRequest, UpdateTaskRequest};
 use futures::future::BoxFuture;
-use oci_spec::runtime::LinuxResources;
+use oci_spec::runtime::{LinuxResources, Spec};
 use prost_types::{Any, FieldMask};
 use serde_json::{Value, json};
 
 use super::spec::{self, HostFeatures};
-use super::{Resources, Status, list};
+use super::{CgroupSettings, Resources, Status, list};
 use crate::rpc::{PROCESS, QUICK, rpc};
 use crate::{Error, Runtime};
 
@@ -25,18 +25,15 @@ impl Runtime {
         &'a self,
         id: &'a str,
         wanted: Resources,
+        cgroup: &'a CgroupSettings,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let _turn = self.lives.lock(id).await;
-            let mut record = self.container(id).await?;
+            let record = self.container(id).await?;
             let mut spec = list::spec(&record)?;
-            let bounds = spec::resources(wanted, Vec::new(), &HostFeatures::read(&[]))?;
-            let encoded = |why: serde_json::Error| Error::BadConfig {
-                field: "resources",
-                why: why.to_string(),
-            };
+            let bounds = spec::resources(wanted, cgroup, Vec::new(), &HostFeatures::read(&[]))?;
             if let Status::Running { .. } | Status::Paused { .. } = self.status(id).await? {
-                let value = present(wanted, &bounds).map_err(encoded)?.to_string().into_bytes();
+                let value = present(&bounds).map_err(encoded)?.to_string().into_bytes();
                 let resources = Some(Any { type_url: RESOURCES.into(), value });
                 let container_id = id.to_owned();
                 let request =
@@ -49,29 +46,42 @@ impl Runtime {
                 extension.set_cpu(bounds.cpu().clone());
                 extension.set_memory(*bounds.memory());
                 extension.set_pids(*bounds.pids());
+                extension.set_block_io(bounds.block_io().clone());
             }
-            let spec = serde_json::to_vec(&spec).map_err(encoded)?;
-            let spec = record.spec.take().map(|known| Any { value: spec, ..known });
-            let request = UpdateContainerRequest {
-                container: Some(Container { id: id.into(), spec, ..Container::default() }),
-                update_mask: Some(FieldMask { paths: vec!["spec".into()] }),
-            };
-            rpc("update container", QUICK, self.link.containers().update(request)).await.map(drop)
+            self.store_spec(&record, &spec).await
         })
+    }
+
+    /// Replaces the configuration that runc gets at the next start.
+    pub(super) async fn store_spec(&self, record: &Container, spec: &Spec) -> Result<(), Error> {
+        let value = serde_json::to_vec(spec).map_err(encoded)?;
+        let spec = record.spec.clone().map(|known| Any { value, ..known });
+        let request = UpdateContainerRequest {
+            container: Some(Container { id: record.id.clone(), spec, ..Container::default() }),
+            update_mask: Some(FieldMask { paths: vec!["spec".into()] }),
+        };
+        rpc("update container", QUICK, self.link.containers().update(request)).await.map(drop)
     }
 }
 
+fn encoded(why: serde_json::Error) -> Error {
+    Error::BadConfig { field: "spec", why: why.to_string() }
+}
+
 /// The limits to send to runc for a running container. runc keeps the old value of a limit that is
-/// absent.
-fn present(wanted: Resources, bounds: &LinuxResources) -> serde_json::Result<Value> {
+/// absent, so an absent limit becomes -1.
+fn present(bounds: &LinuxResources) -> serde_json::Result<Value> {
     let bounds = serde_json::to_value(bounds)?;
-    let or = |is_bound: bool, key: &str, free: Value| match is_bound {
-        true => bounds[key].clone(),
-        false => free,
-    };
-    Ok(json!({
-        "cpu": or(wanted.nano_cpus > 0, "cpu", json!({ "quota": -1, "period": 100_000 })),
-        "memory": or(wanted.memory_bytes > 0, "memory", json!({ "limit": -1, "swap": -1 })),
-        "pids": or(wanted.pids > 0, "pids", json!({ "limit": -1 })),
-    }))
+    let mut present = json!({
+        "cpu": { "quota": -1, "period": 100_000 },
+        "memory": { "limit": -1, "swap": -1 },
+        "pids": { "limit": -1 },
+    });
+    for part in ["cpu", "memory", "pids", "blockIO"] {
+        let fields = bounds[part].as_object().into_iter().flatten();
+        for (key, value) in fields.filter(|(_, value)| !value.is_null()) {
+            present[part][key] = value.clone();
+        }
+    }
+    Ok(present)
 }

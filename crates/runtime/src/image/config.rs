@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 
 /// Defaults an image brings for its containers; all of them may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -39,6 +40,32 @@ pub struct ImageConfig {
     pub exposed: Vec<String>,
     /// How to tell whether it is well.
     pub healthcheck: Option<Healthcheck>,
+}
+
+impl ImageConfig {
+    /// These defaults for [`ContainerSpec::inherit`].
+    #[must_use]
+    pub fn defaults(&self) -> ContainerSpec {
+        let image = self.clone();
+        ContainerSpec {
+            command: image.entrypoint,
+            args: image.cmd,
+            env: image.env,
+            dir: image.working_dir,
+            user: image.user,
+            stop_signal: image.stop_signal,
+            labels: image.labels,
+            healthcheck: image.healthcheck.map(|check| HealthConfig {
+                test: check.test,
+                interval: check.interval,
+                timeout: check.timeout,
+                retries: check.retries,
+                start_period: check.start_period,
+                start_interval: check.start_interval,
+            }),
+            ..ContainerSpec::default()
+        }
+    }
 }
 
 /// A health check in Docker's form. Zero means Docker's default for that field.

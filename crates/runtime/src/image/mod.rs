@@ -38,6 +38,7 @@ use tokio::io::AsyncRead;
 use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::archive::{self, Bundle, Manifest};
+use crate::container::IMAGE;
 use crate::content;
 use crate::disk_space::FreeSpace;
 use crate::error::Tolerate;
@@ -88,6 +89,7 @@ pub struct Image {
 /// Facts about an unpacked image that a container needs.
 #[derive(Debug)]
 pub(crate) struct Unpacked {
+    /// Its full name, or its digest if it was asked for by digest.
     pub(crate) name: String,
     /// Digest of its manifest.
     pub(crate) digest: String,
@@ -198,6 +200,41 @@ impl Runtime {
         })
     }
 
+    /// As [`Self::image`], and also by the start of its digest.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImageUsed`] when several digests start this way.
+    pub fn find_image<'a>(
+        &'a self,
+        reference: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Image>, Error>> {
+        Box::pin(async move {
+            match self.one(reference).await {
+                Ok(record) => self.describe(record).await,
+                Err(Error::ImageMissing { .. }) => self.image(reference).await,
+                Err(failure) => Err(failure),
+            }
+        })
+    }
+
+    /// The defaults of the image that a container was made of, also after its name has moved or gone.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when there is no such container.
+    pub fn image_config_of<'a>(
+        &'a self,
+        container: &'a str,
+    ) -> BoxFuture<'a, Result<ImageConfig, Error>> {
+        Box::pin(async move {
+            let record = self.container(container).await?;
+            let Some(digest) = record.labels.get(IMAGE) else { return Ok(ImageConfig::default()) };
+            let facts = self.facts(digest).await?;
+            Ok(facts.map(|facts| facts.document.config.clone()).unwrap_or_default())
+        })
+    }
+
     async fn records(&self) -> Result<Vec<Record>, Error> {
         let request = ListImagesRequest::default();
         Ok(rpc("list images", QUICK, self.link.images().list(request)).await?.images)
@@ -267,13 +304,16 @@ impl Runtime {
 
     /// Configuration and top snapshot of an image, which stays while the answer is kept.
     pub(crate) async fn unpacked(&self, reference: &str) -> Result<Unpacked, Error> {
-        let name = full_name(reference)?;
+        let is_digest = reference.starts_with("sha256:");
+        let name = if is_digest { self.one(reference).await?.name } else { full_name(reference)? };
         let held = self.images.records.share(&name).await;
         let missing = || Error::ImageMissing { reference: name.clone() };
         let target = self.record(name.clone()).await?.and_then(|record| record.target);
+        let target = target.filter(|it| !is_digest || it.digest == reference);
         let digest = target.ok_or_else(missing)?.digest;
         let facts = self.facts(&digest).await?.ok_or_else(missing)?;
         let top = chain(&facts.document.rootfs.diff_ids).pop().ok_or_else(missing)?;
+        let name = if is_digest { digest.clone() } else { name };
         Ok(Unpacked { name, digest, top, facts, _held: held })
     }
 }

@@ -65,10 +65,7 @@ impl Runtime {
                 blobs.extend(manifest.layers.into_iter().map(|layer| (layer.digest, layer.size)));
             }
             let layers = self.unpacked_layers(&digest).await?;
-            let containers = self.containers().await?;
-            for record in &records {
-                unused(&containers, &record.name, spare)?;
-            }
+            self.check_unused(&records, spare).await?;
             let (mut untagged, labels) = (Vec::new(), self.image_labels(&digest).await);
             for record in records {
                 if self.drop_name(&record, spare).await? == Dropped::Gone {
@@ -127,10 +124,24 @@ impl Runtime {
         if present.is_some_and(|present| digest(&present) != digest(record)) {
             return Ok(Dropped::Moved);
         }
-        unused(&self.containers().await?, name, spare)?;
+        self.check_unused(std::slice::from_ref(record), spare).await?;
         let request = DeleteImageRequest { name: name.clone(), ..DeleteImageRequest::default() };
         rpc("delete image", QUICK, self.link.images().delete(request)).await.or_absent()?;
         Ok(Dropped::Gone)
+    }
+
+    /// Fails if a container needs one of these names of an image. A container that was made by digest needs
+    /// only the last name.
+    async fn check_unused(&self, removed: &[Record], spare: Spare) -> Result<(), Error> {
+        let Some(first) = removed.first() else { return Ok(()) };
+        let is_removed = |name: &str| removed.iter().any(|it| it.name == name);
+        let stays = |it: &Record| digest(it) == digest(first) && !is_removed(&it.name);
+        let has_other_name = self.records().await?.iter().any(stays);
+        let mut users = self.containers().await?;
+        users.retain(|it| {
+            it.image_id == digest(first) && (!has_other_name || is_removed(&it.image))
+        });
+        unused(&users, &first.name, spare)
     }
 
     /// Returns the record with that name, or all records of the digest that starts this way.
@@ -165,17 +176,17 @@ impl Runtime {
     }
 }
 
-fn digest(record: &Record) -> &str {
+pub(super) fn digest(record: &Record) -> &str {
     record.target.as_ref().map_or("", |target| target.digest.as_str())
 }
 
-/// Refuses, naming the container, when one keeps the image of that name.
-fn unused(containers: &[ContainerState], name: &str, spare: Spare) -> Result<(), Error> {
+/// Refuses, naming the container, when one of its `users` keeps the image of that name.
+fn unused(users: &[ContainerState], name: &str, spare: Spare) -> Result<(), Error> {
     let ended = |it: &ContainerState| matches!(it.status, Status::Stopped(_) | Status::Lost);
-    let users = containers.iter().filter(|it| it.image == name);
     // Names a running container if there is one, because a stopped one blocks the removal only for
     // a while.
-    let user = users.filter(|it| spare == Spare::Used || !ended(it)).min_by_key(|it| ended(it));
+    let user =
+        users.iter().filter(|it| spare == Spare::Used || !ended(it)).min_by_key(|it| ended(it));
     let Some(user) = user else { return Ok(()) };
     let who = if user.name.is_empty() { &user.id } else { &user.name };
     let why = if ended(user) {
@@ -198,7 +209,14 @@ mod tests {
 
     fn container(name: &str, status: Status) -> ContainerState {
         let (id, image) = (format!("id of {name}"), "docker.io/library/web:1".to_owned());
-        ContainerState { id, name: name.to_owned(), image, labels: BTreeMap::new(), status }
+        ContainerState {
+            id,
+            name: name.to_owned(),
+            image,
+            image_id: String::new(),
+            labels: BTreeMap::new(),
+            status,
+        }
     }
 
     #[test]
@@ -217,6 +235,5 @@ mod tests {
         let refused = why(std::slice::from_ref(&ended), Spare::Used).unwrap_err();
         assert!(refused.contains("web.1.a") && refused.contains("force"), "{refused}");
         assert_eq!(why(&[ended], Spare::Running), Ok(()));
-        assert!(unused(&both, "docker.io/library/web:2", Spare::Used).is_ok());
     }
 }

@@ -130,7 +130,10 @@ impl Runtime {
     }
 
     /// Returns the record of an image, or one of its records if it has several names.
-    async fn one(&self, reference: &str) -> Result<containerd_client::services::v1::Image, Error> {
+    pub(super) async fn one(
+        &self,
+        reference: &str,
+    ) -> Result<containerd_client::services::v1::Image, Error> {
         let missing = || Error::ImageMissing { reference: reference.to_owned() };
         self.named(reference, Spare::Running).await?.into_iter().next().ok_or_else(missing)
     }

@@ -11,9 +11,10 @@ use containerd_client::services::v1::{
 use containerd_client::types::Descriptor as Target;
 use swarm_types::image::NAMELESS;
 
-use super::DIGEST;
 use super::shared::Shared;
+use super::{DIGEST, repository};
 use crate::archive::{self, BadArchive, Blob, Bundle, Descriptor};
+use crate::container::IMAGE;
 use crate::content::{self, Labels, Upload};
 use crate::error::Tolerate;
 use crate::rpc::{Link, QUICK, UNPACK, rpc};
@@ -26,6 +27,7 @@ pub(super) struct Store<'a> {
     pub(super) lease: &'a str,
     pub(super) shared: &'a Shared,
     snapshotter: &'a str,
+    runtime: &'a Runtime,
 }
 
 /// Name and target of an image record.
@@ -45,6 +47,7 @@ impl<'a> Store<'a> {
             lease,
             shared: &runtime.images,
             snapshotter: &runtime.options.snapshotter,
+            runtime,
         }
     }
 
@@ -239,6 +242,7 @@ impl<'a> Store<'a> {
         let request = CreateImageRequest { image: image.clone(), ..CreateImageRequest::default() };
         let created = rpc("create image", QUICK, self.link.images().create(request)).await;
         if created.or_present()?.is_none() {
+            self.keep_for_containers(&named).await?;
             let mask = prost_types::FieldMask { paths: vec!["target".into(), "labels".into()] };
             let request = UpdateImageRequest {
                 image,
@@ -248,6 +252,29 @@ impl<'a> Store<'a> {
             rpc("update image", QUICK, self.link.images().update(request)).await?;
         }
         Ok(record)
+    }
+
+    /// Names an image by its digest, if it is about to lose its last name and a container was made of it.
+    async fn keep_for_containers(&self, replacement: &Named<'_>) -> Result<(), Error> {
+        let records = self.runtime.records().await?;
+        let Some(old) = records.iter().find(|it| it.name == replacement.name) else {
+            return Ok(());
+        };
+        let digest = old.target.clone().unwrap_or_default().digest;
+        let names =
+            records.iter().filter(|it| it.target.as_ref().is_some_and(|it| it.digest == digest));
+        if digest == replacement.digest || names.count() > 1 {
+            return Ok(());
+        }
+        let containers = self.runtime.container_records().await?;
+        if containers.iter().all(|it| it.labels.get(IMAGE) != Some(&digest)) {
+            return Ok(());
+        }
+        let name =
+            format!("{}@{}", repository(&old.name), old.labels.get(DIGEST).unwrap_or(&digest));
+        let image = Some(Record { name, ..old.clone() });
+        let request = CreateImageRequest { image, ..CreateImageRequest::default() };
+        rpc("create image", QUICK, self.link.images().create(request)).await.or_present().map(drop)
     }
 }
 

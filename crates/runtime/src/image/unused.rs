@@ -6,6 +6,7 @@ use containerd_client::services::v1::Image as Record;
 use futures::future::BoxFuture;
 use swarm_types::Timestamp;
 
+use super::remove::digest;
 use super::{DIGEST, repository};
 use crate::{ContainerState, Error, Runtime};
 
@@ -45,17 +46,14 @@ impl Runtime {
 
 /// An image that a container uses under another name takes up no room of its own.
 fn unused(records: &[Record], containers: &[ContainerState]) -> Vec<UnusedImage> {
-    let digest = |it: &Record| it.target.as_ref().map(|target| target.digest.clone());
-    let names: BTreeSet<&str> = containers.iter().map(|it| it.image.as_str()).collect();
-    let used: BTreeSet<_> =
-        records.iter().filter(|it| names.contains(it.name.as_str())).map(digest).collect();
+    let used: BTreeSet<&str> = containers.iter().map(|it| it.image_id.as_str()).collect();
     let since = |it: &Record| {
         let at = it.updated_at.or(it.created_at).unwrap_or_default();
         Timestamp(at.seconds.saturating_mul(1_000_000_000).saturating_add(at.nanos.into()))
     };
     let mut unused: Vec<UnusedImage> = records
         .iter()
-        .filter(|record| !used.contains(&digest(record)))
+        .filter(|record| !used.contains(digest(record)))
         .map(|record| UnusedImage {
             name: record.name.clone(),
             repo_digest: record
@@ -103,6 +101,7 @@ mod tests {
             id: "c".to_owned(),
             name: String::new(),
             image: "r.io/web:2".to_owned(),
+            image_id: "sha256:2".to_owned(),
             labels: BTreeMap::new(),
             status: Status::Created,
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::mount::Mount;
 use super::secret::{ConfigReference, SecretReference};
-use crate::Role;
+use crate::{Role, container_api};
 
 /// Settings of a container task. An empty field takes the image's value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +20,8 @@ pub struct ContainerSpec {
     pub args: Vec<String>,
     /// Host name; may be a template.
     pub hostname: String,
+    /// Domain of the host name.
+    pub domain_name: String,
     /// `KEY=VALUE`, or `KEY` alone to remove the image's default. Values may be templates.
     pub env: Vec<String>,
     /// Working directory.
@@ -91,6 +93,54 @@ pub struct ContainerSpec {
     pub api_role: Option<Role>,
     /// Starts the task when a client is attached to it, and ends it when none is left.
     pub attached: bool,
+}
+
+impl ContainerSpec {
+    /// Fills in what this spec leaves to its image, as Docker does when it creates a container. `image` has the
+    /// image's defaults in the same fields.
+    pub fn inherit(&mut self, image: &Self) {
+        if self.command.is_empty() {
+            self.command.clone_from(&image.command);
+            or_inherit(&mut self.args, &image.args);
+        }
+        or_inherit(&mut self.user, &image.user);
+        or_inherit(&mut self.dir, &image.dir);
+        or_inherit(&mut self.stop_signal, &image.stop_signal);
+        let key = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
+        let own: Vec<String> = self.env.iter().map(|it| key(it)).collect();
+        self.env.extend(image.env.iter().filter(|it| !own.contains(&key(it))).cloned());
+        // An image must not choose the role of its containers.
+        for (key, value) in image.labels.iter().filter(|(key, _)| *key != container_api::LABEL) {
+            self.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        if let Some(check) = &image.healthcheck {
+            self.healthcheck.get_or_insert_default().inherit(check);
+        }
+    }
+}
+
+impl HealthConfig {
+    /// Fills in the fields that are zero from the check of the image.
+    pub fn inherit(&mut self, image: &Self) {
+        or_inherit(&mut self.test, &image.test);
+        or_inherit(&mut self.interval, &image.interval);
+        or_inherit(&mut self.timeout, &image.timeout);
+        or_inherit(&mut self.retries, &image.retries);
+        or_inherit(&mut self.start_period, &image.start_period);
+        or_inherit(&mut self.start_interval, &image.start_interval);
+    }
+
+    /// Whether it names a command that probes the container.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        self.test.first().is_some_and(|kind| kind != "NONE")
+    }
+}
+
+fn or_inherit<T: Clone + Default + PartialEq>(own: &mut T, inherited: &T) {
+    if *own == T::default() {
+        own.clone_from(inherited);
+    }
 }
 
 /// A device of the node in a container.
@@ -212,4 +262,50 @@ pub struct Ulimit {
     pub soft: i64,
     /// Hard limit; -1 means unlimited.
     pub hard: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn own_entry_point_drops_the_arguments_of_the_image() {
+        let image =
+            ContainerSpec { command: words("entry"), args: words("serve"), ..Default::default() };
+        for (command, args, expected) in [
+            ("", "", "entry serve"),
+            ("", "x", "entry x"),
+            ("own", "", "own"),
+            ("own", "x", "own x"),
+        ] {
+            let (command, args) = (words(command), words(args));
+            let mut spec = ContainerSpec { command, args, ..ContainerSpec::default() };
+
+            spec.inherit(&image);
+
+            assert_eq!([spec.command, spec.args].concat(), words(expected));
+        }
+    }
+
+    #[test]
+    fn own_settings_win_over_those_of_the_image() {
+        let of = |env, user: &str, label: &str, test, retries| ContainerSpec {
+            env: words(env),
+            user: user.to_owned(),
+            labels: words(label).into_iter().map(|key| (key, user.to_owned())).collect(),
+            healthcheck: Some(HealthConfig { test: words(test), retries, ..Default::default() }),
+            ..ContainerSpec::default()
+        };
+        let mut spec = of("A=2 B", "me", "both", "", 5);
+
+        spec.inherit(&of("PATH=/bin A=1 B=1", "app", "both image swarm.api", "CMD check", 3));
+
+        let mut expected = of("A=2 B PATH=/bin", "me", "both", "CMD check", 5);
+        expected.labels.insert("image".to_owned(), "app".to_owned());
+        assert_eq!(spec, expected);
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use sha2::{Digest, Sha256};
+
 use super::Driver;
 
 /// One mount of a container.
@@ -114,4 +116,37 @@ pub struct TmpfsOptions {
     pub mode: u32,
     /// Raw options, each a flag or a key and a value.
     pub options: Vec<Vec<String>>,
+}
+
+/// An absolute path other than `/`, without dots and repeated slashes; `None` for any other path.
+#[must_use]
+pub fn clean_target(path: &str) -> Option<String> {
+    if !path.starts_with('/') || path.contains('\0') {
+        return None;
+    }
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            name => names.push(name),
+        }
+    }
+    (!names.is_empty()).then(|| format!("/{}", names.join("/")))
+}
+
+/// The name of the anonymous volume that a container has at `target`: 64 hexadecimal digits, as in Docker.
+#[must_use]
+pub fn anonymous_volume(container: &str, target: &str) -> String {
+    anonymous_prefix(container) + &half_digest(&clean_target(target).unwrap_or_default())
+}
+
+/// The start of the names of all anonymous volumes of a container.
+#[must_use]
+pub fn anonymous_prefix(container: &str) -> String {
+    half_digest(container)
+}
+
+fn half_digest(text: &str) -> String {
+    Sha256::digest(text).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }

@@ -97,6 +97,28 @@ pub struct Resources {
     pub memory_swappiness: Option<i64>,
 }
 
+impl Resources {
+    /// Memory and swap together in bytes, as Docker counts them for a container; -1 means unlimited.
+    #[must_use]
+    pub fn memory_and_swap(&self) -> i64 {
+        match (self.limits.memory_bytes, self.swap_bytes) {
+            (0, _) => 0,
+            (_, Some(-1)) => -1,
+            (memory, swap) => memory.saturating_add(swap.unwrap_or(memory)),
+        }
+    }
+
+    /// The inverse of [`Self::memory_and_swap`], for the present memory limit. 0 means the default.
+    pub fn set_memory_and_swap(&mut self, bytes: i64) {
+        let memory = self.limits.memory_bytes;
+        self.swap_bytes = match bytes {
+            ..0 => Some(-1),
+            0 => None,
+            bytes => Some(bytes.saturating_sub(memory)).filter(|swap| *swap != memory),
+        };
+    }
+}
+
 /// Upper bounds; 0 means none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Limits {

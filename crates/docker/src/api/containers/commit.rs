@@ -12,7 +12,7 @@ use swarm_proto::v1::CommitRequest;
 use super::super::Shared;
 use super::super::images::pull::reference;
 use super::archive::here;
-use super::describe;
+use super::instance;
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
@@ -21,8 +21,8 @@ use crate::read;
 
 pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outcome {
     let local = here(&api, query.text("container")).await?;
-    let container = describe(&api, &local).await;
-    let config = read::image_config(&container["Config"], &body.0, query.all("changes"))?;
+    let config = object!(instance(&api.client, &local).await.config());
+    let config = read::image_config(&config, &body.0, query.all("changes"))?;
     let name = match query.text("repo") {
         "" => String::new(),
         repository => reference(repository, query.text("tag")),

@@ -1,20 +1,19 @@
 //! `/containers/json`
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use axum::extract::State;
-use serde_json::Value;
+use serde_json::{Value, json as object};
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
+use swarm_types::text::grammar::port_key;
 use swarm_types::{Task, Timestamp};
 
-use super::super::{Api, Shared, list as list_of};
+use super::super::{Api, Shared, images, list as list_of};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
-use crate::read;
+use crate::schema::MountPoint;
 use crate::view::filter::Filters;
-use crate::view::json::{self, NetworkNames};
+use crate::view::json::{self, Instance, Surroundings};
 
 const KEYS: &[&str] = &[
     "ancestor",
@@ -51,8 +50,7 @@ pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiEr
     let limit = query.number::<i64>("limit")?.filter(|limit| *limit > 0);
     // A limit or a state asks for those that ended too.
     let all = query.flag("all") || limit.is_some() || filters.values("status").next().is_some();
-    let (tasks, (networks, images)) =
-        tokio::join!(super::own(&api.client), super::networks_and_images(api));
+    let (tasks, around) = tokio::join!(super::own(&api.client), super::surroundings(api));
     let mut tasks = tasks?;
     let (since, before) =
         (created(&tasks, &filters, "since")?, created(&tasks, &filters, "before")?);
@@ -66,37 +64,21 @@ pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiEr
             && is_between(&local.task)
             && has_name(local.task.name())
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
-            && matches(local, &filters, &networks)
-    });
-    let used: BTreeSet<String> = tasks.iter().map(|local| image(&local.task).to_owned()).collect();
-    let mut configs = BTreeMap::new();
-    for name in used {
-        let config = super::image_config(&api.client, &name).await;
-        configs.insert(name, config);
-    }
-    tasks.retain(|local| {
-        filters.any("expose", |wanted| {
-            let exposed = json::exposed_ports(local, &configs[image(&local.task)]);
-            has_port(exposed.iter().filter_map(|port| read::port(port)), wanted)
-        })
     });
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    tasks.truncate(limit);
+    let instances = super::instances(&api.client, &tasks).await;
+    let matching: Vec<_> =
+        instances.iter().filter(|it| matches(it, &filters, &around)).take(limit).collect();
     let mut views = Vec::new();
-    for local in &tasks {
-        let mut view =
-            json::container_summary(local, &networks, &images, &configs[image(&local.task)]);
+    for instance in matching {
+        let mut view = object!(json::container_summary(instance, &around));
         if query.flag("size") {
-            super::extras::add_sizes(api, local.task.id, &mut view).await;
+            super::extras::add_sizes(api, instance.local.task.id, &mut view).await;
         }
         views.push(view);
     }
     Ok(views)
-}
-
-fn image(task: &Task) -> &str {
-    task.spec().container().map_or("", |it| it.image.as_str())
 }
 
 /// When the container was created that a filter names.
@@ -118,24 +100,30 @@ fn has_port(ports: impl Iterator<Item = (u16, Protocol)>, wanted: &str) -> bool 
     ports.any(|(port, of)| (first..=last).contains(&port) && of.as_str() == protocol)
 }
 
-fn matches(local: &LocalTask, filters: &Filters, networks: &NetworkNames) -> bool {
-    let task = &local.task;
-    let image = image(task);
+fn matches(it: &Instance<'_>, filters: &Filters, around: &Surroundings) -> bool {
+    let (local, task) = (it.local, &it.local.task);
     let exit = task.status.container.as_ref().and_then(|it| it.exit_code);
-    let mounts = task.spec().container().map_or(&[][..], |it| &it.mounts);
     filters.any("id", |start| task.id.to_hex().starts_with(start))
         && filters.any("status", |state| state == json::container_state(local))
         && filters.any("exited", |code| exit.is_some_and(|it| code == it.to_string()))
-        && filters.any("ancestor", |wanted| json::is_image(image, wanted))
+        && filters.any("ancestor", |wanted| match images::find(&around.images, wanted) {
+            Ok(image) => image.digest == it.image_id(around),
+            Err(_) => json::is_image(&it.spec.image, wanted),
+        })
         && filters.any("volume", |wanted| {
-            mounts.iter().any(|it| it.source == wanted || it.target == wanted)
+            let source = |it: &MountPoint| {
+                if it.name.is_empty() { it.source == wanted } else { it.name == wanted }
+            };
+            it.mount_points(&[]).iter().any(|it| source(it) || it.destination == wanted)
         })
         && filters.any("network", |wanted| {
-            let attached = json::attached(local, networks);
-            let mut attached = attached.as_object().into_iter().flatten();
-            attached.any(|(name, it)| name == wanted || it["NetworkID"] == wanted)
+            let endpoints = it.endpoints(&around.networks);
+            endpoints.iter().any(|(name, it)| name == wanted || it.network_id.starts_with(wanted))
         })
-        && filters.labels("label", &json::container_labels(task))
+        && filters.labels("label", &it.spec.labels)
+        && filters.any("expose", |wanted| {
+            has_port(it.exposed_ports().filter_map(|key| port_key(&key).ok()), wanted)
+        })
         && filters.any("publish", |wanted| {
             has_port(task.status.ports.iter().map(|it| (it.published, it.protocol)), wanted)
         })

@@ -17,14 +17,15 @@ pub(crate) mod stats;
 pub(crate) mod top;
 pub(crate) mod update;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::{Value, json as object};
-use swarm_client::{Client, Consistency, ContainerChange, Image, LocalTask, TaskFilter};
+use swarm_client::{Client, Consistency, ContainerChange, LocalTask, TaskFilter, pick_container};
 use swarm_proto::v1::wait_request::Condition;
-use swarm_types::lookup::{self, Match, Miss};
+use swarm_types::lookup::Miss;
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::{Api, Shared};
@@ -33,18 +34,15 @@ use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::http::stream;
-use crate::view::json;
+use crate::schema::{Config, decode};
+use crate::view::json::{self, Instance};
 
 /// Time between two looks at a container that is waited for.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The containers of this node, also while no manager answers.
 pub(crate) async fn own(client: &Client) -> Result<Vec<LocalTask>, ApiError> {
-    let (tasks, others) = tokio::join!(client.local_tasks(), client.containers());
-    let mut tasks = tasks?;
-    tasks.retain(|local| has_container(&local.task));
-    tasks.extend(others?);
-    Ok(tasks)
+    Ok(client.local_containers().await?)
 }
 
 fn has_container(task: &Task) -> bool {
@@ -82,21 +80,15 @@ async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError
     pick(&all, wanted).cloned()
 }
 
-/// Selects a container by id, name or unique start of an id. The name of a service is never taken
-/// for the start of an id: `docker exec db` must not reach the container `db12...`.
 fn pick<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, ApiError> {
-    let matches =
-        |it: &&LocalTask| Match::of(wanted, &it.task.id.to_hex(), it.task.name() == wanted);
-    let is_service = |it: &LocalTask| it.task.template.service_annotations.name == wanted;
-    let missing = || ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"));
-    match lookup::find(all, matches) {
-        Ok((_, Match::IdPrefix)) if all.iter().any(is_service) => Err(missing()),
-        Ok((found, _)) => Ok(found),
-        Err(Miss::Unknown) => Err(missing()),
-        Err(Miss::Ambiguous(_)) => {
-            Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {wanted}")))
+    pick_container(all, wanted).map_err(|miss| match miss {
+        Miss::Unknown => {
+            ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {wanted}"))
         }
-    }
+        Miss::Ambiguous(_) => {
+            ApiError::invalid(format!("multiple IDs found with provided prefix: {wanted}"))
+        }
+    })
 }
 
 /// As [`find`], for calls that need its process.
@@ -122,7 +114,8 @@ pub(crate) async fn inspect(
         let text = format!("No such container: {name}");
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
-    let mut view = describe(&api, &local).await;
+    let (instance, around) = tokio::join!(instance(&api.client, &local), surroundings(&api));
+    let mut view = object!(json::container(&instance, &around));
     if query.flag("size") {
         extras::add_sizes(&api, local.task.id, &mut view).await;
     }
@@ -130,30 +123,44 @@ pub(crate) async fn inspect(
     reply::json(&view)
 }
 
-/// The container's JSON, completed with data of its image and its node.
-async fn describe(api: &Api, local: &LocalTask) -> Value {
-    let image = local.task.spec().container().map_or("", |it| it.image.as_str());
-    let ((networks, images), image_config, volumes) = tokio::join!(
-        networks_and_images(api),
-        image_config(&api.client, image),
-        api.client.volumes()
-    );
-    let around =
-        json::Surroundings { networks, images, image_config, volumes: volumes.unwrap_or_default() };
-    json::container(local, &around)
+async fn instance<'a>(client: &Client, local: &'a LocalTask) -> Instance<'a> {
+    let image = match task_image(local) {
+        Some(name) => image_config(client, name).await,
+        None => Config::default(),
+    };
+    Instance::new(local, &image)
 }
 
-/// The part `config` of the image's document; null if this node does not have the image.
-async fn image_config(client: &Client, image: &str) -> Value {
-    let document = client.image_document(image).await.ok();
-    let document = document.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
-    document.and_then(|mut it| it.get_mut("config").map(Value::take)).unwrap_or_default()
+/// As [`instance`] for each, and reads each image once.
+async fn instances<'a>(client: &Client, all: &'a [LocalTask]) -> Vec<Instance<'a>> {
+    let mut configs = BTreeMap::from([(None, Config::default())]);
+    for name in all.iter().filter_map(task_image).collect::<BTreeSet<_>>() {
+        configs.insert(Some(name), image_config(client, name).await);
+    }
+    all.iter().map(|local| Instance::new(local, &configs[&task_image(local)])).collect()
 }
 
-/// Names of networks and images that containers are shown with, as far as this node knows them.
-async fn networks_and_images(api: &Api) -> (json::NetworkNames, Vec<Image>) {
-    let (networks, images) = tokio::join!(super::networks::names(api), api.client.images());
-    (networks, images.unwrap_or_default())
+/// The image that has the defaults of a task's container.
+fn task_image(local: &LocalTask) -> Option<&str> {
+    local.task.spec().container().filter(|_| local.container.is_none()).map(|it| it.image.as_str())
+}
+
+/// The defaults of an image; empty if this node does not have the image.
+async fn image_config(client: &Client, image: &str) -> Config {
+    let document = client.image_document(image).await.unwrap_or_default();
+    let document: Value = serde_json::from_slice(&document).unwrap_or_default();
+    decode(&document["config"]).unwrap_or_default()
+}
+
+/// The objects that containers are shown with, as far as this node knows them.
+async fn surroundings(api: &Api) -> json::Surroundings {
+    let (networks, images, volumes) =
+        tokio::join!(super::networks::names(api), api.client.images(), api.client.volumes());
+    json::Surroundings {
+        networks,
+        images: images.unwrap_or_default(),
+        volumes: volumes.unwrap_or_default(),
+    }
 }
 
 /// Answers with the exit code once the container has ended, or another condition holds.

@@ -8,12 +8,15 @@ use super::{find_local, of_service};
 use crate::http::body::Json;
 use crate::http::reply::{self, Outcome};
 use crate::read;
+use crate::schema::Config;
+use crate::view::json::Instance;
 
 pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
     let local = find_local(&api.client, &name).await?;
-    let Some(container) = &local.container else { return Err(of_service(&local.task)) };
-    let made = container.request.as_ref().map_or(&[][..], |request| &request.docker);
-    let update = read::update(&body.0, made)?;
+    if local.container.is_none() {
+        return Err(of_service(&local.task));
+    }
+    let update = read::update(&body.0, Instance::new(&local, &Config::default()).host_config())?;
     api.client.update_container(local.task.id, update).await?;
     api.events.container(&local.task, "update");
     reply::json(&object!({ "Warnings": [] }))

@@ -82,7 +82,8 @@ fn steps(before: Option<&LocalTask>, now: &LocalTask, at: Timestamp) -> Vec<(Str
         }
         step("die", Timestamp(is.finished_at_ns));
     }
-    let health = |local: &LocalTask| json::health(local).filter(|it| *it != "starting");
+    let health =
+        |local: &LocalTask| json::health(local).filter(|it| *it != "starting" && runs(local));
     if let Some(word) = health(now).filter(|word| before.and_then(health) != Some(word)) {
         step(&format!("health_status: {word}"), at);
     }

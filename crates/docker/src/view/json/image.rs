@@ -43,11 +43,7 @@ pub(crate) fn image_summary(image: &Image, images: &[Image]) -> Value {
         "Size": image.size_bytes,
         "SharedSize": -1,
         "Labels": if image.labels.is_empty() { Value::Null } else { json!(image.labels) },
-        "Containers": images
-            .iter()
-            .filter(|it| it.digest == image.digest)
-            .map(|it| it.containers)
-            .sum::<u32>(),
+        "Containers": image.containers,
     })
 }
 

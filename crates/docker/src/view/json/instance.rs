@@ -1,57 +1,107 @@
-//! The container of a task, as `/containers` shows it.
+//! A container of a task or of a user, as `/containers` shows it.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 
-use serde_json::{Map, Value, json};
-use swarm_client::{Image, LocalTask, LocalVolume};
-use swarm_proto::v1::container_health;
+use swarm_client::LocalTask;
 use swarm_proto::v1::local_container::Phase;
+use swarm_proto::v1::{CreateContainerRequest, HostOptions, Notation, container_health};
 use swarm_types::image::ImageRef;
-use swarm_types::spec::mount::{Mount, MountKind, Propagation};
-use swarm_types::spec::service::{PortConfig, PublishMode};
-use swarm_types::spec::task::NetworkTarget;
+use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::text::human_duration;
-use swarm_types::{NetworkId, Task, TaskState, Timestamp};
+use swarm_types::{Task, TaskState, Timestamp};
 
-use super::inspected::program;
-use super::{image_id, words};
+use super::{Surroundings, image_id};
+use crate::read::image_defaults;
+use crate::schema::{Config, EndpointSettings, Summary, SummaryHostConfig, SummaryNetworks};
 use crate::view::short_name;
 
-/// Names of the cluster's networks.
-pub(crate) type NetworkNames = BTreeMap<NetworkId, String>;
+/// A container with the defaults of its image, whether a task or a user owns it. All views are made from it.
+#[derive(Debug)]
+pub(crate) struct Instance<'a> {
+    pub(crate) local: &'a LocalTask,
+    pub(crate) spec: ContainerSpec,
+    /// Without `options` and `notation`. For a task it has only the ports and volumes of the image.
+    pub(crate) settings: CreateContainerRequest,
+    pub(super) options: HostOptions,
+    pub(super) notation: Notation,
+}
 
-/// `GET /containers/json`
-pub(crate) fn container_summary(
-    local: &LocalTask,
-    networks: &NetworkNames,
-    images: &[Image],
-    image_config: &Value,
-) -> Value {
-    let task = &local.task;
-    let spec = task.spec().container();
-    let command = spec.map(|it| command_line(&program(it, image_config)));
-    let ports = host_ports(task).map(|port| {
-        json!({
-            "IP": port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), "PrivatePort": port.target, "PublicPort": port.published,
-            "Type": port.protocol.as_str()
-        })
-    });
-    json!({
-        "Id": task.id.to_hex(),
-        "Names": [format!("/{}", task.name())],
-        "Image": image(task),
-        "ImageID": image_id(spec.map_or("", |it| &it.image), images),
-        "Command": command.unwrap_or_default(),
-        "Created": task.meta.created_at.0 / 1_000_000_000,
-        "Ports": ports.collect::<Vec<_>>(),
-        "Labels": container_labels(task),
-        "State": container_state(local),
-        "Status": status(local, Timestamp::now()),
-        "HostConfig": { "NetworkMode": first_network(local).unwrap_or_else(|| network_mode(task)) },
-        "NetworkSettings": { "Networks": attached(local, networks) },
-        "Mounts": mounts(task, &[]),
-    })
+impl<'a> Instance<'a> {
+    /// `image` is only read for a task. A container of a user has had its image's defaults since its creation.
+    pub(crate) fn new(local: &'a LocalTask, image: &Config) -> Self {
+        let mut spec = local.task.spec().container().cloned().unwrap_or_default();
+        spec.labels = container_labels(&local.task);
+        let own = local.container.as_ref().and_then(|it| it.request.clone());
+        let mut settings = own.unwrap_or_else(|| {
+            spec.inherit(&image_defaults(image).unwrap_or_default());
+            CreateContainerRequest {
+                exposed_ports: image.exposed_ports.keys().cloned().collect(),
+                volumes: image.volumes.keys().cloned().collect(),
+                ..CreateContainerRequest::default()
+            }
+        });
+        let options = settings.options.take().unwrap_or_default();
+        let notation = settings.notation.take().unwrap_or_default();
+        Self { local, spec, settings, options, notation }
+    }
+
+    /// The digest of its image; empty for a task whose image this node does not have.
+    pub(crate) fn image_id(&self, around: &Surroundings) -> String {
+        match self.settings.image_id.as_str() {
+            "" => image_id(&self.spec.image, &around.images),
+            recorded => recorded.to_owned(),
+        }
+    }
+
+    /// What the container runs, with its arguments.
+    pub(super) fn program(&self) -> Vec<String> {
+        [&self.spec.command[..], &self.spec.args].concat()
+    }
+
+    /// Whether it has a process.
+    pub(super) fn runs(&self) -> bool {
+        matches!(container_state(self.local), "running" | "paused")
+    }
+}
+
+/// An item of `GET /containers/json`.
+pub(crate) fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
+    let (task, id) = (&it.local.task, it.image_id(around));
+    let is_id = id.trim_start_matches("sha256:").starts_with(&it.spec.image);
+    let has_moved = !is_id && image_id(&it.spec.image, &around.images) != id;
+    // Docker's list has less of each network than `inspect`.
+    let brief = |(name, it)| {
+        (
+            name,
+            EndpointSettings {
+                aliases: Vec::new(),
+                dns_names: Vec::new(),
+                links: Vec::new(),
+                ..it
+            },
+        )
+    };
+    Summary {
+        id: task.id.to_hex(),
+        names: vec![format!("/{}", task.name())],
+        image: match it.local.container {
+            Some(_) if has_moved => id.clone(),
+            Some(_) => it.spec.image.clone(),
+            None => short_name(&it.spec.image),
+        },
+        image_id: id,
+        command: command_line(&it.program()),
+        created: task.meta.created_at.0 / 1_000_000_000,
+        ports: it.port_list(),
+        labels: it.spec.labels.clone(),
+        state: container_state(it.local),
+        status: status(it.local, Timestamp::now()),
+        host_config: SummaryHostConfig { network_mode: it.network_mode() },
+        network_settings: SummaryNetworks {
+            networks: it.endpoints(&around.networks).into_iter().map(brief).collect(),
+        },
+        mounts: it.mount_points(&around.volumes),
+    }
 }
 
 /// A command in one line, as Docker shows it. It is not for a shell: quotes in a word stay as they are.
@@ -59,11 +109,6 @@ fn command_line(words: &[String]) -> String {
     let quoted =
         |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
     words.iter().map(quoted).collect::<Vec<_>>().join(" ")
-}
-
-/// The image's short name; a digest stands for itself when there is no tag.
-fn image(task: &Task) -> String {
-    task.spec().container().map(|it| short_name(&it.image)).unwrap_or_default()
 }
 
 /// Whether an image is the one that is meant, by a name without a tag too.
@@ -136,11 +181,16 @@ pub(crate) fn health(local: &LocalTask) -> Option<&'static str> {
             State::Starting | State::Unspecified => "starting",
         });
     }
+    let is_checked =
+        task.spec().container()?.healthcheck.as_ref().is_some_and(HealthConfig::is_enabled);
     if local.container.is_some() {
-        return None;
+        let word = match container_state(local) {
+            "created" => return None,
+            "running" | "paused" => "starting",
+            _ => "unhealthy",
+        };
+        return is_checked.then_some(word);
     }
-    let check = task.spec().container()?.healthcheck.as_ref()?;
-    let is_checked = check.test.first().is_some_and(|kind| kind != "NONE");
     is_checked.then_some(match task.status.state {
         TaskState::Running if !task.status.unready => "healthy",
         TaskState::Running => "unhealthy",
@@ -162,94 +212,4 @@ fn status(local: &LocalTask, now: Timestamp) -> String {
         ("exited", _) => format!("Exited ({}) {} ago", exit_code(task), since),
         _ => "Created".to_owned(),
     }
-}
-
-fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
-    task.status.ports.iter().filter(|port| port.mode == PublishMode::Host)
-}
-
-/// The published ports of the host by port of the container, which may have several.
-pub(super) fn ports(task: &Task) -> Value {
-    let mut all = BTreeMap::<String, Vec<Value>>::new();
-    for port in host_ports(task) {
-        let key = format!("{}/{}", port.target, port.protocol.as_str());
-        let published = port.published.to_string();
-        let address = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        all.entry(key).or_default().push(json!({ "HostIp": address, "HostPort": published }));
-    }
-    json!(all)
-}
-
-pub(super) fn network_mode(task: &Task) -> String {
-    let first = task.spec().networks.first();
-    first.map_or_else(|| "default".to_owned(), |it| words::network(it.target))
-}
-
-/// The name of the first network that a container outside of services asks for.
-fn first_network(local: &LocalTask) -> Option<String> {
-    let request = local.container.as_ref()?.request.as_ref()?;
-    Some(request.networks.first()?.network.clone())
-}
-
-/// The networks of a container by name; by id where the name is not known, as on a worker.
-pub(crate) fn attached(local: &LocalTask, names: &NetworkNames) -> Value {
-    let task = &local.task;
-    let mut networks = Map::new();
-    // A stopped container has no addresses, so take its networks from the request that created it.
-    let request = local.container.as_ref().and_then(|container| container.request.as_ref());
-    for asked in request.into_iter().flat_map(|request| &request.networks) {
-        let id = names.iter().find(|(_, name)| **name == asked.network).map(|(id, _)| id.as_str());
-        let settings = json!({
-            "NetworkID": id.unwrap_or_default(), "Aliases": asked.aliases, "Gateway": "",
-            "IPAddress": "", "IPPrefixLen": 0
-        });
-        networks.insert(asked.network.clone(), settings);
-    }
-    // Clients in containers reach published ports there.
-    let gateway = local.container.as_ref().map_or("", |container| &container.gateway);
-    for attachment in &task.networks {
-        let address = attachment.addresses.first();
-        let name = names.get(&attachment.network).cloned();
-        let settings = json!({
-            "NetworkID": attachment.network.as_str(),
-            "Aliases": attachment.aliases,
-            "Gateway": gateway,
-            "IPAddress": address.map(|it| it.ip().to_string()).unwrap_or_default(),
-            "IPPrefixLen": address.map_or(0, |it| it.prefix()),
-        });
-        networks.insert(name.unwrap_or_else(|| attachment.network.to_string()), settings);
-    }
-    if networks.is_empty() || networks.contains_key("bridge") {
-        let name = match task.spec().networks.first().map(|it| it.target) {
-            Some(target @ (NetworkTarget::Host | NetworkTarget::None)) => words::network(target),
-            _ => "bridge".to_owned(),
-        };
-        let address = local.container.as_ref().map_or("", |container| &container.address);
-        networks.insert(
-            name.clone(),
-            json!({ "NetworkID": name, "Gateway": gateway, "IPAddress": address }),
-        );
-    }
-    Value::Object(networks)
-}
-
-pub(super) fn mounts(task: &Task, volumes: &[LocalVolume]) -> Vec<Value> {
-    let one = |mount: &Mount| {
-        let propagation = mount.bind.as_ref().map_or(Propagation::default(), |it| it.propagation);
-        let volume =
-            volumes.iter().find(|it| mount.kind == MountKind::Volume && it.name == mount.source);
-        let source = volume.map_or(&mount.source, |volume| &volume.mountpoint);
-        let name = if mount.kind == MountKind::Volume { mount.source.as_str() } else { "" };
-        json!({
-            "Type": words::mount_kind(mount.kind),
-            "Name": name,
-            "Driver": volume.map_or("", |volume| &volume.driver),
-            "Source": source,
-            "Destination": mount.target,
-            "Mode": "",
-            "RW": !mount.read_only,
-            "Propagation": words::propagation(propagation),
-        })
-    };
-    task.spec().container().map_or_else(Vec::new, |it| it.mounts.iter().map(one).collect())
 }

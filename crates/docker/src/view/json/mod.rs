@@ -3,6 +3,9 @@
 
 mod cluster;
 mod container;
+mod container_mounts;
+mod container_networks;
+mod host_config;
 mod image;
 mod inspected;
 mod instance;
@@ -17,16 +20,16 @@ pub mod words;
 
 use serde_json::{Map, Value, json};
 use swarm_client::Info;
-use swarm_types::spec::mount::Mount;
 use swarm_types::{Meta, Timestamp};
 
 pub(crate) use cluster::cluster;
 pub use cluster::cluster_spec;
+pub(crate) use container_networks::NetworkNames;
 pub use image::image;
 pub(crate) use image::{image_history, image_id, image_summary, image_with};
-pub(crate) use inspected::{Surroundings, container, exposed_ports};
+pub(crate) use inspected::{NO_STOP_TIMEOUT, Surroundings, container};
 pub(crate) use instance::{
-    NetworkNames, attached, container_labels, container_state, container_summary, health, is_image,
+    Instance, container_labels, container_state, container_summary, health, is_image,
 };
 pub(crate) use network::local_network;
 pub use network::network;
@@ -38,12 +41,6 @@ pub(crate) use service::spec as service_spec;
 pub use task::task;
 pub(crate) use task::tasks;
 pub use volume::volume;
-
-/// A mount as clients send it in `HostConfig.Mounts`.
-#[must_use]
-pub fn mount(mount: &Mount) -> Value {
-    container::mount(mount).into()
-}
 
 /// Translates the node's state to Docker's `Swarm` section; `expires` is the end of the node's
 /// certificate.
@@ -137,6 +134,11 @@ impl From<Fields> for Value {
         object.insert(swarm_template::UNSET.to_owned(), Self::Object(fields.unset));
         Self::Object(object)
     }
+}
+
+/// A view without the keys that only templates see.
+fn visible(view: &Value) -> Value {
+    serde_json::to_value(swarm_template::VisibleJson(view)).unwrap_or_default()
 }
 
 /// A number as Go writes it: without decimals when it has none.

@@ -1,9 +1,20 @@
 //! Words of Docker's API for values that are enums here.
 
+use swarm_proto::v1::RestartMode;
 use swarm_types::spec::container::Isolation;
 use swarm_types::spec::mount::{Consistency, MountKind, Propagation};
 use swarm_types::spec::service::{EndpointMode, FailureAction, PublishMode, UpdateOrder};
 use swarm_types::spec::task::{NetworkTarget, RestartCondition};
+
+/// The network of a container that names none.
+pub const BRIDGE: &str = "bridge";
+/// The restart policies of containers.
+pub const RESTART_MODES: [(&str, RestartMode); 4] = [
+    ("no", RestartMode::Unspecified),
+    ("on-failure", RestartMode::OnFailure),
+    ("always", RestartMode::Always),
+    ("unless-stopped", RestartMode::UnlessStopped),
+];
 
 pub const fn failure_action(action: FailureAction) -> &'static str {
     match action {

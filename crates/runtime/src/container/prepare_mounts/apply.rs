@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use containerd_client::types::Mount as RootFs;
 use futures::future::BoxFuture;
+use swarm_types::spec::mount::anonymous_prefix;
 
-use super::{Missing, Plan, Use, bad, own_prefix, own_volumes, target, unmounted};
+use super::{Missing, Plan, Use, bad, own_volumes, target, unmounted};
 use crate::container::{ContainerConfig, RecordExtension, StoredVolume, control, list};
 use crate::volumes::fill::{self, Filling};
 use crate::volumes::{Held, NewVolume, options, store, subpath};
@@ -120,7 +121,7 @@ impl Runtime {
         self.change(&held, "unmount volumes", work).await
     }
 
-    /// Removes a container's anonymous volumes, and unmounts volumes that no other container uses.
+    /// Unmounts the volumes of a container and removes its anonymous ones, unless another container uses them.
     /// Without a record (`extension` is `None`), the container may have used any volume.
     pub(in crate::container) async fn release_volumes(
         &self,
@@ -147,7 +148,12 @@ impl Runtime {
                 idle.push((name, turn));
             }
         }
-        let (id, prefix) = (id.to_owned(), own_prefix(id));
+        let (id, prefix) = (id.to_owned(), anonymous_prefix(id));
+        let mut shared = HashMap::new();
+        if used.iter().any(|it| it.name.starts_with(&prefix)) {
+            shared = self.volume_users().await?;
+            shared.retain(|_, users| users.iter().any(|user| *user != id));
+        }
         let events = self.events.clone();
         let work = move |dir: &Path| {
             subpath::hide(dir, &id).map_err(Error::io("unmount a part of a volume"))?;
@@ -155,7 +161,8 @@ impl Runtime {
                 let data = store::data(dir, name);
                 options::unmount(&data).map_err(Error::io("unmount a volume"))?;
             }
-            let own = own_volumes(dir, &prefix)?;
+            let mut own = own_volumes(dir, &prefix)?;
+            own.retain(|name| !shared.contains_key(name));
             let mut unwanted = own.iter().filter(|name| !dir.join(name).join(store::LEFT).exists());
             unwanted.try_for_each(|name| crate::volumes::remove(dir, name, &events))
         };
@@ -169,7 +176,7 @@ impl Runtime {
     /// The disk's.
     pub fn keep_volumes<'a>(&'a self, id: &'a str, keep: bool) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let prefix = own_prefix(id);
+            let prefix = anonymous_prefix(id);
             let work = move |dir: &Path| {
                 for name in own_volumes(dir, &prefix)? {
                     let mark = dir.join(name).join(store::LEFT);

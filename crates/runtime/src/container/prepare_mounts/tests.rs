@@ -62,16 +62,18 @@ fn an_image_s_volumes_are_the_container_s_own_unless_something_is_mounted_there(
     assert_eq!(first.volumes.len(), 2);
     assert_eq!(first.volumes[1].volume, again.volumes[0].volume);
     let name = &again.volumes[0].volume.name;
-    assert!(name.len() == 64 && name.starts_with(&own_prefix("c1")));
+    assert!(
+        name.len() == 64 && name.starts_with(&swarm_types::spec::mount::anonymous_prefix("c1"))
+    );
     assert!(again.volumes[0].volume.labels.contains_key(ANONYMOUS_LABEL));
 }
 
 #[test]
 fn places_and_parts_stay_where_they_belong() {
-    assert_eq!(clean("/a/./b/../c//"), Some("/a/c".into()));
-    assert_eq!(clean("/../../x"), Some("/x".into()));
+    assert_eq!(clean_target("/a/./b/../c//"), Some("/a/c".into()));
+    assert_eq!(clean_target("/../../x"), Some("/x".into()));
     for none in ["", "/", "a", "/..", "/a/.."] {
-        assert_eq!(clean(none), None, "{none}");
+        assert_eq!(clean_target(none), None, "{none}");
     }
     assert!(planned(vec![volume("data", "/a", "../x")], &[]).is_err());
     assert!(planned(vec![volume("data", "/a", ""), volume("other", "/a/", "")], &[]).is_err());

@@ -46,7 +46,33 @@ pub(super) fn devices(config: &ContainerConfig) -> Result<Devices, Error> {
             devices.rules.push(rule(node, device)?);
         }
     }
+    for text in &config.device_rules {
+        let invalid = || bad("devices", format!("invalid device cgroup rule format: '{text}'"));
+        devices.rules.push(written_rule(text).ok_or_else(invalid)?);
+    }
     Ok(devices)
+}
+
+/// `TYPE MAJOR:MINOR ACCESS`, such as `c 188:* rwm`.
+fn written_rule(text: &str) -> Option<LinuxDeviceCgroup> {
+    let [kind, major, minor, access] = text.split([' ', ':']).collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let kind = match kind {
+        "a" => LinuxDeviceType::A,
+        "b" => LinuxDeviceType::B,
+        "c" => LinuxDeviceType::C,
+        _ => return None,
+    };
+    let number = |text: &str| match text {
+        "*" => Some(None),
+        digits => digits.parse::<u32>().ok().map(|it| Some(i64::from(it))),
+    };
+    let is_access = (1..=3).contains(&access.len()) && access.chars().all(|it| "rwm".contains(it));
+    let mut rule = LinuxDeviceCgroup::default();
+    rule.set_allow(true).set_typ(Some(kind)).set_access(Some(access.to_owned()));
+    rule.set_major(number(major)?).set_minor(number(minor)?);
+    is_access.then_some(rule)
 }
 
 /// Adds the device `from` as `to`, or every device below it.

@@ -1,23 +1,21 @@
 //! Bounds the kernel holds a container to.
 
 use oci_spec::runtime::{
-    LinuxCpuBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxMemory, LinuxMemoryBuilder,
-    LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder, PosixRlimit, PosixRlimitBuilder,
-    PosixRlimitType,
+    LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxMemory, LinuxMemoryBuilder, LinuxPidsBuilder,
+    LinuxResources, LinuxResourcesBuilder, PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
 };
 
-use super::{HostFeatures, bad, built};
+use super::{HostFeatures, bad, built, cgroup};
 use crate::Error;
-use crate::container::{Resources, Ulimit};
+use crate::container::{CgroupSettings, Resources, Ulimit};
 
-/// Length of the time slice a CPU limit counts in, in microseconds.
-const CPU_PERIOD: u64 = 100_000;
 /// As Docker: with less, containers die before they can say why.
 const MIN_MEMORY: u64 = 6 << 20;
 
 /// `devices` are the rules for devices that the container may use.
 pub(in crate::container) fn resources(
     limits: Resources,
+    settings: &CgroupSettings,
     devices: Vec<LinuxDeviceCgroup>,
     host: &HostFeatures,
 ) -> Result<LinuxResources, Error> {
@@ -25,14 +23,13 @@ pub(in crate::container) fn resources(
     let mut rules = vec![none.build().map_err(built)?];
     rules.extend(devices);
     let mut resources = LinuxResourcesBuilder::default().devices(rules);
-    if limits.nano_cpus > 0 {
-        let quota = u128::from(limits.nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
-        // The kernel refuses less than a millisecond.
-        let quota = i64::try_from(quota).unwrap_or(i64::MAX).max(1000);
-        let cpu = LinuxCpuBuilder::default().quota(quota).period(CPU_PERIOD);
-        resources = resources.cpu(cpu.build().map_err(built)?);
+    if let Some(cpu) = cgroup::cpu(limits.nano_cpus, settings) {
+        resources = resources.cpu(cpu);
     }
-    if let Some(memory) = memory(limits, host)? {
+    if let Some(block_io) = cgroup::block_io(settings)? {
+        resources = resources.block_io(block_io);
+    }
+    if let Some(memory) = memory(limits, settings, host)? {
         resources = resources.memory(memory);
     }
     if limits.pids > 0 {
@@ -42,7 +39,11 @@ pub(in crate::container) fn resources(
     resources.build().map_err(built)
 }
 
-fn memory(limits: Resources, host: &HostFeatures) -> Result<Option<LinuxMemory>, Error> {
+fn memory(
+    limits: Resources,
+    settings: &CgroupSettings,
+    host: &HostFeatures,
+) -> Result<Option<LinuxMemory>, Error> {
     let Resources { memory_bytes, swappiness, .. } = limits;
     let mut memory = LinuxMemoryBuilder::default();
     if memory_bytes > 0 {
@@ -64,8 +65,13 @@ fn memory(limits: Resources, host: &HostFeatures) -> Result<Option<LinuxMemory>,
         }
         memory = memory.swappiness(swappiness);
     }
-    let wanted = memory_bytes > 0 || swappiness.is_some();
-    wanted.then(|| memory.build().map_err(built)).transpose()
+    if settings.memory_reservation_bytes > 0 {
+        memory = memory.reservation(settings.memory_reservation_bytes);
+    }
+    if settings.oom_kill_disable {
+        memory = memory.disable_oom_killer(true);
+    }
+    Ok(Some(memory.build().map_err(built)?).filter(|it| *it != LinuxMemory::default()))
 }
 
 /// Memory and swap together; `None` means not bound.
@@ -120,7 +126,8 @@ mod tests {
     fn built(limits: Resources) -> Result<serde_json::Value, String> {
         let host =
             HostFeatures { counts_swap: true, has_swappiness: true, ..HostFeatures::default() };
-        let built = resources(limits, Vec::new(), &host).map_err(|refused| refused.to_string())?;
+        let built = resources(limits, &CgroupSettings::default(), Vec::new(), &host)
+            .map_err(|refused| refused.to_string())?;
         Ok(serde_json::to_value(built).unwrap())
     }
 
@@ -151,7 +158,9 @@ mod tests {
 
     #[test]
     fn limit_unsupported_by_host_is_refused() {
-        let resources = |limits| resources(limits, Vec::new(), &HostFeatures::default());
+        let resources = |limits| {
+            resources(limits, &CgroupSettings::default(), Vec::new(), &HostFeatures::default())
+        };
         let refused = |limits| resources(limits).unwrap_err().to_string();
         assert!(refused(Resources { swap_bytes: Some(1 << 30), ..MEMORY }).contains("swapaccount"));
         assert!(refused(Resources { swappiness: Some(1), ..MEMORY }).contains("swappiness"));

@@ -6,6 +6,7 @@
 //! provide a setting, the error names its field.
 
 mod capabilities;
+mod cgroup;
 mod confine;
 mod devices;
 mod host;
@@ -22,32 +23,17 @@ use oci_spec::runtime::{
     LinuxBuilder, LinuxNamespace, LinuxNamespaceBuilder, LinuxNamespaceType, RootBuilder, Spec,
     SpecBuilder,
 };
+use swarm_types::defaults::{MASKED_PATHS, READ_ONLY_PATHS};
 
 use super::user::Identity;
 use super::{ContainerConfig, Network, Seccomp};
 use crate::Error;
 use crate::image::ImageConfig;
 pub(crate) use capabilities::ALL as CAPABILITIES;
+pub use cgroup::CgroupSupport;
 pub(super) use host::HostFeatures;
 pub(super) use limits::resources;
 pub(super) use mounts::{Planned, Source};
-
-const MASKED: [&str; 12] = [
-    "/proc/acpi",
-    "/proc/asound",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-    "/sys/devices/virtual/powercap",
-];
-const READ_ONLY: [&str; 5] =
-    ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Input of a specification.
 #[derive(Debug)]
@@ -68,16 +54,18 @@ pub(super) fn build(parts: &Parts<'_>) -> Result<Spec, Error> {
     let Parts { config, host, .. } = *parts;
     let bounding = capabilities::bounding(config, host)?;
     let devices = devices::devices(config)?;
-    let read_only =
-        if config.privileged { Vec::new() } else { READ_ONLY.map(String::from).to_vec() };
+    let paths = |own: &Option<Vec<String>>, default| match config.privileged {
+        true => Vec::new(),
+        false => own.clone().unwrap_or(default),
+    };
     let mut linux = LinuxBuilder::default()
         .cgroups_path(parts.cgroup)
-        .resources(limits::resources(config.resources, devices.rules, host)?)
+        .resources(limits::resources(config.resources, &config.cgroup, devices.rules, host)?)
         .devices(devices.nodes)
         .namespaces(namespaces(config, host).map_err(built)?)
         .sysctl(sysctls::sysctls(config, host)?)
-        .masked_paths(if config.privileged { Vec::new() } else { masked(host) })
-        .readonly_paths(read_only);
+        .masked_paths(paths(&config.masked_paths, masked(host)))
+        .readonly_paths(paths(&config.read_only_paths, READ_ONLY_PATHS.map(String::from).to_vec()));
     let is_free = config.privileged && config.seccomp == Seccomp::Default;
     let wanted = if is_free { &Seccomp::Unconfined } else { &config.seccomp };
     if let Some(seccomp) = seccomp::filter(wanted, &bounding, host)? {
@@ -99,13 +87,14 @@ pub(super) fn build(parts: &Parts<'_>) -> Result<Spec, Error> {
     let mut spec = spec.build().map_err(built)?;
     // The builder's own defaults name the host, which needs a UTS namespace.
     spec.set_hostname(config.hostname.clone()).set_domainname(None);
+    spec.set_annotations(Some(config.annotations.clone().into_iter().collect()));
     Ok(spec)
 }
 
 /// Paths that a container must not read. Counters of interrupts or throttling reveal what other
 /// containers do.
 fn masked(host: &HostFeatures) -> Vec<String> {
-    MASKED.iter().copied().map(String::from).chain(host.throttling.iter().cloned()).collect()
+    MASKED_PATHS.iter().copied().map(String::from).chain(host.throttling.iter().cloned()).collect()
 }
 
 /// The builders of the specification fail only if a required field is missing.
@@ -132,7 +121,7 @@ fn namespaces(
         kinds.push(LinuxNamespaceType::Uts);
     }
     // As in Docker: with cgroup v1 the container sees the hierarchy, with v2 only its own part.
-    if host.unified_cgroups {
+    if config.own_cgroup_namespace.unwrap_or(host.unified_cgroups) {
         kinds.push(LinuxNamespaceType::Cgroup);
     }
     let own = kinds.into_iter().map(|kind| LinuxNamespaceBuilder::default().typ(kind).build());

@@ -6,13 +6,13 @@
 
 mod like;
 mod options;
+mod request;
 
 use std::io::IsTerminal;
 
 use anyhow::Context;
-use serde_json::Value;
 use swarm_client::{Attaching, Client, ContainerChange, WaitCondition};
-use swarm_docker::container_request;
+use swarm_proto::v1::CreateContainerRequest;
 use swarm_types::{StartFailure, TaskId};
 
 use crate::attached::{self, Keys, Output, Process, Sender, Session, Signals, Streams};
@@ -20,7 +20,8 @@ use crate::cmd::image::pull::pull;
 use crate::output::{Exit, Printer};
 use crate::remote::binds;
 use crate::terminal;
-use options::{Attach, ContainerOptions, ProcessOptions, body, of_container};
+use options::{Attach, ContainerOptions, ProcessOptions, of_container};
+use request::request;
 
 /// Exit code of `docker run` for a container that cannot be made.
 const NOT_MADE: u8 = 125;
@@ -70,8 +71,11 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
     }
     binds::check(client, container.bind_sources(), &[])?;
     let image = args.image.unwrap_or_default();
-    let body = body(&process, &container, attach, (&image, &args.command))?;
-    let id = create(client, body, &container.name, out).await;
+    let id = async {
+        let request = request(&process, &container, attach, (&image, &args.command))?;
+        create(client, request, (&image, &container), out).await
+    };
+    let id = id.await;
     let id = id.map_err(|error| Exit { code: NOT_MADE, why: format!("{error:#}") })?;
     if detach {
         start(client, id).await?;
@@ -102,17 +106,21 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
 /// Makes the container. Pulls its image if this node does not have it.
 async fn create(
     client: &Client,
-    body: Value,
-    name: &str,
+    mut request: CreateContainerRequest,
+    (image, options): (&str, &ContainerOptions),
     out: &mut Printer,
 ) -> anyhow::Result<TaskId> {
-    let image = body["Image"].as_str().unwrap_or_default().to_owned();
-    if client.image_document(&image).await.is_err_and(|error| error.is_missing()) {
+    if client.image_document(image).await.is_err_and(|error| error.is_missing()) {
         out.note(format_args!("Unable to find image '{image}' locally"));
-        pull(&image, client, out).await?;
+        pull(image, client, out).await?;
     }
-    let request = container_request(client, body, name).await?;
-    let (id, _) = client.create_container(request).await.context("create container")?;
+    let [network, pid] =
+        [&options.network, &options.pid].map(|it| it.as_deref().unwrap_or_default());
+    client.share_namespaces(&mut request, network, pid).await?;
+    let (id, warnings) = client.create_container(request).await.context("create container")?;
+    for warning in warnings {
+        out.warn(warning);
+    }
     Ok(id)
 }
 

@@ -9,6 +9,8 @@ mod file;
 mod list;
 mod mount;
 mod port;
+mod security;
+mod volume;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -20,7 +22,9 @@ use crate::spec::task::{GenericResource, PlacementPreference};
 pub use file::{NamedFile, file};
 pub use list::{caps, env_file, from_environment};
 pub use mount::{CONSISTENCIES, MOUNT_KINDS, PROPAGATIONS, mount};
-pub use port::{port_to_remove, ports};
+pub use port::{PortBinding, port_bindings, port_key, port_range, port_to_remove, ports};
+pub use security::security_options;
+pub use volume::{ShortVolume, tmpfs};
 
 /// Why a value does not follow its notation.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -1,5 +1,6 @@
-//! Published ports: `[PUBLISHED:]TARGET[/PROTOCOL]` with ranges, or `target=...,published=...`.
+//! Published ports: `[[IP:][PUBLISHED]:]TARGET[/PROTOCOL]` with ranges, or `target=...,published=...`.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use crate::spec::service::{PortConfig, Protocol, PublishMode};
@@ -44,37 +45,73 @@ fn long(text: &str) -> Result<PortConfig, InvalidValue> {
     Ok(port)
 }
 
+/// A port of a container, and the ports of the host that may lead to it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PortBinding {
+    /// `published` is the first of these ports; 0 lets the node choose.
+    pub port: PortConfig,
+    /// The last of these ports.
+    pub last: u16,
+}
+
+impl PortBinding {
+    /// A port for each number of the range.
+    pub fn each(&self) -> impl Iterator<Item = PortConfig> {
+        (self.port.published..=self.last)
+            .map(|published| PortConfig { published, ..self.port.clone() })
+    }
+}
+
 fn short(text: &str) -> Result<Vec<PortConfig>, InvalidValue> {
-    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = word(protocol, &PROTOCOLS)
-        .map_err(|known| format!("invalid proto: {protocol}: {known}"))?;
-    let (outside, inside) = match ports.rsplit_once(':') {
-        Some((outside, _)) if outside.contains(':') || outside.contains('.') => {
-            return Err("hostip is not supported: a service is published on all addresses".into());
-        }
-        Some((outside, inside)) => (Some(outside).filter(|it| !it.is_empty()), inside),
-        None => (None, ports),
+    let bindings = port_bindings(text)?;
+    if bindings.iter().any(|it| it.port.host_ip.is_some()) {
+        return Err("hostip is not supported: a service is published on all addresses".into());
+    }
+    Ok(bindings.iter().flat_map(PortBinding::each).collect())
+}
+
+/// `[[IP:][PUBLISHED]:]TARGET[/PROTOCOL]`, with ranges. An IPv6 address may be in brackets.
+pub fn port_bindings(text: &str) -> Result<Vec<PortBinding>, InvalidValue> {
+    let (ports, protocol) = with_protocol(text)?;
+    let (outside, inside) = ports.rsplit_once(':').unwrap_or(("", ports));
+    let (address, outside) = match outside.rsplit_once(':') {
+        None if outside.contains('.') => (outside, ""),
+        split => split.unwrap_or(("", outside)),
+    };
+    let bare = Some(address.trim_matches(['[', ']'])).filter(|it| !it.is_empty());
+    let host_ip = bare.map(str::parse::<IpAddr>).transpose();
+    let host_ip = host_ip.map_err(|_| format!("{address:?} is not an IP address"))?;
+    let binding = |target, published, last| PortBinding {
+        port: PortConfig { protocol, published, target, host_ip, ..PortConfig::default() },
+        last,
     };
     let inside = range("containerPort", inside)?;
-    let outside = outside.map(|outside| range("hostPort", outside)).transpose()?;
-    let Some(outside) = outside else {
-        return Ok(inside.map(|target| port(protocol, 0, target)).collect());
-    };
+    if outside.is_empty() {
+        return Ok(inside.map(|target| binding(target, 0, 0)).collect());
+    }
+    let outside = range("hostPort", outside)?;
     match (outside.len(), inside.len()) {
-        (_, 1) => {
-            let target = *inside.start();
-            Ok(outside.map(|published| port(protocol, published, target)).collect())
-        }
-        (a, b) if a == b => Ok(outside
-            .zip(inside)
-            .map(|(published, target)| port(protocol, published, target))
-            .collect()),
+        (_, 1) => Ok(vec![binding(*inside.start(), *outside.start(), *outside.end())]),
+        (a, b) if a == b => Ok(inside.zip(outside).map(|(to, it)| binding(to, it, it)).collect()),
         _ => Err("the ranges differ in length".into()),
     }
 }
 
-fn port(protocol: Protocol, published: u16, target: u16) -> PortConfig {
-    PortConfig { protocol, published, target, ..PortConfig::default() }
+/// A port of a container: `80` or `53/udp`.
+pub fn port_key(text: &str) -> Result<(u16, Protocol), InvalidValue> {
+    let (port, protocol) = with_protocol(text)?;
+    Ok((number("containerPort", port)?, protocol))
+}
+
+/// Ports of the host: `8000-8010` or `8000`. An empty text is port 0, which lets the node choose.
+pub fn port_range(text: &str) -> Result<RangeInclusive<u16>, InvalidValue> {
+    if matches!(text, "" | "0") { Ok(0..=0) } else { range("hostPort", text) }
+}
+
+fn with_protocol(text: &str) -> Result<(&str, Protocol), InvalidValue> {
+    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let unknown = |known| format!("invalid proto: {protocol}: {known}");
+    Ok((ports, word(protocol, &PROTOCOLS).map_err(unknown)?))
 }
 
 fn range(what: &str, text: &str) -> Result<RangeInclusive<u16>, InvalidValue> {

@@ -1,0 +1,114 @@
+//! Completes the request for a container: with the defaults of its image, and with the volumes of others.
+//!
+//! Afterwards the request describes the container alone. Nothing that happens to the image's name, or to
+//! the other containers, changes it.
+
+use std::collections::BTreeSet;
+
+use swarm_proto::v1::mount_notation::Form;
+use swarm_proto::v1::{CreateContainerRequest, MountNotation};
+use swarm_runtime::{CgroupSupport, ImageConfig};
+use swarm_types::lookup::{self, Match};
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::{Mount, MountKind, anonymous_volume, clean_target};
+use swarm_types::spec::task::{TaskRuntime, TaskSpec};
+use swarm_types::text::grammar::port_key;
+use swarm_types::{Task, TaskId};
+
+use super::{ContainerError, Containers, validate};
+
+impl Containers {
+    /// Completes and checks a request. Returns warnings for the user.
+    pub(super) async fn complete(
+        &self,
+        request: &mut CreateContainerRequest,
+    ) -> Result<Vec<String>, ContainerError> {
+        let mut task: TaskSpec = request.spec.take().unwrap_or_default().try_into()?;
+        let TaskRuntime::Container(spec) = &mut task.runtime else {
+            return Err(ContainerError::Invalid("the request describes no container".to_owned()));
+        };
+        let image = self.0.parts.executor.runtime.find_image(&spec.image).await;
+        let image = image.map_err(|error| ContainerError::Invalid(error.to_string()))?;
+        let image = image.ok_or_else(|| ContainerError::NoImage(spec.image.clone()))?;
+        request.image_id = image.digest;
+        inherit(request, spec, &image.config);
+        for source in request.volumes_from.clone() {
+            for mount in self.mounts_from(&source)? {
+                add_mount(request, spec, mount, Form::Inherited);
+            }
+        }
+        for target in request.volumes.clone() {
+            add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
+        }
+        let host = CgroupSupport::read();
+        let warnings = validate::discard_unsupported(request, &host);
+        validate::container(&task, request, &host).map_err(ContainerError::Invalid)?;
+        request.spec = Some((&task).into());
+        Ok(warnings)
+    }
+
+    /// The volumes and binds that `NAME[:ro|:rw]` brings.
+    fn mounts_from(&self, source: &str) -> Result<Vec<Mount>, ContainerError> {
+        let (name, read_only) = match source.split_once(':') {
+            None => (source, false),
+            Some((name, mode @ ("ro" | "rw"))) => (name, mode == "ro"),
+            Some((_, mode)) => {
+                return Err(ContainerError::Invalid(format!("invalid mode: {mode}")));
+            }
+        };
+        let all = self.list().into_iter().filter_map(|it| Task::try_from(it.task?).ok());
+        let matches = |it: &Task| Match::of(name, &it.id.to_hex(), it.name() == name);
+        // `docker run` would take NOT_FOUND for a missing image.
+        let missing = |_| ContainerError::Invalid(format!("No such container: {name}"));
+        let (other, _) = lookup::find(all, matches).map_err(missing)?;
+        let mounts = other.spec().container().map_or(&[][..], |it| &it.mounts);
+        let shared = mounts.iter().filter(|it| it.kind != MountKind::Tmpfs);
+        Ok(shared.map(|mount| shared_mount(mount, other.id, read_only)).collect())
+    }
+}
+
+/// A mount of the container `owner`, for another container.
+fn shared_mount(mount: &Mount, owner: TaskId, read_only: bool) -> Mount {
+    let mut mount = Mount { read_only: mount.read_only || read_only, ..mount.clone() };
+    if mount.kind == MountKind::Volume {
+        mount.volume.get_or_insert_default().no_copy = true;
+        if mount.source.is_empty() {
+            mount.source = anonymous_volume(owner.as_str(), &mount.target);
+        }
+    }
+    mount
+}
+
+/// Copies the defaults of the image, by the rules of moby's `merge`.
+fn inherit(request: &mut CreateContainerRequest, spec: &mut ContainerSpec, image: &ImageConfig) {
+    let mut defaults = image.defaults();
+    if request.no_entrypoint {
+        defaults.command.clear();
+    }
+    spec.inherit(&defaults);
+    // `--entrypoint ""` drops the entry point of the image, and also its command.
+    if spec.command == [""] {
+        spec.command.clear();
+    }
+    let ports =
+        request.exposed_ports.iter().chain(&image.exposed).filter_map(|key| port_key(key).ok());
+    let ports = ports.map(|(port, protocol)| format!("{port}/{}", protocol.as_str()));
+    request.exposed_ports = Vec::from_iter(ports.collect::<BTreeSet<_>>());
+    // Docker also ignores an invalid path in an image.
+    let declared = image.volumes.iter().filter(|path| clean_target(path).is_some());
+    request.volumes.extend(declared.cloned());
+}
+
+/// Adds a mount, unless the container has another one at that path.
+fn add_mount(
+    request: &mut CreateContainerRequest,
+    spec: &mut ContainerSpec,
+    mount: Mount,
+    form: Form,
+) {
+    if spec.mounts.iter().all(|it| clean_target(&it.target) != clean_target(&mount.target)) {
+        let notation = MountNotation { form: form.into(), mode: String::new() };
+        request.notation.get_or_insert_default().mounts.insert(mount.target.clone(), notation);
+        spec.mounts.push(mount);
+    }
+}

@@ -1,0 +1,78 @@
+//! Translates the settings that only containers without a service have. Pure.
+
+use swarm_proto::v1::cgroup_settings::DeviceValue;
+use swarm_proto::v1::{self, CreateContainerRequest};
+use swarm_runtime::{CgroupSettings, ContainerConfig, Error};
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Task, TaskId};
+
+use super::ExecError;
+use super::config::HOST;
+use super::containerd::read;
+
+/// Names of the runtime that containers have by default.
+pub(crate) const RUNC: [&str; 3] = ["", "runc", "io.containerd.runc.v2"];
+
+/// Adds to the configuration of `task` what only its request has.
+pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateContainerRequest) {
+    let options = request.options.clone().unwrap_or_default();
+    config.image.clone_from(&request.image_id);
+    // The spec has the image's command already, so the runtime must not add an entry point.
+    config.command.append(&mut config.args);
+    config.cgroup = cgroup(task.spec(), request);
+    if options.uts == HOST {
+        config.hostname = None;
+        config.sysctls.remove("kernel.domainname");
+    }
+    config.own_cgroup_namespace =
+        Some(options.cgroupns).filter(|it| !it.is_empty()).map(|it| it != HOST);
+    config.pid_of =
+        swarm_proto::field::id(&options.pid_of, "pid_of").ok().map(|id: TaskId| id.to_string());
+    config.shim = Some(options.runtime).filter(|name| !RUNC.contains(&name.as_str()));
+    config.masked_paths = options.masked_paths.map(|it| it.paths);
+    config.read_only_paths = options.read_only_paths.map(|it| it.paths);
+    config.device_rules = options.device_rules;
+    config.annotations = options.annotations;
+}
+
+/// The settings of a container's cgroup, as the runtime wants them.
+pub(crate) fn cgroup(spec: &TaskSpec, request: &CreateContainerRequest) -> CgroupSettings {
+    let it: v1::CgroupSettings =
+        request.options.as_ref().and_then(|it| it.cgroup.clone()).unwrap_or_default();
+    let devices = |all: Vec<DeviceValue>| {
+        let one =
+            |it: DeviceValue| swarm_runtime::DeviceValue { path: it.path.into(), value: it.value };
+        all.into_iter().map(one).collect()
+    };
+    CgroupSettings {
+        cpu_shares: it.cpu_shares.try_into().unwrap_or_default(),
+        cpu_quota_us: it.cpu_quota_us,
+        cpu_period_us: it.cpu_period_us.try_into().unwrap_or_default(),
+        cpuset_cpus: it.cpuset_cpus,
+        cpuset_mems: it.cpuset_mems,
+        memory_reservation_bytes: spec.resources.reservations.memory_bytes,
+        oom_kill_disable: it.oom_kill_disable,
+        io_weight: it.io_weight.try_into().unwrap_or_default(),
+        device_io_weights: devices(it.device_io_weights),
+        read_bytes_per_s: devices(it.read_bytes_per_s),
+        write_bytes_per_s: devices(it.write_bytes_per_s),
+        reads_per_s: devices(it.reads_per_s),
+        writes_per_s: devices(it.writes_per_s),
+    }
+}
+
+/// An error of the runtime. A setting that it refuses is named by the option of `docker run`.
+pub(crate) fn refusal(verb: &'static str, error: Error) -> ExecError {
+    let Error::BadConfig { field, why } = error else { return read(verb, error) };
+    let field = match field {
+        "resources.swap_bytes" => "--memory-swap",
+        "resources.swappiness" => "--memory-swappiness",
+        "capability_add" => "--cap-add",
+        "capability_drop" => "--cap-drop",
+        "devices" => "--device",
+        "sysctls" => "--sysctl",
+        "ulimits" => "--ulimit",
+        other => other,
+    };
+    ExecError::Spec { field, why }
+}

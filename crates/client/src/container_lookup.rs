@@ -1,0 +1,77 @@
+//! Finds the containers of the asked node, whether a task or a user owns them.
+
+use futures::future::BoxFuture;
+use swarm_proto::{field, v1};
+use swarm_types::Task;
+use swarm_types::lookup::{self, Match, Miss};
+use swarm_types::spec::task::NetworkTarget;
+
+use crate::{Client, ClientError, LocalTask};
+
+/// Selects a container by id, name or unique start of an id. The name of a service is never taken
+/// for the start of an id: `docker exec db` must not reach the container `db12...`.
+///
+/// # Errors
+///
+/// [`Miss`]
+pub fn pick_container<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, Miss> {
+    let matches =
+        |it: &&LocalTask| Match::of(wanted, &it.task.id.to_hex(), it.task.name() == wanted);
+    let is_service = |it: &LocalTask| it.task.template.service_annotations.name == wanted;
+    match lookup::find(all, matches)? {
+        (_, Match::IdPrefix) if all.iter().any(is_service) => Err(Miss::Unknown),
+        (found, _) => Ok(found),
+    }
+}
+
+impl Client {
+    /// All containers of the asked node, also while no manager answers.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Unreachable`] and the like when the node does not answer.
+    pub fn local_containers(&self) -> BoxFuture<'_, Result<Vec<LocalTask>, ClientError>> {
+        Box::pin(async move {
+            let (tasks, others) = tokio::join!(self.local_tasks(), self.containers());
+            let mut tasks = tasks?;
+            tasks.retain(|local| local.task.status.container.is_some());
+            tasks.extend(others?);
+            Ok(tasks)
+        })
+    }
+
+    /// Fills in the containers whose namespaces a new container shares. `network` and `pid` are the modes as
+    /// the user wrote them; only `container:NAME` has an effect.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] when the node has no such container.
+    pub async fn share_namespaces(
+        &self,
+        request: &mut v1::CreateContainerRequest,
+        network: &str,
+        pid: &str,
+    ) -> Result<(), ClientError> {
+        if let Some(other) = self.container_of_mode(network).await? {
+            match other.spec().networks.iter().find(|it| it.target == NetworkTarget::Host) {
+                Some(host) => request.spec.get_or_insert_default().networks = vec![host.into()],
+                None => request.network_of = field::put_id(other.id),
+            }
+            request.notation.get_or_insert_default().network_mode =
+                format!("container:{}", other.id.to_hex());
+        }
+        if let Some(other) = self.container_of_mode(pid).await? {
+            request.options.get_or_insert_default().pid_of = field::put_id(other.id);
+        }
+        Ok(())
+    }
+
+    async fn container_of_mode(&self, mode: &str) -> Result<Option<Task>, ClientError> {
+        let Some(name) = mode.strip_prefix("container:") else { return Ok(None) };
+        let all = self.local_containers().await?;
+        // `docker run` would take NOT_FOUND for a missing image.
+        let missing = |_| tonic::Status::invalid_argument(format!("No such container: {name}"));
+        let found = pick_container(&all, name.trim_start_matches('/')).map_err(missing);
+        Ok(Some(found.map_err(|status| ClientError::of(&self.target, status))?.task.clone()))
+    }
+}
