@@ -27,6 +27,9 @@ static OBJECT: LazyLock<Regex> = LazyLock::new(|| {
 /// Last parts of paths that are no names.
 const VERBS: &str = "create df get init join json leave load prune search unlock unlockkey update";
 
+/// In place of fields: all of them, with 0 for each number. For measurements.
+const SHAPE: &str = "shape";
+
 /// The masked result of a call.
 #[derive(Debug)]
 pub(crate) struct Answer {
@@ -70,7 +73,12 @@ fn field(value: &Value, path: &str) -> Option<Value> {
 /// Only these fields of an object, or of each object of a list.
 fn pick(value: &Value, paths: &str) -> Value {
     match value {
+        Value::Number(_) if paths == SHAPE => 0.into(),
+        Value::Object(fields) if paths == SHAPE => {
+            fields.iter().map(|(key, value)| (key, pick(value, paths))).collect()
+        }
         Value::Array(items) => items.iter().map(|item| pick(item, paths)).collect(),
+        _ if paths == SHAPE => value.clone(),
         _ => paths.split(' ').filter_map(|path| Some((path, field(value, path)?))).collect(),
     }
 }
