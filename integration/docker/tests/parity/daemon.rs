@@ -158,6 +158,7 @@ impl Daemon {
             });
         }
         until(&format!("the images are as before {block}"), || self.restore_images());
+        testbed::unmount_below(&self.scratch());
         fs::remove_dir_all(self.scratch()).unwrap();
     }
 

@@ -1,6 +1,6 @@
 //! Replaces ids, times, addresses and paths, and nothing else.
 //!
-//! An id that a call of the block returned becomes `<id NAME>`, so an answer with the id of the wrong
+//! An id that a call of the block returned becomes `<id=NAME>`, so an answer with the id of the wrong
 //! object still differs. Empty values, the zero time and the addresses that cases choose are kept.
 
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ use crate::daemon::Daemon;
 use crate::http::Request;
 
 /// Pattern and replacement, applied in this order.
-const PATTERNS: [(&str, &str); 12] = [
+const PATTERNS: [(&str, &str); 11] = [
     (r"/var/tmp/sn[0-9]+-[^ \n:,\x22']*", "<path>"),
     (r"/(?:var/)?run/(?:docker|containerd|swarm)/[^ \n:,\x22']*", "<path>"),
     (r"SWMTKN-[0-9a-z-]+|SWMKEY-[0-9A-Za-z+/-]+", "<token>"),
@@ -21,11 +21,10 @@ const PATTERNS: [(&str, &str); 12] = [
         r"[0-9a-f]{64}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?-u:\b)[0-9a-z]{25}(?-u:\b)",
         "<id>",
     ),
-    (r"(?-u:\b)[0-9a-f]{12}(?-u:\b)", "<short id>"),
+    (r"(?-u:\b)[0-9a-f]{12}(?-u:\b)", "<short-id>"),
     (r"2[0-9]{3}-[0-9]{2}-[0-9]{2}T[0-9:.]{8,}(?:Z|[+-][0-9:]{5})", "<time>"),
     (r"(?-u:\b)(?:[1-9a-f][0-9a-f]|0[0-9b-f])(?::[0-9a-f]{2}){5}(?-u:\b)", "<mac>"),
     (r"Less than a second|About a minute|[0-9]+ (?:seconds?|minutes)", "<duration>"),
-    (r"(?-u:\b)[0-9]{2}:[0-9]{2}(?::[0-9]{2})?( |$)", "<time>$1"),
     (r"(?-u:\b)(?:10|172|192)(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?", "<address>"),
     (r"(?-u:\b)fe80::[0-9a-f:]+", "<address>"),
 ];
@@ -71,8 +70,8 @@ impl Mask {
             .iter()
             .find(|(id, _)| id.starts_with(&found[0]))
         {
-            Some((id, name)) if *id == found[0] => format!("<id {name}>"),
-            Some((_, name)) => format!("<short id {name}>"),
+            Some((id, name)) if *id == found[0] => format!("<id={name}>"),
+            Some((_, name)) => format!("<short-id={name}>"),
             None => found[0].to_owned(),
         };
         let text = HEX.replace_all(&text, name).into_owned();

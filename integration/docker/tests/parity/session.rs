@@ -224,6 +224,9 @@ impl<'a> Session<'a> {
         self.http("DELETE /containers/trip");
         let mut again = self.create(&format!("trip {body}"));
         again.call = "round trip, create".to_owned();
+        if again.status >= 300 {
+            return vec![created, first, again];
+        }
         let second = self.http("GET /containers/trip/json");
         self.http("DELETE /containers/trip?v=1");
         let changed = diff::of_values("", Some(&first.body), Some(&second.body)).into_iter();
