@@ -154,15 +154,14 @@ impl Store {
         }
     }
 
-    /// Removes a context with all copies of its key. If it was the current context, later commands use
-    /// the socket of this host.
+    /// Removes a context with all copies of its key. It stays the current one, so that the next
+    /// command fails and does not change another cluster.
     pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
         let (file, docker) = (self.file(name)?, self.docker_folder(name));
         if docker.exists() {
             fs::remove_dir_all(&docker).with_context(|| format!("remove {}", docker.display()))?;
         }
-        fs::remove_file(&file).map_err(|error| unreadable(name, &file, &error))?;
-        if self.current() == name { self.set_current(DEFAULT) } else { Ok(()) }
+        fs::remove_file(&file).map_err(|error| unreadable(name, &file, &error))
     }
 
     /// The context of `swarm context use`.
