@@ -46,7 +46,7 @@ pub(crate) struct Exec {
     /// Run in the background
     #[arg(long, short)]
     detach: bool,
-    /// Task by id, start of an id, SERVICE.SLOT or SERVICE.NODE
+    /// Task by id, start of an id, SERVICE.SLOT or SERVICE.NODE; or a container of this node
     task: String,
     /// Command and arguments
     #[arg(
@@ -65,7 +65,7 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
         "the input device is not a TTY: leave --tty out"
     );
     let found = task::find(&args.task, "swarm service ps", client).await;
-    let task = task::or_container_hint(found, &args.task, "exec", client).await?;
+    let task = task::or_container(found, &args.task, |task| task, client).await?;
     can_take(&task)?;
     let command = ExecCommand {
         task: task.id,

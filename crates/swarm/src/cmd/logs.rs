@@ -86,7 +86,8 @@ fn tail(text: &str) -> Result<Tail, String> {
 
 pub(crate) async fn run(args: Logs, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let found = Source::find(&args.name, client).await;
-    let source = task::or_container_hint(found, &args.name, "logs", client).await?;
+    let source =
+        task::or_container(found, &args.name, |it| Source::Task(Box::new(it)), client).await?;
     show(&args.options, source, client, out).await
 }
 
@@ -196,7 +197,10 @@ pub(crate) async fn show(
         since: options.since.map(|since| since.at(now)),
         until: options.until.map(|until| until.at(now)),
     };
-    let nodes = client.nodes(Consistency::Linearizable).await?.value;
+    let nodes = match &source {
+        Source::Task(task) if task.service().is_none() => Vec::new(),
+        _ => client.nodes(Consistency::Linearizable).await?.value,
+    };
     let tasks = source.tasks(client, Consistency::Linearizable).await?;
     if let Source::Task(task) | Source::Service(_, Some(task)) = &source {
         anyhow::ensure!(options.follow || !tasks.is_empty(), silent(task));

@@ -1,11 +1,11 @@
 //! `swarm ps [--filter KEY=VALUE] [--no-trunc] [--no-resolve] [--stale] [SERVICE...]`
 //!
 //! Shows the running tasks of all services, or of some. `swarm service ps` also shows tasks that
-//! have ended.
+//! have ended. Without services, it also shows the containers of this node that belong to none.
 
-use swarm_client::{Client, TaskFilter};
+use swarm_client::{Client, ClientError, TaskFilter};
 use swarm_types::convergence::reasons;
-use swarm_types::{Task, Timestamp};
+use swarm_types::{Node, Task, TaskState, Timestamp};
 
 use crate::output::Printer;
 use crate::view::filter::FilterArgs;
@@ -36,10 +36,33 @@ pub(crate) struct DisplayArgs {
 pub(crate) async fn run(args: Ps, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let live = |task: &Task| !task.status.state.is_terminal();
     if args.services.is_empty() {
-        let all = TaskFilter::default();
-        return show(&args.display, TaskFilters::OF_ALL, &all, live, client, out).await;
+        return all(&args.display, live, client, out).await;
     }
     of_services(&args.display, TaskFilters::OF_ALL, &args.services, live, client, out).await
+}
+
+/// Prints the tasks of all services, and the containers of this node.
+async fn all(
+    display: &DisplayArgs,
+    include: impl Fn(&Task) -> bool,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let node = client.info().await?.node;
+    let containers = client.containers().await?.into_iter().map(|it| Task { node, ..it.task });
+    let containers: Vec<Task> =
+        containers.filter(|it| it.status.state == TaskState::Running).collect();
+    let (mut tasks, nodes) = match read(display, &TaskFilter::default(), client, out).await {
+        Err(error) if error.is_in_the_way() && !containers.is_empty() => {
+            out.warn(format_args!("these are only the containers without a service: {error}"));
+            Default::default()
+        }
+        read => read?,
+    };
+    tasks.retain(include);
+    tasks.extend(containers);
+    TaskFilters::new(&display.filter, TaskFilters::OF_ALL, node)?.keep(&mut tasks, &nodes)?;
+    print(display, tasks, &nodes, out)
 }
 
 /// Prints the tasks of these services. Fails afterwards if a name does not exist.
@@ -74,8 +97,21 @@ pub(crate) async fn show(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let consistency = display.read.consistency();
     let filters = TaskFilters::new(&display.filter, keys, client.info().await?.node)?;
+    let (mut tasks, nodes) = read(display, wanted, client, out).await?;
+    tasks.retain(include);
+    filters.keep(&mut tasks, &nodes)?;
+    print(display, tasks, &nodes, out)
+}
+
+/// Returns the tasks, each with the reason for its state as its error, and all nodes.
+async fn read(
+    display: &DisplayArgs,
+    wanted: &TaskFilter,
+    client: &Client,
+    out: &mut Printer,
+) -> Result<(Vec<Task>, Vec<Node>), ClientError> {
+    let consistency = display.read.consistency();
     let mut tasks = display.read.unwrap(client.tasks(wanted, consistency).await?, out);
     let nodes = client.nodes(consistency).await?.value;
     // Collected before filtering, because a filter may drop the failed task that has the reason.
@@ -84,8 +120,15 @@ pub(crate) async fn show(
     for task in &mut tasks {
         task.status.err = reasons.remove(&task.id).unwrap_or_default();
     }
-    tasks.retain(include);
-    filters.keep(&mut tasks, &nodes)?;
+    Ok((tasks, nodes))
+}
+
+fn print(
+    display: &DisplayArgs,
+    tasks: Vec<Task>,
+    nodes: &[Node],
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let width = display.width.whole_if_quiet(out.quiet());
-    out.list(&task_table::list(tasks, &nodes, width, Timestamp::now()))
+    out.list(&task_table::list(tasks, nodes, width, Timestamp::now()))
 }

@@ -41,7 +41,7 @@ pub(crate) struct Stats {
     /// Do not truncate ids
     #[arg(long)]
     no_trunc: bool,
-    /// Services, or tasks by id, start of an id, SERVICE.SLOT or SERVICE.NODE [default: all]
+    /// Services, or tasks by id, start of an id, SERVICE.SLOT or SERVICE.NODE; or containers of this node [default: all]
     #[arg(value_name = "SERVICE|TASK")]
     tasks: Vec<String>,
 }
@@ -50,7 +50,7 @@ pub(crate) async fn run(args: Stats, client: &Client, out: &mut Printer) -> anyh
     let mut wanted = Vec::new();
     for name in &args.tasks {
         let found = task::find_all(name, client).await;
-        let mut tasks = task::or_container_hint(found, name, "stats", client).await?;
+        let mut tasks = task::or_container(found, name, |task| vec![task], client).await?;
         // Skip unassigned tasks, because the daemon would refuse the whole request.
         if tasks.iter().any(|task| task.node.is_some()) {
             tasks.retain(|task| task.node.is_some());
@@ -111,6 +111,9 @@ impl Names {
             // Only managers know names, and a locked one cannot read them.
             Err(error) if error.is_in_the_way() => {}
             Err(error) => return Err(error.into()),
+        }
+        for container in client.containers().await? {
+            self.0.insert(container.task.id, [container.task.name(), "--".to_owned()]);
         }
         for stats in sample {
             self.0.entry(stats.task).or_insert_with(|| ["--".to_owned(), "--".to_owned()]);

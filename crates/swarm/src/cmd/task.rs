@@ -2,8 +2,9 @@
 
 mod restart;
 
-use swarm_client::{Client, ClientError, Consistency, Prefer, ServiceOrTask, TaskFilter};
-use swarm_types::text::short_id;
+use swarm_client::{
+    Client, ClientError, Consistency, LocalTask, Prefer, ServiceOrTask, TaskFilter, pick_container,
+};
 use swarm_types::{Service, Task, Timestamp};
 
 use crate::output::Printer;
@@ -76,12 +77,11 @@ async fn live_tasks(service: &Service, client: &Client) -> anyhow::Result<Vec<Ta
     Ok(tasks)
 }
 
-/// Replaces the error of a lookup if `wanted` is a container of this node that belongs to no
-/// service. `command` is the command of `docker` to suggest.
-pub(super) async fn or_container_hint<T>(
+/// Falls back to a container of this node that belongs to no service. `wrap` gets it as a task.
+pub(super) async fn or_container<T>(
     found: anyhow::Result<T>,
     wanted: &str,
-    command: &str,
+    wrap: impl FnOnce(Task) -> T,
     client: &Client,
 ) -> anyhow::Result<T> {
     let error = found.as_ref().err().and_then(anyhow::Error::downcast_ref::<ClientError>);
@@ -89,18 +89,18 @@ pub(super) async fn or_container_hint<T>(
     if !error.is_some_and(|it| it.is_missing() || it.is_in_the_way()) {
         return found;
     }
-    let has_id = |task: &Task| wanted.len() >= SHORT_ID && task.id.to_hex().starts_with(wanted);
     let containers = client.containers().await.unwrap_or_default();
-    anyhow::ensure!(
-        !containers.iter().any(|it| it.task.name() == wanted || has_id(&it.task)),
-        "{wanted} is a container without a service: use `docker {command} {wanted}` on this node"
-    );
-    found
+    // A mistyped short name must not select the container whose id happens to start with it.
+    let is_meant = |it: &&LocalTask| it.task.name() == wanted || wanted.len() >= SHORT_ID;
+    pick_container(&containers, wanted)
+        .ok()
+        .filter(is_meant)
+        .map_or(found, |it| Ok(wrap(it.task.clone())))
 }
 
 /// Returns name and short id: `web.1 (3kq9x8d5mzb1)`.
 pub(super) fn named(task: &Task) -> String {
-    format!("{} ({})", task_table::name(task), short_id(task.id.as_str()))
+    format!("{} ({})", task_table::name(task), task_table::short_id_of(task))
 }
 
 /// Returns state, age and reason: `pending 2 minutes ago: no suitable node`.

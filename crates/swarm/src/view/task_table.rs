@@ -79,9 +79,8 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
             Some(host) if !width.no_resolve => (*host).to_owned(),
             _ => id.to_string(),
         });
-        let id = task.id.as_str();
         let row = Row::new([
-            ("ID", if width.no_trunc { id } else { short_id(id) }.to_owned()),
+            ("ID", if width.no_trunc { id_of(task) } else { short_id_of(task) }),
             ("Name", name.clone()),
             ("Image", if width.no_trunc { image(task).to_owned() } else { familiar(image(task)) }),
             ("Node", node.unwrap_or_default()),
@@ -117,7 +116,18 @@ pub(crate) fn host(node: &Node) -> &str {
 /// `SERVICE.SLOT`, or `SERVICE.NODE` for tasks without a slot.
 pub(crate) fn name(task: &Task) -> String {
     let full = task.name();
-    full.rsplit_once('.').map_or(full.clone(), |(name, _)| name.to_owned())
+    let without_id = full.rsplit_once('.').filter(|_| task.service().is_some());
+    without_id.map_or(full.clone(), |(name, _)| name.to_owned())
+}
+
+/// Returns the id of a task. A container without a service has the id that `docker ps` shows.
+fn id_of(task: &Task) -> String {
+    if task.service().is_some() { task.id.to_string() } else { task.id.to_hex() }
+}
+
+/// Returns the start of [`id_of`].
+pub(crate) fn short_id_of(task: &Task) -> String {
+    short_id(&id_of(task)).to_owned()
 }
 
 fn image(task: &Task) -> &str {

@@ -46,15 +46,20 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert_eq!((counted.status.code(), output.trim()), (Some(0), BYTES.to_string().as_str()));
 
     let flags = ["-p", "127.0.0.1::80", "-v", "data:/data", "--restart", "always"];
-    let script = "echo run >> /data/runs; httpd -f -h /data; exit 1";
+    let script = "echo run | tee -a /data/runs; httpd -f -h /data; exit 1";
     let command = ["run", "-d", "--name", "db"];
     let run = docker.run(&[&command, &flags[..], &["busybox:test", "sh", "-c", script]].concat());
     assert_eq!(docker.run(&["ps", "-q", "--no-trunc"]).ok(), run.ok());
     let missing = docker.run(&["exec", "db", "nothing"]);
     assert_eq!(format!("{}{}", missing.stdout, missing.stderr).trim(), NO_COMMAND, "{missing}");
-    for line in [&["logs", "db"][..], &["exec", run.ok(), "true"], &["stats", "db"]] {
-        let (refused, hint) = (node.swarm(line), format!("use `docker {} {}`", line[0], line[1]));
-        assert!(refused.refusal().contains(&hint), "{refused}");
+    for (line, expected) in [
+        (&["ps", "--format", "{{.ID}} {{.Name}}"][..], &format!("{} db", &run.ok()[..12])[..]),
+        (&["logs", "db"], "db"),
+        (&["exec", run.ok(), "cat", "/data/runs"], "run"),
+        (&["stats", "--no-stream", "--format", "{{.Name}}", "db"], "db"),
+    ] {
+        let output = node.swarm(line);
+        assert!(output.ok().starts_with(expected), "{output}");
     }
     let taken = docker.run(&["create", "--name", "db", "busybox:test", "true"]);
     assert!(taken.refusal().contains("is already in use by container"), "{taken}");

@@ -50,6 +50,9 @@ impl Lines {
 
     /// `web.1.3kq9x8d5mzb1@m1`
     fn label(&self, task: &Task) -> String {
+        if task.service().is_none() {
+            return task.name();
+        }
         let id = task.id.as_str();
         let cut = if self.look.no_trunc { id } else { short_id(id) };
         let node = task.node.map(|id| id.to_string()).unwrap_or_default();

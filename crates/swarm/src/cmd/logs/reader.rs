@@ -46,7 +46,8 @@ impl Reader {
 
     /// Opens the logs of all tasks that have been assigned to a node.
     pub(super) fn read(&mut self, tasks: &[Task]) {
-        let placed = tasks.iter().filter(|task| task.node.is_some()).map(|task| task.id);
+        let placed = tasks.iter().filter(|task| task.node.is_some() || task.service().is_none());
+        let placed = placed.map(|task| task.id);
         let tasks: Vec<TaskId> = placed.filter(|id| self.known.insert(*id)).collect();
         // Of tasks that start later, all lines are new.
         let tail = self.query.tail.take();
