@@ -136,6 +136,31 @@ impl Node {
         });
     }
 
+    /// Kills the daemon and all containers, forgets what a reboot forgets, and starts the daemon.
+    /// The bridge and the rules of the host stay.
+    ///
+    /// # Panics
+    ///
+    /// When containerd or the daemon does not come up.
+    pub fn reboot(&self) {
+        self.kill_daemon();
+        // The daemon leaves runc its default directory, which all nodes of this machine share.
+        let runc = Path::new("/run/containerd/runc/swarm");
+        let states: Vec<PathBuf> = self.containers().iter().map(|id| runc.join(id)).collect();
+        let containerd = &self.containerd;
+        self.netns.run(|| match containerd.lock() {
+            Ok(mut containerd) => containerd.reboot(),
+            Err(_) => panic!("an earlier restart failed"),
+        });
+        for state in states {
+            let _ = fs::remove_dir_all(state);
+        }
+        let run = self.dir().join("run");
+        testbed::unmount_below(&run);
+        fs::remove_dir_all(&run).unwrap_or_else(|why| panic!("remove {run:?}: {why}"));
+        self.start_daemon();
+    }
+
     /// The archive of `busybox:test`, as a path.
     ///
     /// # Panics

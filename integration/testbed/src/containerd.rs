@@ -233,7 +233,7 @@ fn children(pid: i32) -> Vec<i32> {
 
 /// Unmounts all below a directory, as what was killed left it: it could not be removed.
 pub fn unmount_below(dir: &Path) {
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mounts = fs::read_to_string("/proc/thread-self/mounts").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
     let below = |point: &&str| Path::new(point).starts_with(dir) && Path::new(point) != dir;
     for point in points.filter(below) {

@@ -13,6 +13,7 @@ mod hostile;
 mod https;
 mod images;
 mod import;
+mod networks;
 mod policy;
 mod python;
 mod redis;
