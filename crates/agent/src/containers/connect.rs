@@ -53,8 +53,13 @@ impl Parts {
 }
 
 impl Owner {
-    /// Connects the container to its networks, also while it runs. Keeps the addresses that it has.
+    /// Connects a container that runs to its networks. Keeps the addresses that it has.
     pub(super) async fn connect(&mut self) -> Result<(), ExecError> {
+        self.connect_in(Phase::Running).await
+    }
+
+    /// Connects a container that runs, or one that is about to start with [`Phase::Created`].
+    pub(super) async fn connect_in(&mut self, phase: Phase) -> Result<(), ExecError> {
         let request = self.record.request.clone().unwrap_or_default();
         let (networks, executor) = (&self.parts.networks, &self.parts.executor);
         if let Some(of) = self.network_of() {
@@ -70,6 +75,7 @@ impl Owner {
             bridge: bridge.first().map(|it| Mode::Bridge { mac: mac_of(it).ok().flatten() }),
             hosts: hosts.clone(),
             aliases: self.aliases_of_links(),
+            is_starting: phase == Phase::Created,
         };
         let (ports, on_bridge) = executor.connect_plain(&self.task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;

@@ -64,7 +64,7 @@ impl Owner {
         self.record.error.clear();
         self.record.out_of_memory = false;
         self.keep()?;
-        let started = match self.connect().await {
+        let started = match self.connect_in(Phase::Created).await {
             Ok(()) => self.start_process().await,
             Err(error) => Err(error),
         };

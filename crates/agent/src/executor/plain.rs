@@ -44,6 +44,8 @@ pub(crate) struct ConnectOptions<'a> {
     pub(crate) hosts: Vec<String>,
     /// Its links on other networks, see [`TaskResolver::links`].
     pub(crate) aliases: BTreeMap<String, String>,
+    /// A start discards the edits that the container has made to its `resolv.conf`.
+    pub(crate) is_starting: bool,
 }
 
 impl Containerd {
@@ -93,7 +95,7 @@ impl Containerd {
         options: ConnectOptions<'_>,
     ) -> Result<(Vec<PortConfig>, OnBridge), ExecError> {
         let config = config::container(task, &self.node)?;
-        let ConnectOptions { ranges, bridge, hosts, aliases } = options;
+        let ConnectOptions { ranges, bridge, hosts, aliases, is_starting } = options;
         let connected = match config::place(task)? {
             NetworkMode::Host => None,
             NetworkMode::Own(mut request) => {
@@ -107,8 +109,12 @@ impl Containerd {
                 Some(Connected { links: hosts, ..self.attach_to(task, &request, names).await? })
             }
         };
-        let wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
-        files::renew(&self.files.join(task.id.as_str()), &wanted).map_err(local("connect"))?;
+        let mut wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
+        let dir = self.files.join(task.id.as_str());
+        if !is_starting {
+            resolv::spare_edits(&dir, &mut wanted);
+        }
+        files::renew(&dir, &wanted).map_err(local("connect"))?;
         let on_bridge = OnBridge {
             address: connected
                 .as_ref()

@@ -103,16 +103,35 @@ pub(super) fn files(
     [(FILE, text), (RECIPE, recipe)]
 }
 
-/// Brings the file in a container's directory up to date, unless the container has edited it.
-fn refresh(dir: &Path, host: &HostResolv) -> io::Result<()> {
-    let (word, nameservers, search, options, written): (String, _, _, _, String) =
+/// The recipe in a container's directory: its servers, its settings, and the text that was written.
+fn recipe(dir: &Path) -> io::Result<(Servers, DnsConfig, String)> {
+    let (word, nameservers, search, options, written): (String, _, _, _, _) =
         serde_json::from_slice(&fs::read(dir.join(RECIPE))?)?;
     let servers = Servers::ALL.into_iter().find(|it| it.as_str() == word);
     let servers = servers.ok_or(io::ErrorKind::InvalidData)?;
-    let wanted = files(host, &DnsConfig { nameservers, search, options }, servers);
-    if wanted[0].1 == written
-        || files::read_start(&dir.join(FILE), written.len() + 1)? != written.as_bytes()
-    {
+    Ok((servers, DnsConfig { nameservers, search, options }, written))
+}
+
+/// Whether the container has edited its file. An empty one is left from a write to a full disk.
+fn is_edited(dir: &Path) -> bool {
+    recipe(dir).is_ok_and(|(_, _, written)| {
+        let found = files::read_start(&dir.join(FILE), written.len() + 1).unwrap_or_default();
+        !found.is_empty() && found != written.as_bytes()
+    })
+}
+
+/// Takes `resolv.conf` out of the files that are about to be written, if the container has edited it.
+pub(super) fn spare_edits(dir: &Path, wanted: &mut Vec<(&'static str, String)>) {
+    if is_edited(dir) {
+        wanted.retain(|(name, _)| ![FILE, RECIPE].contains(name));
+    }
+}
+
+/// Brings the file in a container's directory up to date, unless the container has edited it.
+fn refresh(dir: &Path, host: &HostResolv) -> io::Result<()> {
+    let (servers, dns, written) = recipe(dir)?;
+    let wanted = files(host, &dns, servers);
+    if wanted[0].1 == written || is_edited(dir) {
         return Ok(());
     }
     // The container has the file mounted, so a rename would not reach it.

@@ -4,7 +4,7 @@ use super::Host;
 
 pub(super) fn containers_find_their_networks_again(host: &Host) {
     host.ok("service rm task");
-    host.ok("rm -f web mail db two");
+    host.ok("rm -f web mail db");
     host.serve("fixed", "--network front --ip 10.77.0.2 --restart always");
     host.ok("stop fixed");
     host.serve("vpn", "--network front --hostname tunnel --restart always");
@@ -34,6 +34,7 @@ pub(super) fn containers_find_their_networks_again(host: &Host) {
     host.node.start_daemon();
     all_work();
     assert_eq!(pids(), before, "a restart of the daemon restarts no container");
+    assert_eq!(host.ok("exec two cat /etc/resolv.conf"), "edited");
 
     host.node.reboot();
     all_work();
