@@ -130,6 +130,19 @@ impl Client {
         })
     }
 
+    /// The name of the link of the network `bridge`, and the node's address on it. The node has none
+    /// until a container or a cluster needs the bridge.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Unreachable`] if the daemon does not run.
+    pub fn default_bridge(&self) -> BoxFuture<'_, Result<(String, String), ClientError>> {
+        Box::pin(async move {
+            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest {}))?;
+            Ok((answer.bridge, answer.bridge_gateway))
+        })
+    }
+
     /// Creates a network that exists only on the asked node.
     ///
     /// # Errors

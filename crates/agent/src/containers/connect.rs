@@ -20,6 +20,8 @@ use crate::network::{Member, mac_of};
 
 /// The network that a container has without others. It is no object that others could join.
 pub(super) const BRIDGE: &str = "bridge";
+const ON_HOST: &str =
+    "container cannot be disconnected from host network or connected to host network";
 
 impl Parts {
     /// The name of the network that a container asks for by name or id.
@@ -37,6 +39,15 @@ impl Parts {
     ) -> Result<ContainerNetwork, ContainerError> {
         let network = self.network_name(&wanted.network)?;
         mac_of(&wanted).map_err(|error| ContainerError::Invalid(error.to_string()))?;
+        if let (Some(subnet), Ok(address)) =
+            (self.networks.subnet_of(&network), wanted.address.parse())
+            && !subnet.contains(address)
+        {
+            return Err(ContainerError::Invalid(format!(
+                "invalid config for network {network}: invalid endpoint settings:\nno configured \
+                 subnet or ip-range contain the IP address {address}"
+            )));
+        }
         if network == BRIDGE {
             if !wanted.address.is_empty() {
                 let why = "user specified IP address is supported on user defined networks only";
@@ -180,7 +191,15 @@ impl Owner {
         wanted: ContainerNetwork,
     ) -> Result<(), ContainerError> {
         let mut networks = self.networks();
+        if wanted.network == "host" {
+            return Err(ContainerError::Invalid(ON_HOST.to_owned()));
+        }
         let wanted = self.parts.checked(wanted)?;
+        if self.runs() && networks.iter().any(|it| it.network == wanted.network) {
+            let (name, network) = (self.task.name(), wanted.network);
+            let why = format!("endpoint with name {name} already exists in network {network}");
+            return Err(ContainerError::EndpointTaken(why));
+        }
         networks.retain(|it| it.network != wanted.network);
         networks.push(wanted);
         self.set_networks(networks, Vec::new()).await
@@ -225,9 +244,7 @@ impl Owner {
     ) -> Result<(), ContainerError> {
         let on_host = self.task.spec().networks.iter().any(|it| it.target == NetworkTarget::Host);
         if on_host || self.network_of().is_some() {
-            let why =
-                "container cannot be disconnected from host network or connected to host network";
-            return Err(ContainerError::State(why.to_owned()));
+            return Err(ContainerError::Invalid(ON_HOST.to_owned()));
         }
         let (before, had_links) = (self.record.clone(), !self.bridge_links().is_empty());
         let request = self.record.request.get_or_insert_default();

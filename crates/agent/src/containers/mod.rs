@@ -52,7 +52,7 @@ use self::records::Records;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
 use crate::executor::{ExecError, resolv};
-use crate::network::Networks;
+use crate::network::{LocalNetworkError, Networks};
 use crate::payloads::Payloads;
 
 /// Orders that wait for a container that is being changed.
@@ -162,6 +162,9 @@ pub enum ContainerError {
     /// Its state does not allow it.
     #[error("{0}")]
     State(String),
+    /// Its name or its address is in use on a network.
+    #[error("{0}")]
+    EndpointTaken(String),
     /// The request names something that does not exist.
     #[error("{0}")]
     Invalid(String),
@@ -203,7 +206,11 @@ impl ExecFailure {
 
 impl From<ExecError> for ContainerError {
     fn from(error: ExecError) -> Self {
-        Self::Failed(ExecFailure(error))
+        let taken = causes(&error).find_map(|cause| match cause.downcast_ref() {
+            Some(taken @ LocalNetworkError::Address { .. }) => Some(taken.to_string()),
+            _ => None,
+        });
+        taken.map_or_else(|| Self::Failed(ExecFailure(error)), Self::EndpointTaken)
     }
 }
 

@@ -266,6 +266,7 @@ fn refused(error: ContainerError) -> Status {
             Status::invalid_argument(text)
         }
         ContainerError::NameTaken { .. } => Status::already_exists(text),
+        ContainerError::EndpointTaken(_) => Status::permission_denied(text),
         ContainerError::State(_) => Status::failed_precondition(text),
         ContainerError::Record(_) => Status::internal(text),
         ContainerError::Failed(failure) => match failure.0 {

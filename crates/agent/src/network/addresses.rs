@@ -35,6 +35,17 @@ pub(super) fn choose_subnet(
     Ok(IpamConfig { subnet: network.into(), gateway: config.gateway.or(first), ..config })
 }
 
+/// Refuses a gateway or a range outside of the subnet. The host takes the gateway's address.
+pub(super) fn check_subnet(config: &IpamConfig) -> Result<(), LocalNetworkError> {
+    let subnet = config.subnet;
+    let is_host = |ip| subnet.contains(ip) && ![subnet.network(), subnet.broadcast()].contains(&ip);
+    let is_part =
+        |range: &IpNetwork| subnet.contains(range.ip()) && range.prefix() >= subnet.prefix();
+    let gateway = config.gateway.filter(|ip| !is_host(*ip)).map(|ip| format!("gateway {ip}"));
+    let range = config.range.filter(|it| !is_part(it)).map(|it| format!("ip-range {it}"));
+    gateway.or(range).map_or(Ok(()), |what| Err(LocalNetworkError::Outside { what, subnet }))
+}
+
 /// The subnets to choose from: the private ones that Docker uses, in smaller parts.
 fn pool() -> impl Iterator<Item = Ipv4Network> {
     let all = |from: [u8; 4], to: [u8; 4]| {

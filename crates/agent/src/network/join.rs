@@ -119,7 +119,12 @@ impl Networks {
                     let reserved: Vec<_> = reserved.map(|(_, address)| *address).collect();
                     let joined =
                         self.shared.local.join(local.id, member.id, network, names, &reserved);
-                    joined.map_err(|error| spec(&error))?
+                    joined.map_err(|error| match error {
+                        LocalNetworkError::Address { .. } => {
+                            ExecError::Failed { verb: "connect", source: Box::new(error) }
+                        }
+                        error => spec(&error),
+                    })?
                 }
                 None => {
                     let attachment = self.join_cluster(member, network).await?;
@@ -155,6 +160,11 @@ impl Networks {
     /// Whether the network exists only on this node.
     pub(crate) fn is_local(&self, id: NetworkId) -> bool {
         self.shared.local.find(id.as_str()).is_some()
+    }
+
+    /// The subnet of the local network with this name.
+    pub(crate) fn subnet_of(&self, name: &str) -> Option<IpNetwork> {
+        Some(self.find_local(name)?.ipam.first()?.subnet)
     }
 
     /// The host's address on a local network that is not internal.

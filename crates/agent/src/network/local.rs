@@ -17,7 +17,7 @@ use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
 
-use super::addresses::{choose_subnet, free_address, ipv4, is_mac_taken};
+use super::addresses::{check_subnet, choose_subnet, free_address, ipv4, is_mac_taken};
 use super::join::mac_of;
 use super::model::ClusterNetworks;
 use crate::record_files::RecordFiles;
@@ -52,6 +52,16 @@ pub enum LocalNetworkError {
         /// The reason.
         why: String,
     },
+    /// The gateway or the range is not part of the subnet.
+    #[error(
+        "invalid network config:\ninvalid {what}: parent subnet {subnet} doesn't contain this address"
+    )]
+    Outside {
+        /// The setting and its value.
+        what: String,
+        /// The subnet.
+        subnet: IpNetwork,
+    },
     /// The subnet is in use.
     #[error("Pool overlaps with other one on this address space: {0} is in use")]
     Overlap(Ipv4Network),
@@ -59,16 +69,22 @@ pub enum LocalNetworkError {
     #[error("no subnet is free for the network: name one with --subnet")]
     NoSubnet,
     /// A container that runs is on the network.
-    #[error("network {0} has active endpoints: stop or disconnect its containers first")]
-    InUse(String),
-    /// Another container has the address, or the network has no such address.
-    #[error("network {network} has no free address {address}")]
+    #[error(
+        "error while removing network: network {0} id {1} has active endpoints: stop or disconnect \
+         its containers first"
+    )]
+    InUse(String, NetworkId),
+    /// Another container has the address, or no container can have it.
+    #[error("Address already in use: network {network} has no free address {address}")]
     Address {
         /// Name of the network.
         network: String,
-        /// The address that the container asks for; `any` without one.
+        /// The address that the container asks for.
         address: String,
     },
+    /// Containers have all addresses of the network.
+    #[error("no available IPv4 addresses on network {0}: create it again with a larger --subnet")]
+    Full(String),
     /// Another container has the hardware address, or no link can have it.
     #[error("{0}")]
     Mac(String),
@@ -160,7 +176,7 @@ impl LocalNetworks {
         let mut all = self.all();
         let found = all.get(&id).ok_or_else(|| LocalNetworkError::Missing(id.to_string()))?;
         if !found.endpoints.is_empty() {
-            return Err(LocalNetworkError::InUse(name(&found.network).to_owned()));
+            return Err(LocalNetworkError::InUse(name(&found.network).to_owned(), id));
         }
         self.records.remove(id.as_str()).map_err(LocalNetworkError::Record)?;
         all.remove(&id);
@@ -180,11 +196,9 @@ impl LocalNetworks {
         let mut all = self.all();
         let missing = || LocalNetworkError::Missing(wanted.network.clone());
         let LocalNetwork { network, endpoints } = all.get_mut(&id).ok_or_else(missing)?;
-        let refused = || LocalNetworkError::Address {
-            network: name(network).to_owned(),
-            address: Some(wanted.address.clone())
-                .filter(|it| !it.is_empty())
-                .unwrap_or("any".into()),
+        let refused = || match (name(network).to_owned(), wanted.address.clone()) {
+            (network, address) if address.is_empty() => LocalNetworkError::Full(network),
+            (network, address) => LocalNetworkError::Address { network, address },
         };
         let fixed = match wanted.address.as_str() {
             "" => None,
@@ -326,7 +340,7 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
     if ipam.clone().count() > 1 || ipam.clone().any(|config| ipv4(config).is_none()) {
         return refused("IPAM.Config", "a network has one IPv4 subnet");
     }
-    Ok(())
+    ipam.into_iter().try_for_each(check_subnet)
 }
 
 #[cfg(test)]

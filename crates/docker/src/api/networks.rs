@@ -1,17 +1,17 @@
 //! `/networks`: the cluster's networks, this node's local networks, and the predefined networks.
 
+mod members;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use ipnetwork::IpNetwork;
-use serde_json::{Map, Value, json as object};
-use swarm_client::{Consistency, ContainerChange, RefusalCode, TaskFilter};
+use serde_json::{Value, json as object};
+use swarm_client::{ClientError, Consistency, ContainerChange, RefusalCode, TaskFilter};
 use swarm_types::lookup::{self, Match, Miss};
-use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::task::NetworkTarget;
-use swarm_types::{Network, NodeId, Task, Timestamp};
+use swarm_types::{Network, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{Api, Shared, list as list_of};
@@ -56,6 +56,10 @@ async fn cluster(api: &Api) -> Result<Vec<Network>, ApiError> {
 /// The networks of the cluster and of this node.
 async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
     let mut networks = json::node_networks();
+    let (link, gateway) = api.client.default_bridge().await?;
+    if let Some(bridge) = networks.iter_mut().find(|it| it["Name"] == "bridge") {
+        json::complete_bridge(bridge, &link, &gateway);
+    }
     networks.extend(api.client.bridge_networks().await?.iter().map(json::local_network));
     networks.extend(cluster(api).await?.iter().map(json::network));
     Ok(networks)
@@ -112,24 +116,6 @@ async fn used_here(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     Ok(requests.flat_map(|request| request.networks).map(|it| it.network).collect())
 }
 
-/// The nodes with tasks on a network, as Docker shows them; none on a worker, which does not know them.
-async fn peers(api: &Api, network: &Value) -> Vec<Value> {
-    let all = TaskFilter::default();
-    let (tasks, nodes) = tokio::join!(
-        api.client.tasks(&all, Consistency::Stale),
-        api.client.nodes(Consistency::Stale)
-    );
-    let (Ok(tasks), Ok(nodes)) = (tasks, nodes) else { return Vec::new() };
-    let is_on = |task: &&Task| {
-        task.may_run() && task.networks.iter().any(|it| network["Id"] == it.network.as_str())
-    };
-    let on: BTreeSet<NodeId> = tasks.value.iter().filter(is_on).filter_map(|it| it.node).collect();
-    let nodes = nodes.value.iter().filter(|node| on.contains(&node.id));
-    nodes
-        .map(|node| object!({ "Name": node.description.hostname, "IP": node.status.addr }))
-        .collect()
-}
-
 fn matches(network: &Value, filters: &Filters) -> bool {
     let text = |key: &str| network[key].as_str().unwrap_or_default();
     let kind = if is_predefined(network) { "builtin" } else { "custom" };
@@ -152,7 +138,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>, query:
     }
     let mut networks = all(&api).await?;
     networks.retain(|network| scope.is_empty() || network["Scope"] == scope);
-    with_containers(&api, pick(&networks, &name)?).await
+    reply::json(&members::with_members(&api, pick(&networks, &name)?).await?)
 }
 
 /// Selects a network by id, name or unique start of an id. Of a local network and a network of the
@@ -179,48 +165,6 @@ fn for_services(mut network: Value) -> Value {
     network
 }
 
-/// The network with the running containers of this node that are on it.
-async fn with_containers(api: &Api, network: &Value) -> Outcome {
-    let (mut network, mut containers) = (network.clone(), Map::new());
-    let tasks = super::containers::own(&api.client).await?;
-    let tasks = tasks.iter().map(|local| &local.task);
-    for task in tasks.filter(|task| !task.status.state.is_terminal()) {
-        let on = |it: &&NetworkAttachment| network["Id"] == it.network.as_str();
-        if let Some(attachment) = task.networks.iter().find(on) {
-            let addresses = &attachment.addresses;
-            let of = |is_wanted: fn(&&IpNetwork) -> bool| {
-                addresses.iter().find(is_wanted).map(ToString::to_string).unwrap_or_default()
-            };
-            let container = object!({
-                "Name": task.name(),
-                "EndpointID": "",
-                "MacAddress": "",
-                "IPv4Address": of(|it| it.is_ipv4()),
-                "IPv6Address": of(|it| it.is_ipv6()),
-            });
-            containers.insert(task.id.to_hex(), container);
-        }
-    }
-    let attachments = api.client.attachments().await?;
-    for attachment in attachments.iter().filter(|it| network["Id"] == it.network_id.as_str()) {
-        if let Some(link) = attachment.links.first() {
-            let container = object!({
-                "Name": attachment.container,
-                "EndpointID": "",
-                "MacAddress": link.mac,
-                "IPv4Address": link.address,
-                "IPv6Address": "",
-            });
-            containers.insert(attachment.container.clone(), container);
-        }
-    }
-    network["Containers"] = containers.into();
-    if network["Scope"] == "swarm" {
-        network["Peers"] = peers(api, &network).await.into();
-    }
-    reply::json(&network)
-}
-
 pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     let body = body.object()?;
     let (name, driver) = (body.text("Name")?, body.text("Driver")?);
@@ -233,8 +177,12 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
         "overlay" => {}
         "" if body.text("Scope")? == "swarm" || spec.ingress => {}
         "" | "bridge" => {
-            let network = api.client.create_bridge_network(&spec).await?;
+            let network = api.client.create_bridge_network(&spec).await.map_err(in_use)?;
             return reply::created(&object!({ "Id": network.id.as_str(), "Warning": "" }));
+        }
+        "host" | "null" => {
+            let text = format!("only one instance of \"{driver}\" network is allowed");
+            return Err(ApiError::new(StatusCode::FORBIDDEN, text));
         }
         _ => {
             let text = format!(
@@ -247,6 +195,13 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     let created = api.client.create_network(&spec).await?;
     let warning = created.warnings.join("; ");
     reply::created(&object!({ "Id": created.network.id.as_str(), "Warning": warning }))
+}
+
+/// Docker answers with 403 if a local network or its subnet is in use.
+fn in_use(error: ClientError) -> ApiError {
+    let is_in_use = error.is_in_the_way();
+    let error = ApiError::from(error);
+    if is_in_use { ApiError { status: StatusCode::FORBIDDEN, ..error } } else { error }
 }
 
 /// The network of this node that `wanted` means; `None` if it means another network.
@@ -285,7 +240,7 @@ pub(crate) async fn disconnect(
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
     if let Some(network) = find_local(&api, &name).await? {
-        api.client.remove_bridge_network(network.id).await?;
+        api.client.remove_bridge_network(network.id).await.map_err(in_use)?;
         return reply::no_content();
     }
     let network = match api.client.network(&name, Consistency::Linearizable).await {

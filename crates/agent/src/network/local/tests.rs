@@ -56,7 +56,7 @@ fn a_container_keeps_its_address_until_it_leaves() {
     assert_eq!(join(&networks, b, "").as_deref(), Some("10.9.0.3"));
     assert_eq!(join(&networks, b, "10.9.0.2"), None, "it is taken");
     assert_eq!(join(&networks, b, "10.9.0.6").as_deref(), Some("10.9.0.6"));
-    assert!(matches!(networks.remove(back), Err(LocalNetworkError::InUse(_))));
+    assert!(matches!(networks.remove(back), Err(LocalNetworkError::InUse(..))));
 
     // The next daemon finds the addresses in the files of the resolver.
     let again = LocalNetworks::open(dir.path(), &networks.used()).unwrap();

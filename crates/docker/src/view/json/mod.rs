@@ -34,7 +34,7 @@ pub(crate) use instance::{
 pub(crate) use network::local_network;
 pub use network::network;
 pub use node::node;
-pub(crate) use node_network::node_networks;
+pub(crate) use node_network::{complete_bridge, node_networks};
 pub use payload::{config, secret};
 pub use service::service;
 pub(crate) use service::spec as service_spec;
