@@ -148,7 +148,9 @@ impl Client {
         let (mut pruned, mut with_named) = (PrunedVolumes::default(), all);
         for volume in self.measured_volumes().await? {
             let is_named = !volume.labels.contains_key(ANONYMOUS_LABEL);
-            if volume.containers > 0 || (is_named && !with_named) || !is_selected(&volume) {
+            // As in Docker: the options of such a volume may be the only record of where its data is.
+            let is_needed = volume.containers > 0 || !volume.options.is_empty();
+            if is_needed || (is_named && !with_named) || !is_selected(&volume) {
                 continue;
             }
             let name = volume.name;
