@@ -327,8 +327,8 @@ impl Owner {
         if let Some(container) = &mut task.status.container {
             container.pid = self.live.pid;
             container.out_of_memory = self.record.out_of_memory;
-            container.exit_code =
-                (self.record.finished_at_ns != 0).then_some(self.record.exit_code);
+            let has_ended = self.record.finished_at_ns != 0 || !self.record.error.is_empty();
+            container.exit_code = has_ended.then_some(self.record.exit_code);
         }
         let once_started =
             |path: PathBuf| if started == 0 { String::new() } else { path.display().to_string() };

@@ -57,8 +57,6 @@ impl Instance<'_> {
             .iter()
             .map(|it| (it.network.clone(), self.wanted_endpoint(it, names)))
             .collect();
-        // Clients in containers reach published ports there.
-        let gateway = self.local.container.as_ref().map_or("", |it| &it.gateway);
         for attachment in &task.networks {
             let name = names
                 .get(&attachment.network)
@@ -73,7 +71,6 @@ impl Instance<'_> {
             if let Some(address) = attachment.addresses.first() {
                 (endpoint.ip_address, endpoint.ip_prefix_len) =
                     (address.ip().to_string(), address.prefix());
-                gateway.clone_into(&mut endpoint.gateway);
             }
         }
         if endpoints.is_empty() {
@@ -86,10 +83,13 @@ impl Instance<'_> {
             let wanted = ContainerNetwork { network, ..ContainerNetwork::default() };
             endpoints.insert(wanted.network.clone(), self.wanted_endpoint(&wanted, names));
         }
-        if let (Some(bridge), Some(container), true) =
-            (endpoints.get_mut(BRIDGE), &self.local.container, self.runs())
-        {
-            (bridge.ip_address, bridge.gateway) = (container.address.clone(), gateway.to_owned());
+        for live in self.local.container.iter().flat_map(|it| &it.endpoints) {
+            let Some(endpoint) = endpoints.get_mut(&live.network) else { continue };
+            endpoint.endpoint_id.clone_from(&live.id);
+            endpoint.mac_address.clone_from(&live.mac_address);
+            endpoint.ip_address.clone_from(&live.address);
+            endpoint.ip_prefix_len = live.prefix_length.try_into().unwrap_or_default();
+            endpoint.gateway.clone_from(&live.gateway);
         }
         endpoints
     }
