@@ -177,7 +177,7 @@ fn container_routes() -> Vec<Route> {
         post("/containers/{id}/unpause", containers::change::unpause).differs(OWN),
         post("/containers/{id}/rename", containers::change::rename).differs(OWN),
         post("/containers/{id}/update", containers::update::update)
-            .differs("memory, CPUs, processes and restart policy; not for containers of services"),
+            .differs("not for containers of services"),
         delete("/containers/{id}", containers::replace::remove)
             .differs("of a service with force only; the service starts another container"),
         post("/containers/{id}/attach", containers::attach::attach).differs(OWN),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use swarm_types::TaskId;
+use swarm_types::text::grammar::port_key;
 
 use super::ContainerError;
 use super::connect::BRIDGE;
@@ -77,14 +78,11 @@ impl Owner {
             let Some((address, spec)) = peer.on_bridge.zip(peer.template.spec.container()) else {
                 continue;
             };
-            let image = runtime.image(&spec.image).await?.map(|it| it.config).unwrap_or_default();
-            let exposed = image.exposed.iter().filter_map(|port| {
-                let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
-                Some((number.parse().ok()?, protocol))
-            });
+            let exposed = peer.exposed_ports.iter().filter_map(|key| port_key(key).ok());
+            let exposed = exposed.map(|(port, protocol)| (port, protocol.as_str()));
             let published = peer.template.endpoint.ports.iter();
             let ports = exposed.chain(published.map(|it| (it.target, it.protocol.as_str())));
-            let env = image.env.iter().chain(&spec.env).filter_map(|pair| pair.split_once('='));
+            let env = spec.env.iter().filter_map(|pair| pair.split_once('='));
             let path = format!("/{}/{alias}", self.task.name());
             pairs.extend(variables(alias, &path, address, &ports.collect(), &env.collect()));
         }

@@ -42,6 +42,8 @@ pub(super) struct Peer {
     pub(super) on_bridge: Option<Ipv4Addr>,
     /// The addresses that it asks for, each with its network's name.
     pub(super) fixed: Vec<(String, Ipv4Addr)>,
+    /// The ports that it listens on, as `80/tcp`.
+    pub(super) exposed_ports: Vec<String>,
 }
 
 impl Peer {
@@ -54,6 +56,7 @@ impl Peer {
             is_started: matches!(record.phase(), Phase::Running | Phase::Paused),
             pid: 0,
             on_bridge: None,
+            exposed_ports: record.request.iter().flat_map(|it| it.exposed_ports.clone()).collect(),
             fixed: fixed.collect(),
         }
     }
