@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use super::super::Shared;
 use super::super::services::registry_auth;
 use super::import::import;
-use crate::host;
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
@@ -24,16 +23,6 @@ use crate::view::repository;
 
 /// Progress messages that wait for a slow client; further ones are dropped.
 pub(super) const STEPS: usize = 64;
-
-/// Refuses another platform than that of this node.
-pub(crate) fn own_platform(query: &Query) -> Result<(), ApiError> {
-    let (platform, own) = (query.text("platform"), host::platform());
-    if platform.is_empty() || host::is_platform(&own, platform) {
-        return Ok(());
-    }
-    let text = format!("not supported yet: platform {platform}: this node runs only {own}");
-    Err(ApiError::not_supported(text))
-}
 
 pub(crate) async fn create(
     State(api): Shared,
