@@ -146,11 +146,17 @@ impl de::Error for ReadError {
     }
 
     fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::custom(expected)
+        // serde names the types of Rust.
+        match expected.to_string().as_str() {
+            "a sequence" => Self::custom("an array"),
+            "a map" => Self::custom("an object"),
+            "i64" | "u8" | "u16" | "u32" | "u64" => Self::custom("an integer in range"),
+            other => Self::custom(other),
+        }
     }
 
-    fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::custom(expected)
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::invalid_type(found, expected)
     }
 }
 

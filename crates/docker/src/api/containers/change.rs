@@ -40,6 +40,7 @@ fn event(change: &ContainerChange) -> Option<&'static str> {
         ContainerChange::Kill(signal) if is_kill(signal) => Some("die"),
         ContainerChange::Pause => Some("pause"),
         ContainerChange::Resume => Some("unpause"),
+        ContainerChange::Rename(_) => Some("rename"),
         ContainerChange::Remove { .. } => Some("destroy"),
         _ => None,
     }
@@ -74,7 +75,17 @@ pub(crate) async fn rename(State(api): Shared, Path(name): Path<String>, query: 
     if new.is_empty() {
         return Err(ApiError::invalid("Neither old nor new names may be empty"));
     }
-    change(&api, &name, ContainerChange::Rename(new.to_owned())).await
+    if find_local(&api.client, &name).await?.task.name() == new {
+        let text = "Renaming a container with the same name as its current name";
+        return Err(ApiError::invalid(text));
+    }
+    let renamed = change(&api, &name, ContainerChange::Rename(new.to_owned())).await;
+    renamed.map_err(|error| match error.status {
+        StatusCode::CONFLICT | StatusCode::BAD_REQUEST => {
+            ApiError::new(error.status, format!("Error when allocating new name: {error}"))
+        }
+        _ => error,
+    })
 }
 
 pub(crate) async fn resize(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {

@@ -44,6 +44,11 @@ pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiEr
     let filters = query.filters(KEYS)?;
     filters.word("status", "", STATES)?;
     filters.word("health", "", &["starting", "healthy", "unhealthy", "none"])?;
+    if let Some(code) = filters.values("exited").find(|code| code.parse::<i32>().is_err()) {
+        return Err(ApiError::invalid(format!(
+            "invalid filter 'exited={code}': expected a number"
+        )));
+    }
     let is_task = filters.flag("is-task")?;
     let names = filters.expressions("name")?;
     let has_name = |name: String| names.matches(&name) || names.matches(&format!("/{name}"));
