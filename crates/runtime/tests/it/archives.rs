@@ -225,12 +225,6 @@ fn broken() -> Vec<(&'static str, Vec<u8>)> {
             "docker: no images",
             edited(DockerArchive, "manifest.json", |manifest| *manifest = json!([])),
         ),
-        (
-            "docker: no name",
-            edited(DockerArchive, "manifest.json", |manifest| {
-                manifest[0]["RepoTags"] = Value::Null;
-            }),
-        ),
     ]
 }
 

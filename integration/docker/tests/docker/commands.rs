@@ -110,7 +110,7 @@ fn a_worker(docker: &Docker) {
     let refused = docker.run(&["service", "ls"]);
     assert!(refused.refusal().contains("not a swarm manager"), "{refused}");
 
-    let _ = docker.run(&["tag", "busybox:test", "spare:1"]).ok();
+    let _ = docker.run(&["commit", &name, "spare:1"]).ok();
     let pruned = docker.run(&["system", "prune", "--all", "--force"]);
     assert!(pruned.ok().contains("spare:1"), "{pruned}");
     assert!(pruned.ok().contains("Total reclaimed space"), "{pruned}");

@@ -68,8 +68,9 @@ fn limits_change(docker: &Docker) {
     assert_eq!(docker.run(&limit).ok(), "99");
     let format = "{{.HostConfig.PidsLimit}} {{.HostConfig.RestartPolicy.Name}}";
     assert_eq!(docker.run(&["inspect", "box", "--format", format]).ok(), "99 always");
-    let refused = docker.run(&["update", "--cpuset-cpus", "0", "box"]);
-    assert!(refused.refusal().contains("CpusetCpus"), "{refused}");
+    let _ = docker.run(&["update", "--cpuset-cpus", "0", "box"]).ok();
+    let cpus = docker.run(&["exec", "box", "grep", "Cpus_allowed_list", "/proc/1/status"]);
+    assert_eq!(cpus.ok(), "Cpus_allowed_list:\t0");
 }
 
 fn an_image_is_made(docker: &Docker, dir: &Path) {

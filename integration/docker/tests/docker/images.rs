@@ -25,8 +25,8 @@ fn an_image_survives_save_and_load() {
     let inspected = docker.run(&["image", "inspect", "busybox:test", "--format", "{{.Os}}"]);
     assert_eq!(inspected.ok(), "linux");
     let _ = docker.run(&["history", "busybox:test"]).ok();
-    let other = docker.run(&["create", "--platform", "windows/amd64", "busybox:test"]);
-    assert!(other.refusal().contains("this node runs only linux/"), "{other}");
+    let other = docker.run(&["create", "--pull=never", "--platform=linux/s390x", "busybox:test"]);
+    assert!(other.refusal().contains("does not match the specified platform"), "{other}");
     let missing = docker.run(&["save", "--output", archive, "nope:1"]);
     assert!(missing.refusal().contains("No such image: nope:1"), "{missing}");
 

@@ -26,7 +26,7 @@ fn a_refused_container_is_explained() {
     let create = "/containers/create";
 
     for (path, body, status, words) in [
-        (create, "{}".to_owned(), 400, "no image"),
+        (create, "{}".to_owned(), 400, "config cannot be empty"),
         (create, container(json!({ "Image": "nope:1" })), 404, "No such image: "),
         (create, container(json!({ "Env": "A=1" })), 400, "Env: expected an array"),
         (
@@ -36,11 +36,11 @@ fn a_refused_container_is_explained() {
             "is already in use by container",
         ),
         ("/containers/create?name=a%20b", container(json!({})), 400, "only [a-zA-Z0-9]"),
-        (create, on_host(json!({ "CpusetCpus": "0" })), 501, "HostConfig.CpusetCpus"),
-        (create, on_host(json!({ "CgroupnsMode": "host" })), 501, "leave out --cgroupns"),
+        (create, on_host(json!({ "CpusetCpus": "8000" })), 400, "CPUs are not available"),
+        (create, on_host(json!({ "CpuRealtimePeriod": 1 })), 501, "leave out --cpu-rt-period"),
         (create, on_host(json!({ "NetworkMode": "nope" })), 400, "network nope not found"),
         (create, on_host(json!({ "NetworkMode": "container:nope" })), 400, "No such container"),
-        (create, on_host(json!({ "Binds": ["/no/such:x"] })), 400, "SOURCE:PATH"),
+        (create, on_host(json!({ "Binds": ["/no/such:x"] })), 400, "must be absolute"),
         ("/containers/same-port/start", String::new(), 500, "port is already allocated; publish"),
         ("/containers/nope/start", String::new(), 404, "No such container: nope"),
         ("/containers/stopped/pause", String::new(), 409, "is not running"),
