@@ -111,7 +111,7 @@ fn events_are_in_order(docker: &Docker) {
     let output = docker.run(&[&since[..], &["--format", "{{.Action}}"]].concat());
     let all: Vec<&str> = output.ok().lines().filter(|it| !it.starts_with("exec_")).collect();
     let expected = "create extract-to-dir extract-to-dir start archive-path kill die stop archive-path \
-                    update start update export pause commit unpause kill die start restart kill die stop \
+                    update start update update export pause commit unpause kill die start restart kill die stop \
                     destroy";
     assert_eq!(all.join(" "), expected);
 }
