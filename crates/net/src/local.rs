@@ -33,7 +33,11 @@ fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
         let (link, subnet) = (|| names::local_link(network.vni), network.subnet);
         // Otherwise a container could use the address of another host.
         raw.push(Rule(vec![From(link()), Ipv4, NotSource(subnet), Drop]));
-        forward.push(Rule(vec![From(link()), NotTranslated, Drop]));
+        // A container on an internal network reaches no published port either.
+        forward.push(Rule(match network.internal {
+            true => vec![From(link()), Drop],
+            false => vec![From(link()), NotTranslated, Drop],
+        }));
         forward.push(Rule(vec![To(link()), NotTranslated, Drop]));
         // Otherwise a container on the same network would reply to the client directly.
         leave.push(Rule(vec![To(bridge.to_owned()), Ipv4, Source(subnet), Translated, Masquerade]));

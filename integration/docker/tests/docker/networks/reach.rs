@@ -47,6 +47,7 @@ pub(super) fn only_containers_of_one_network_reach_each_other(host: &Host) {
         ("local to another local", &web, at("db"), false),
         ("internal to local", &db, at("mail"), false),
         ("internal to bridge", &db, at("two"), false),
+        ("internal to a port at its gateway", &db, "10.78.0.1:8080".to_owned(), false),
         ("bridge to task", &one, on_bridge(&task), false),
         ("local to task", &web, on_bridge(&task), false),
         ("task to bridge", &of_task, at("two"), false),
