@@ -13,7 +13,7 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind, anonymous_volume, clean_target};
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::text::grammar::port_key;
-use swarm_types::{Task, TaskId};
+use swarm_types::{Task, TaskId, container_api};
 
 use super::{ContainerError, Containers, validate};
 
@@ -32,10 +32,9 @@ impl Containers {
         let image = image.ok_or_else(|| ContainerError::NoImage(spec.image.clone()))?;
         request.image_id = image.digest;
         inherit(request, spec, &image.config);
-        for source in request.volumes_from.clone() {
-            for mount in self.mounts_from(&source)? {
-                add_mount(request, spec, mount, Form::Inherited);
-            }
+        // As in Docker, the last one wins a path.
+        for source in request.volumes_from.clone().iter().rev() {
+            self.add_mounts_from(source, request, spec)?;
         }
         for target in request.volumes.clone() {
             add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
@@ -47,8 +46,13 @@ impl Containers {
         Ok(warnings)
     }
 
-    /// The volumes and binds that `NAME[:ro|:rw]` brings.
-    fn mounts_from(&self, source: &str) -> Result<Vec<Mount>, ContainerError> {
+    /// Adds the volumes and binds of `NAME[:ro|:rw]`.
+    fn add_mounts_from(
+        &self,
+        source: &str,
+        request: &mut CreateContainerRequest,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), ContainerError> {
         let (name, read_only) = match source.split_once(':') {
             None => (source, false),
             Some((name, mode @ ("ro" | "rw"))) => (name, mode == "ro"),
@@ -61,9 +65,15 @@ impl Containers {
         // `docker run` would take NOT_FOUND for a missing image.
         let missing = |_| ContainerError::Invalid(format!("No such container: {name}"));
         let (other, _) = lookup::find(all, matches).map_err(missing)?;
-        let mounts = other.spec().container().map_or(&[][..], |it| &it.mounts);
-        let shared = mounts.iter().filter(|it| it.kind != MountKind::Tmpfs);
-        Ok(shared.map(|mount| shared_mount(mount, other.id, read_only)).collect())
+        let Some(theirs) = other.spec().container() else { return Ok(()) };
+        for mount in theirs.mounts.iter().filter(|it| it.kind != MountKind::Tmpfs) {
+            add_mount(request, spec, shared_mount(mount, other.id, read_only), Form::Inherited);
+        }
+        // Without the label, an inherited socket of the API would have an admin's rights.
+        if let Some(role) = theirs.labels.get(container_api::LABEL) {
+            spec.labels.entry(container_api::LABEL.to_owned()).or_insert_with(|| role.clone());
+        }
+        Ok(())
     }
 }
 
