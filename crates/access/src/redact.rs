@@ -101,6 +101,7 @@ pub(crate) fn plain_container(container: &mut v1::LocalContainer) {
     container.health.iter_mut().for_each(health);
     if let Some(request) = &mut container.request {
         request.spec.iter_mut().for_each(task_spec);
+        request.options.iter_mut().for_each(|it| option_values(&mut it.annotations));
     }
 }
 

@@ -419,8 +419,13 @@ fn visible_tasks_keep_their_templates() {
 fn plain_containers_and_images_lose_their_environment() {
     let (world, viewer) = (World::new(), user(Role::Viewer, &["*"]));
     let task = world.task("loose");
-    let request =
-        v1::CreateContainerRequest { spec: Some(task.spec().into()), ..Default::default() };
+    let annotations = [("token".to_owned(), PASSWORD.to_owned())].into();
+    let options = Some(v1::HostOptions { annotations, ..Default::default() });
+    let request = v1::CreateContainerRequest {
+        spec: Some(task.spec().into()),
+        options,
+        ..Default::default()
+    };
     let container = v1::LocalContainer {
         task: Some(task.into()),
         request: Some(request),
