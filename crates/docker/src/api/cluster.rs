@@ -64,6 +64,7 @@ pub(crate) async fn init(State(api): Shared, body: Json) -> Outcome {
         mask_length: body.integer("SubnetSize")?,
     };
     let founded = api.client.init_with(&new).await?;
+    api.events.await_cluster().await;
     reply::json(&founded.node.as_str().into())
 }
 

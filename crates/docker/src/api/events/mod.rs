@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClientError, LocalTask, LocalTasks, ObjectEvent};
 use swarm_types::{Task, TaskId, Timestamp};
-use tokio::sync::broadcast;
+use tokio::sync::{Notify, broadcast, watch};
 use tonic::Code;
 
 use crate::http::path::Version;
@@ -53,11 +53,20 @@ struct Event {
 pub(crate) struct Events {
     history: Mutex<VecDeque<Event>>,
     sender: broadcast::Sender<Event>,
+    /// Ends the pause before the events of the cluster are asked for again.
+    retry: Notify,
+    /// Whether a manager sends the events of the cluster now.
+    has_cluster: watch::Sender<bool>,
 }
 
 impl Default for Events {
     fn default() -> Self {
-        Self { history: Mutex::default(), sender: broadcast::Sender::new(IN_FLIGHT) }
+        Self {
+            history: Mutex::default(),
+            sender: broadcast::Sender::new(IN_FLIGHT),
+            retry: Notify::new(),
+            has_cluster: watch::Sender::default(),
+        }
     }
 }
 
@@ -80,15 +89,26 @@ impl Events {
         loop {
             match client.events(KINDS).await {
                 Ok(mut events) => {
+                    self.has_cluster.send_replace(true);
                     while let Ok(Some(batch)) = events.next().await {
                         batch.into_iter().for_each(|event| self.publish(event.into()));
                     }
+                    self.has_cluster.send_replace(false);
                 }
                 Err(error) if is_denied(&error) => return,
                 Err(_) => {}
             }
-            tokio::time::sleep(PAUSE).await;
+            // Both ends of the wait mean the same.
+            let _ = tokio::time::timeout(PAUSE, self.retry.notified()).await;
         }
+    }
+
+    /// Waits for the events of a cluster that was just founded, so that the next call's event is not missed.
+    pub(crate) async fn await_cluster(&self) {
+        self.retry.notify_one();
+        let mut has_cluster = self.has_cluster.subscribe();
+        // Without its events, the cluster was founded all the same.
+        let _ = tokio::time::timeout(PAUSE * 2, has_cluster.wait_for(|it| *it)).await;
     }
 
     /// Follows the containers that `open` returns. `events` compares them with those before.
