@@ -152,7 +152,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
         For::ItsOwnSocket,
         &["Load", "List", "Inspect", "Pull", "Push", "Resolve", "Save", "Tag", "Login", "Remove"],
     ),
-    ("Files", For::ItsOwnSocket, &["Stat", "Read", "Write", "Changes", "Commit"]),
+    ("Files", For::ItsOwnSocket, &["Size", "Stat", "Read", "Write", "Changes", "Commit"]),
     ("Volumes", For::ItsOwnSocket, &["Create", "List", "Remove"]),
     ("Attachments", For::ItsOwnSocket, &["Attach", "Detach", "List"]),
     ("Containers", For::ItsOwnSocket, &["Create", "List", "Change", "Attach", "Wait"]),
