@@ -1,7 +1,6 @@
-//! Completes the request for a container: with the defaults of its image, and with the volumes of others.
+//! Copies the image's defaults, and the mounts of `--volumes-from`, into the request for a new container.
 //!
-//! Afterwards the request describes the container alone. Nothing that happens to the image's name, or to
-//! the other containers, changes it.
+//! So a tag that moves later, or a source container that is removed, does not change this container.
 
 use std::collections::BTreeSet;
 
@@ -109,7 +108,7 @@ fn inherit(request: &mut CreateContainerRequest, spec: &mut ContainerSpec, image
     request.volumes.extend(declared.cloned());
 }
 
-/// Adds a mount, unless the container has another one at that path.
+/// Adds a mount, unless the container already has a mount at the same target.
 fn add_mount(
     request: &mut CreateContainerRequest,
     spec: &mut ContainerSpec,

@@ -247,7 +247,7 @@ impl Containers {
         let files_of_tasks = agent_dir.join("files");
         let dirs = [executor.files.clone(), files_of_tasks.clone()];
         let resolv = AbortOnDropHandle::new(tokio::spawn(resolv::follow(networks.clone(), dirs)));
-        // Each container must find all others, and their fixed addresses, when it starts.
+        // Load all peers first: a starting container needs its dependencies and the reserved addresses.
         let peers = known.iter().filter_map(|record| {
             let task = records::task(record).ok()?;
             Some((task.id, Peer::of(record, &task)))

@@ -1,8 +1,8 @@
-//! What the containers of a node know of each other, and how a container follows those it needs.
+//! Dependencies between containers: `--network container:NAME`, and `--link` on `bridge`.
 //!
-//! A container needs the one whose network it shares, and those that it has links to on `bridge`. Its
-//! restart policy starts it only while they run. If the container with the network starts again, it has
-//! a new namespace. No process can be moved there, so a container with a restart policy starts again too.
+//! A restart policy starts a container only while its dependencies run. A restarted container has a new
+//! network namespace, and no process can be moved there. So containers that share its network restart too,
+//! if they have a restart policy.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

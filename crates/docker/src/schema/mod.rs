@@ -1,6 +1,6 @@
 //! Docker's messages about containers, as types that are both read and written.
 //!
-//! Fields and their order are those of moby's `api/types/container`. An `Option` stands for a pointer of Go.
+//! Fields and their order are those of moby's `api/types/container`. An `Option` is a nil-able Go value.
 //! Mounts and health checks stay JSON here: services have the same ones, and `read` and `view` convert them.
 #![expect(clippy::struct_excessive_bools, reason = "the fields of Docker's API")]
 
