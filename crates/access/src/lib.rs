@@ -15,7 +15,6 @@ mod answers;
 mod caller;
 mod calls;
 mod denied;
-mod host_powers;
 mod ownership;
 mod redact;
 mod registry;
@@ -30,7 +29,6 @@ pub use caller::Caller;
 pub use calls::{CALLS, Call, Context, Filter, call};
 pub use denied::Denied;
 use denied::Grant;
-pub use host_powers::{HostPower, host_powers, service_host_powers};
 use ownership::Ownership;
 
 /// Something that a caller wants to do, with its object.

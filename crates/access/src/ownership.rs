@@ -8,21 +8,21 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::host_powers::service_host_powers;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
+use swarm_types::volume_names::{derived_prefix, original};
 use swarm_types::{Object, ObjectId, Role};
 
 use crate::denied::{ADMIN, Grant};
-use crate::{Caller, Denied, service, service_host_powers};
+use crate::{Caller, Denied, service};
 
 /// Begins a placeholder in the name of a volume.
 const PLACEHOLDER: &str = "{{";
 /// The only placeholder that a deployer may use. Others could expand to the name of a reserved volume.
 const SLOT: &str = "{{.Task.Slot}}";
-/// Copies of a volume are named `VOLUME.`, one of these prefixes, and an id.
-const COPY_ROLES: [&str; 3] = ["stale-", "incoming-", "standby-"];
 
 /// Whether the caller is a deployer of the stack. Objects without a stack are no deployer's.
 pub(crate) fn deploys(caller: &Caller, stack: &str) -> bool {
@@ -57,9 +57,7 @@ pub(crate) fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
 
 /// The stack of a volume, or of the volume whose copy has this name. Empty if managers track neither.
 pub(crate) fn stack_of_volume<'s>(state: &'s Snapshot, name: &str) -> &'s str {
-    let is_copy = |suffix: &str| COPY_ROLES.iter().any(|role| suffix.starts_with(role));
-    let original = name.rsplit_once('.').filter(|(_, suffix)| is_copy(suffix));
-    let volume = state.volume_by_name(name).or_else(|| state.volume_by_name(original?.0));
+    let volume = state.volume_by_name(name).or_else(|| state.volume_by_name(original(name)?));
     volume.map_or("", |it| &it.stack)
 }
 
@@ -187,8 +185,8 @@ impl<'a> Ownership<'a> {
     }
 
     fn check_unreserved(&self, source: &str) -> Result<(), Denied> {
-        // Copies are named `VOLUME.ROLE-ID`, and anonymous volumes `SERVICE.SLOT.PATH`.
-        let is_below = |name: &str| overlap(&format!("{name}.{PLACEHOLDER}"), source);
+        // Copies of a volume, and anonymous volumes of a service.
+        let is_below = |name: &str| overlap(&(derived_prefix(name) + PLACEHOLDER), source);
         let mounts = |spec: &&&ServiceSpec| {
             let mut named = volume_sources(&spec.task);
             is_below(&spec.annotations.name) || named.any(|it| overlap(it, source) || is_below(it))

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
+use swarm_types::host_powers::service_host_powers;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
+use swarm_types::volume_names::derived_prefix;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Object, ObjectId, Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
 use crate::ownership::{Ownership, check_stack, deploys, volume_sources};
-use crate::{Denied, registry, service_host_powers};
+use crate::{Denied, registry};
 
 /// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
 /// other objects of the same write.
@@ -121,7 +123,7 @@ fn check_data(
         let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
         own.check_mount(source, new.annotations.stack(), is_new)?;
     }
-    for volume in own.state.volumes_with_prefix(&format!("{}.", new.annotations.name)) {
+    for volume in own.state.volumes_with_prefix(&derived_prefix(&new.annotations.name)) {
         own.check_volume_data(volume.name())?;
     }
     let by_id = new.task.payloads().filter_map(|id| match id {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use swarm_state::{Event, Snapshot};
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::volume_names::is_incoming_copy;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Deployment, Object, Volume};
 
@@ -111,8 +112,8 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
         return Ok(());
     };
     // The node makes the named copy current, whichever volume that is.
-    let is_upload = started.copy.starts_with(&format!("{name}.incoming-"))
-        && own.state.volume_by_name(&started.copy).is_none();
+    let is_upload =
+        is_incoming_copy(&started.copy, name) && own.state.volume_by_name(&started.copy).is_none();
     match started.kind {
         OperationKind::Import if !is_upload => {
             Err(own.caller.deny(format!("import {} into volume {name}", started.copy), ADMIN))

@@ -1,8 +1,10 @@
 //! Facts of the host for `/version` and `/info`.
 
+use std::fmt::Display;
 use std::fs;
 
 use swarm_types::host::{go_architecture, total_memory};
+use swarm_types::{TaskId, apparmor};
 
 /// Facts of the host that the daemon runs on. What cannot be read is empty or 0.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -48,6 +50,19 @@ pub(crate) fn cgroupns_mode() -> &'static str {
     } else {
         "host"
     }
+}
+
+/// Whether new containers get Swarm's `AppArmor` profile.
+pub(crate) fn has_apparmor_profile() -> bool {
+    let profiles = fs::read_to_string(apparmor::PROFILES_FILE).unwrap_or_default();
+    apparmor::is_listed(&profiles, apparmor::DEFAULT)
+}
+
+/// The `AppArmor` profile of a process. `None` unless it runs in this container on this host.
+pub(crate) fn apparmor_profile(container: TaskId, pid: impl Display) -> Option<String> {
+    let text = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
+    let label = text("attr/apparmor/current")?;
+    text("cgroup")?.contains(container.as_str()).then(|| apparmor::profile_of(&label).to_owned())
 }
 
 /// The name of this host.

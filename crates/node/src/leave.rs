@@ -11,6 +11,7 @@ use swarm_runtime::Runtime;
 use swarm_types::NodeId;
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::spec::node::NodeRole;
+use swarm_types::volume_names::is_stale_name;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -76,10 +77,8 @@ pub(crate) async fn check_volumes(
     if names.is_empty() { Ok(()) } else { Err(NodeError::VolumesStay(names.join(", "))) }
 }
 
-/// A node renames a copy to `NAME.stale-N` when another one replaces it.
 fn may_be_current(copy: &ReportedVolume) -> bool {
-    let suffix = copy.name.rsplit_once(".stale-").map(|(_, number)| number.parse::<u32>());
-    copy.mark.is_some() && !matches!(suffix, Some(Ok(_)))
+    copy.mark.is_some() && !is_stale_name(&copy.name)
 }
 
 /// Removes this manager from the raft group, because its vote would count as missing. Returns `None`

@@ -11,6 +11,7 @@
 //! - `registry`: downloads and uploads manifests and blobs.
 //! - `image`, `content` and `lease`: store images in containerd, completely or not at all.
 //! - `container`: creates, starts, stops and removes containers.
+//! - [`apparmor`]: loads the default profile of containers.
 //! - `rootfs`: mounts the root file systems of containers.
 //! - `logs`: the output of containers: a writer process for each, and readers.
 //! - `attach`: the streams of a container's first process.
@@ -23,6 +24,7 @@
 //! - `events`: changes of images and volumes.
 //! - `purge`: removes everything.
 
+pub mod apparmor;
 mod archive;
 mod attach;
 mod container;
@@ -51,7 +53,7 @@ mod volumes;
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
 pub use container::{
-    AppArmor, BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
+    BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat, Log, Mount,
     Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions,
     Ulimit, Unpacking,

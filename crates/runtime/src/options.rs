@@ -138,6 +138,8 @@ impl Runtime {
             let mut namespaces = runtime.link.namespaces();
             rpc("create namespace", QUICK, namespaces.create(request)).await.or_present()?;
             runtime.end_left_execs();
+            crate::apparmor::load().await;
+            runtime.resize_ballasts(swarm_disk::Ballast::fill).await;
             Ok(runtime)
         })
     }

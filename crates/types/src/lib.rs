@@ -7,6 +7,7 @@
 
 #![warn(missing_docs)]
 
+pub mod apparmor;
 mod change;
 pub mod constraint;
 pub mod container_api;
@@ -14,6 +15,7 @@ pub mod convergence;
 pub mod defaults;
 mod history;
 pub mod host;
+pub mod host_powers;
 mod id;
 pub mod image;
 pub mod log;
@@ -35,6 +37,7 @@ mod time;
 pub mod unsupported;
 pub mod update;
 pub mod validate;
+pub mod volume_names;
 pub mod volume_policy;
 
 pub use change::{

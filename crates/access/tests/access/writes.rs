@@ -46,7 +46,7 @@ const HOST_POWERS: [(&str, Edit); 17] = [
         container(it).capability_add = vec!["kill".into(), "cap_sys_admin".into()]
     }),
     ("security_opt seccomp", |it| container(it).privileges.seccomp = Some(Seccomp::Custom(vec![]))),
-    ("security_opt apparmor", |it| container(it).privileges.apparmor_enabled = Some(false)),
+    ("security_opt apparmor", |it| container(it).privileges.apparmor_profile = "mine".into()),
     ("security_opt label", |it| container(it).privileges.selinux = Some(Default::default())),
     ("oom_score_adj", |it| container(it).oom_score_adj = -1),
     ("ulimits rtprio", |it| {
@@ -471,4 +471,33 @@ fn an_import_takes_only_an_upload_for_that_volume() {
 
         assert_verdict(world.write(&ann(), &[start]), expected, copy);
     }
+}
+
+#[test]
+fn a_version_that_a_service_with_host_powers_uses_cannot_be_removed() {
+    let mut world = World::new();
+    let mut version = named("shop_script.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    world.apply(&[create_secret(version)]);
+    world.apply(&[world.update("shop_agent", |it| world.add_secret(it, "shop_script.v1"))]);
+    let secret = world.0.secret_by_name("shop_script.v1").unwrap();
+    // The state refuses the removal too, but only while the present spec or a task has the secret.
+    let id = secret.id;
+    world.apply(&[world.update("shop_agent", |it| drop(container(it).secrets.pop()))]);
+
+    let verdict = world.write(&ann(), &[Change::RemoveSecret(id)]);
+
+    assert_verdict(verdict, "has host access", "version");
+}
+
+#[test]
+fn an_older_task_with_a_host_port_cannot_be_entered() {
+    let world = World::new();
+    let mut task = (*world.task("shop_web").template).clone();
+    let port = PortConfig { target: 80, mode: PublishMode::Host, ..PortConfig::default() };
+    task.endpoint.ports.push(port);
+
+    let verdict = swarm_access::authorize(&ann(), swarm_access::Action::Enter(&task, &world.0));
+
+    assert_verdict(verdict, "ports 80 in mode host", "host port");
 }

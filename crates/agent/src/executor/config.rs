@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnetwork::IpNetwork;
 use swarm_net::{AttachRequest, Attached, HostPort, Mode, NetworkAttachment};
 use swarm_runtime::sockets::ApiAccess;
-use swarm_runtime::{AppArmor, ContainerConfig, Log, Privileges, Resources, Seccomp};
+use swarm_runtime::{ContainerConfig, Log, Privileges, Resources, Seccomp};
 use swarm_types::log::{LogDriver, LogFiles};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{self, ContainerSpec};
@@ -91,11 +91,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
             Some(container::Seccomp::Unconfined) => Seccomp::Unconfined,
             Some(container::Seccomp::Custom(profile)) => Seccomp::Custom(profile.clone()),
         },
-        apparmor: match spec.privileges.apparmor_enabled {
-            None => AppArmor::Host,
-            Some(true) => AppArmor::Default,
-            Some(false) => AppArmor::Unconfined,
-        },
+        apparmor_profile: spec.privileges.apparmor_profile.clone(),
         selinux: spec.privileges.selinux.clone(),
         privileged: spec.privileged,
         devices: spec.devices.clone(),

@@ -6,7 +6,8 @@ use futures::future::BoxFuture;
 use swarm_runtime::{NewVolume, Runtime};
 use swarm_transfer::archive;
 use swarm_types::object::volume::CopyMark;
-use swarm_types::object::volume_operation::{OperationKind, copy_name};
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::volume_names::copy_name;
 use swarm_types::{IdSource, OperationId, VolumeId};
 use tokio::io::DuplexStream;
 

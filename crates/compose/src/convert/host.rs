@@ -1,5 +1,6 @@
 //! Converts kernel settings of a service: security options, devices, shared namespaces.
 
+use swarm_types::apparmor;
 use swarm_types::spec::container::{CredentialSpec, Device, Privileges, Seccomp};
 
 use crate::error::Path;
@@ -83,7 +84,9 @@ pub(super) fn privileges(service: &Service, path: &Path) -> Read<Privileges> {
         match option.split_once(['=', ':']).unwrap_or((option, "true")) {
             ("no-new-privileges", value) => privileges.no_new_privileges = value != "false",
             ("seccomp", "unconfined") => privileges.seccomp = Some(Seccomp::Unconfined),
-            ("apparmor", "unconfined") => privileges.apparmor_enabled = Some(false),
+            ("apparmor", name) if option != "apparmor" => {
+                apparmor::requested(name).clone_into(&mut privileges.apparmor_profile);
+            }
             _ => {}
         }
     }
@@ -92,9 +95,8 @@ pub(super) fn privileges(service: &Service, path: &Path) -> Read<Privileges> {
 
 /// Whether [`privileges`] applies this security option.
 pub(super) fn is_known_option(option: &str) -> bool {
-    let known = ["no-new-privileges", "seccomp", "apparmor"];
-    match option.split_once(['=', ':']) {
-        None => option == known[0],
-        Some((key, value)) => key == known[0] || (known.contains(&key) && value == "unconfined"),
-    }
+    matches!(
+        option.split_once(['=', ':']),
+        Some(("no-new-privileges" | "apparmor", _) | ("seccomp", "unconfined"))
+    ) || option == "no-new-privileges"
 }

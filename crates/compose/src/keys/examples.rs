@@ -105,7 +105,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("scale: 2", "replicas: 2"),
             ("secrets: [s]", r#"secrets: [("s_s", FileTarget { name: "s""#),
             ("security_opt: [no-new-privileges]", "no_new_privileges: true"),
-            ("security_opt: ['apparmor:unconfined']", "apparmor_enabled: Some(false)"),
+            ("security_opt: ['apparmor:mine']", "apparmor_profile: \"mine\""),
             ("security_opt: ['seccomp=unconfined']", "seccomp: Some(Unconfined)"),
             ("shm_size: 1g", "shm_size_bytes: 1073741824"),
             ("stdin_open: true", "open_stdin: true"),

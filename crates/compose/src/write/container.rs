@@ -68,11 +68,11 @@ fn image(running: &str, label: Option<&String>) -> String {
 }
 
 fn security(privileges: &Privileges) -> Vec<String> {
-    let unconfined = |of: &str| format!("{of}=unconfined");
+    let profile = &privileges.apparmor_profile;
     let options = [
         privileges.no_new_privileges.then(|| "no-new-privileges".to_owned()),
-        (privileges.seccomp == Some(Seccomp::Unconfined)).then(|| unconfined("seccomp")),
-        (privileges.apparmor_enabled == Some(false)).then(|| unconfined("apparmor")),
+        (privileges.seccomp == Some(Seccomp::Unconfined)).then(|| "seccomp=unconfined".to_owned()),
+        (!profile.is_empty()).then(|| format!("apparmor={profile}")),
     ];
     options.into_iter().flatten().collect()
 }

@@ -83,8 +83,13 @@ fn engine() -> Value {
         "LiveRestoreEnabled": true,
         "Isolation": "",
         "InitBinary": "",
-        "SecurityOptions": ["name=seccomp,profile=builtin"],
+        "SecurityOptions": security_options(),
     })
+}
+
+fn security_options() -> Vec<&'static str> {
+    let apparmor = crate::host::has_apparmor_profile().then_some("name=apparmor");
+    apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect()
 }
 
 /// Features of every kernel that the daemon supports.

@@ -5,6 +5,7 @@ use axum::http::HeaderMap;
 use serde_json::json as object;
 use swarm_client::{Changed, Consistency, ServiceRow};
 use swarm_types::Sensitive;
+use swarm_types::apparmor;
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 
@@ -125,6 +126,11 @@ fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
         it.shutdown_delay = known.shutdown_delay;
         it.stop_after_disconnect = known.stop_after_disconnect;
         it.privileged = known.privileged;
+        let profile = &known.privileges.apparmor_profile;
+        let is_hidden = ![apparmor::DEFAULT, apparmor::UNCONFINED].contains(&profile.as_str());
+        if is_hidden && it.privileges.apparmor_profile.is_empty() {
+            it.privileges.apparmor_profile.clone_from(profile);
+        }
         it.devices.clone_from(&known.devices);
         it.ipc.clone_from(&known.ipc);
         it.pid.clone_from(&known.pid);

@@ -1,5 +1,6 @@
 //! The spec of a container.
 
+use swarm_types::apparmor;
 use swarm_types::spec::container::{
     ContainerSpec, CredentialSpec, DnsConfig, HealthConfig, Isolation, Privileges, SeLinuxContext,
     Seccomp, Ulimit,
@@ -79,7 +80,7 @@ fn privileges(spec: &Object<'_>) -> Result<Privileges, ReadError> {
         credential_spec: credential(&spec.object("CredentialSpec")?)?,
         selinux: spec.some_object("SELinuxContext")?.as_ref().map(selinux).transpose()?,
         seccomp: spec.some_object("Seccomp")?.as_ref().map(seccomp).transpose()?.flatten(),
-        apparmor_enabled: apparmor(&spec.object("AppArmor")?)?,
+        apparmor_profile: apparmor_profile(&spec.object("AppArmor")?)?,
         no_new_privileges: spec.flag("NoNewPrivileges")?,
     })
 }
@@ -115,7 +116,8 @@ fn seccomp(spec: &Object<'_>) -> Result<Option<Seccomp>, ReadError> {
     }
 }
 
-fn apparmor(spec: &Object<'_>) -> Result<Option<bool>, ReadError> {
-    let name = |enabled| if enabled { "default" } else { "disabled" };
-    spec.word("Mode", &[true, false], name)
+fn apparmor_profile(spec: &Object<'_>) -> Result<String, ReadError> {
+    let mode = |profile| if profile == apparmor::DEFAULT { "default" } else { "disabled" };
+    let profile = spec.word("Mode", &[apparmor::DEFAULT, apparmor::UNCONFINED], mode)?;
+    Ok(profile.unwrap_or_default().to_owned())
 }

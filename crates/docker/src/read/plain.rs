@@ -227,7 +227,7 @@ mod tests {
             (json!({ "DeviceRequests": [{ "Count": -1 }] }), "HostConfig.DeviceRequests"),
             (json!({ "StorageOpt": { "size": "1g" } }), "HostConfig.StorageOpt"),
             (json!({ "VolumeDriver": "nfs" }), "HostConfig.VolumeDriver"),
-            (json!({ "SecurityOpt": ["apparmor=mine"] }), "apparmor=mine"),
+            (json!({ "SecurityOpt": ["apparmor="] }), "apparmor="),
             (json!({ "Mounts": [{ "Type": "odd" }] }), "HostConfig.Mounts.Type"),
         ] {
             let refused = plain(&json!({ "Image": "web", "HostConfig": host }), "").unwrap_err();

@@ -65,7 +65,7 @@ fn container(ids: &mut IdSource) -> ContainerSpec {
         privileges: Privileges {
             selinux: Some(SeLinuxContext { user: text("u"), ..Default::default() }),
             seccomp: Some(Seccomp::Custom(b"{}".to_vec())),
-            apparmor_enabled: Some(false),
+            apparmor_profile: "unconfined".to_owned(),
             no_new_privileges: true,
             ..Privileges::default()
         },

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access, geteuid};
+use swarm_runtime::apparmor::LoadError;
 use swarm_runtime::containerd_version;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -14,6 +15,13 @@ use crate::Options;
 /// Oldest versions that are known to serve.
 const CONTAINERD: (u32, u32) = (1, 6);
 const RUNC: (u32, u32) = (1, 0);
+/// A series of runc and a patch number.
+type Release = ((u32, u32), u32);
+/// Holes of runc, each with the first fixed release of the series that got a fix. Later series have none.
+const RUNC_HOLES: [(&str, [Release; 2]); 2] = [
+    ("CVE-2025-31133, CVE-2025-52565, CVE-2025-52881", [((1, 2), 8), ((1, 3), 3)]),
+    ("CVE-2026-41579", [((1, 3), 6), ((1, 4), 3)]),
+];
 /// How long `runc --version` may take.
 const RUNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The programs that copy volumes: name, Debian's package, and what fails without the program.
@@ -69,6 +77,7 @@ pub async fn check(options: &Options) -> Vec<Finding> {
     found.extend(lacks.into_iter().map(|it| Finding::Lack { what: it.what, fix: it.fix }));
     let firewall = swarm_net::check_firewall(&options.net()).await;
     found.extend(firewall.into_iter().map(|it| Finding::Hint { what: it.what, fix: it.fix }));
+    found.extend(apparmor(swarm_runtime::apparmor::check().await));
     found.push(init());
     found.extend(programs(PROGRAM_PATH));
     found
@@ -103,28 +112,32 @@ async fn runc() -> Finding {
         Ok(version) if numbers(&version).is_some_and(|found| found < RUNC) => {
             lack(format!("runc {version}: too old"), fix)
         }
-        Ok(version) if has_known_escapes(&version) => Finding::Hint {
-            what: format!(
-                "runc {version}: a hostile container can escape (CVE-2025-31133, CVE-2025-52565, \
-                 CVE-2025-52881), unless your distribution has patched this version"
-            ),
-            fix: "install runc 1.2.8, 1.3.3, 1.4.0 or later, before you give anybody the role deployer"
-                .to_owned(),
+        Ok(version) => match known_holes(&version).join(", ") {
+            holes if holes.is_empty() => fine(format!("runc {version}")),
+            holes => Finding::Hint {
+                what: format!(
+                    "runc {version}: a hostile container can reach the host ({holes}), unless your \
+                     distribution has patched this version"
+                ),
+                fix:
+                    "install runc 1.3.6, 1.4.3 or later, before you give anybody the role deployer"
+                        .to_owned(),
+            },
         },
-        Ok(version) => fine(format!("runc {version}")),
         Err(why) => lack(why, fix),
     }
 }
 
-/// Whether this release of runc lacks the fixes of November 2025 (runc's advisory GHSA-9493-h29p-rfm2).
-fn has_known_escapes(version: &str) -> bool {
+/// The entries of [`RUNC_HOLES`] that this release has.
+fn known_holes(version: &str) -> Vec<&'static str> {
+    let Some(series) = numbers(version) else { return Vec::new() };
     let patch = version.split(|it: char| !it.is_ascii_digit()).nth(2);
     let patch: u32 = patch.and_then(|it| it.parse().ok()).unwrap_or(0);
-    match numbers(version) {
-        Some((1, 2)) => patch < 8,
-        Some((1, 3)) => patch < 3,
-        other => other.is_some_and(|it| it < (1, 2)),
-    }
+    let is_open = |fixes: &[Release]| match fixes.iter().find(|it| it.0 == series) {
+        Some(&(_, fixed)) => patch < fixed,
+        None => fixes.iter().all(|it| series < it.0),
+    };
+    RUNC_HOLES.iter().filter(|(_, fixes)| is_open(fixes)).map(|(names, _)| *names).collect()
 }
 
 /// Version of runc, or why it cannot be read. containerd starts runc from its own search path,
@@ -168,6 +181,19 @@ fn writable(what: &str, dir: &Path, flag: &str) -> Finding {
     }
 }
 
+fn apparmor(checked: Result<(), LoadError>) -> Option<Finding> {
+    let (why, fix) = match checked {
+        Ok(()) => {
+            return Some(fine(format!("AppArmor profile {}", swarm_types::apparmor::DEFAULT)));
+        }
+        Err(LoadError::Disabled) => return None,
+        Err(why @ LoadError::NoParser) => (why, "install Debian's package apparmor"),
+        Err(why) => (why, "repair or upgrade the package apparmor"),
+    };
+    let what = format!("containers get no AppArmor profile here: {why}");
+    Some(Finding::Hint { what, fix: fix.to_owned() })
+}
+
 fn init() -> Finding {
     let init = swarm_runtime::Options::default().init;
     if init.exists() {
@@ -207,12 +233,21 @@ mod tests {
 
     #[test]
     fn each_series_of_runc_has_its_first_fixed_release() {
-        for version in ["1.0.3", "1.1.15+ds1", "1.2.7", "1.3.2"] {
-            assert!(has_known_escapes(version), "{version}");
+        for (versions, holes) in [
+            (["1.0.3", "1.1.15+ds1", "1.2.7", "1.3.2"], 2),
+            (["1.2.8", "1.2.10", "1.3.3-0ubuntu1", "1.4.2"], 1),
+            (["1.3.6", "1.4.3", "1.5.0", "2.0.0"], 0),
+        ] {
+            assert_eq!(versions.map(|it| known_holes(it).len()), [holes; 4], "{versions:?}");
         }
-        for version in ["1.2.8", "1.2.10", "1.3.3-0ubuntu1", "1.4.0", "2.0.0"] {
-            assert!(!has_known_escapes(version), "{version}");
-        }
+    }
+
+    #[test]
+    fn apparmor_without_its_parser_is_only_a_hint() {
+        let found = apparmor(Err(LoadError::NoParser));
+
+        assert!(matches!(&found, Some(Finding::Hint { fix, .. }) if fix.ends_with("apparmor")));
+        assert_eq!(apparmor(Err(LoadError::Disabled)), None);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
+use swarm_types::volume_names::derived_prefix;
 use swarm_types::{Node, Service, ServiceId, Template};
 
 /// Maximum number of characters of a path in the name of its anonymous volume.
@@ -235,7 +236,7 @@ fn is_external(mount: &Mount) -> bool {
 }
 
 fn anonymous_prefix(service: &str, slot: u64) -> String {
-    format!("{service}.{slot}.")
+    format!("{}{slot}.", derived_prefix(service))
 }
 
 /// `SERVICE.SLOT.PATH`, such as `shop_db.1.var-lib-mysql`. If the path has other characters than

@@ -63,7 +63,7 @@ mirror!(Privileges {
     credential_spec: maybe,
     selinux: maybe,
     seccomp: maybe,
-    apparmor_enabled: same,
+    apparmor_profile: same,
     no_new_privileges: same,
 });
 mirror!(SeLinuxContext { disable: same, user: same, role: same, kind: same, level: same });

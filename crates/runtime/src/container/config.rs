@@ -54,8 +54,8 @@ pub struct ContainerConfig {
     pub capability_drop: Vec<String>,
     /// Which system calls it may make.
     pub seccomp: Seccomp,
-    /// Its `AppArmor` profile.
-    pub apparmor: AppArmor,
+    /// Name of its `AppArmor` profile, which must be loaded. Empty means the default, if the host has it.
+    pub apparmor_profile: String,
     /// Its `SELinux` label; `None` leaves it to the host.
     pub selinux: Option<SeLinuxContext>,
     /// Gives it all capabilities and devices of the host, and switches off what confines it.
@@ -137,18 +137,6 @@ pub enum Seccomp {
     Unconfined,
     /// A profile in Docker's JSON form.
     Custom(Vec<u8>),
-}
-
-/// The profile of `AppArmor` a container runs under.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum AppArmor {
-    /// None: whether there is one is left to the host.
-    #[default]
-    Host,
-    /// None, and the host must be able to say so.
-    Unconfined,
-    /// Docker's `docker-default`, which must be loaded.
-    Default,
 }
 
 /// Upper bounds the kernel enforces; 0 means none.

@@ -41,6 +41,8 @@ impl Runtime {
             if self.is_made(&config.id).await? {
                 return Ok(());
             }
+            self.resize_ballasts(swarm_disk::Ballast::fill).await;
+            crate::apparmor::load_if_missing().await;
             let image = self.unpacked(&config.image).await?;
             let mut plan = prepare_mounts::plan(config, image.config(), &self.options)?;
             let points = self.mount_points(&config.id, &config.files, &plan.mounts).await?;

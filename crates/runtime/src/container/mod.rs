@@ -49,8 +49,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::sockets::Binding;
 pub use config::{
-    AppArmor, BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, Log, Mount,
-    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
+    BindOptions, CgroupSettings, ContainerConfig, Device, DeviceValue, File, Log, Mount, Network,
+    Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};

@@ -239,6 +239,7 @@ impl Runtime {
         extension: &RecordExtension,
     ) -> Result<bool, Error> {
         let id = record.id.as_str();
+        crate::apparmor::load_if_missing().await;
         if let Some(other) = &extension.pid_of {
             self.join_pid_namespace(record, other).await?;
         }

@@ -14,14 +14,12 @@ use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, VolumeScope,
 };
+use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
 use super::{NewVolume, Volume};
 use crate::{Error, Runtime, Status};
-
-/// Characters of a name that leave room for the suffix of a stale copy.
-const MAX_STEM: usize = 230;
 
 #[derive(Serialize, Deserialize)]
 struct StoredMark {
@@ -220,8 +218,7 @@ fn set_aside(dir: &Path, name: &str, successor: CopyMark) -> Result<(), Error> {
         let stale = CopyMark { generation: 0, ..successor };
         write_mark(dir, name, stale).map_err(Error::io("mark a volume"))?;
     }
-    let stem: String = name.chars().take(MAX_STEM).collect();
-    let mut names = (1..u32::MAX).map(|number| format!("{stem}.stale-{number}"));
+    let mut names = (1..u32::MAX).map(|number| stale_name(name, number));
     let free = names.find(|it| !dir.join(it).exists());
     let free = free.ok_or_else(|| store::bad(name, "it has too many stale copies"))?;
     tracing::info!(volume = name, renamed = free, "another copy replaces this volume");

@@ -4,8 +4,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use swarm_runtime::{
-    AppArmor, BindOptions, ContainerConfig, Error, File, Mount, Network, Privileges, Propagation,
-    Resources, Runtime, TmpfsOptions, Ulimit,
+    BindOptions, ContainerConfig, Error, File, Mount, Network, Privileges, Propagation, Resources,
+    Runtime, TmpfsOptions, Ulimit,
 };
 
 use crate::world::{World, shell};
@@ -166,7 +166,7 @@ async fn invalid_options_are_refused_without_leftovers() {
     let sysctls = [("net.core.somaxconn".into(), "1".into())].into();
     let net = ContainerConfig { sysctls, ..shell("no", "true") };
     assert!(refused(&world, net).await.contains("net.core.somaxconn"));
-    let apparmor = ContainerConfig { apparmor: AppArmor::Default, ..shell("no", "true") };
+    let apparmor = ContainerConfig { apparmor_profile: "mine".into(), ..shell("no", "true") };
     if !Path::new("/sys/module/apparmor").exists() {
         assert!(refused(&world, apparmor).await.contains("AppArmor"));
     }

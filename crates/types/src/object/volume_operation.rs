@@ -282,13 +282,3 @@ impl Volume {
         ))
     }
 }
-
-/// The name of the copy that an operation makes on a node, such as `pg.standby-4fz0c1qx`.
-#[must_use]
-pub fn copy_name(volume: &str, kind: OperationKind, id: OperationId) -> String {
-    let role = if kind == OperationKind::Standby { "standby" } else { "incoming" };
-    // A name has at most 255 characters.
-    let stem: String = volume.chars().take(230).collect();
-    let id: String = id.as_str().chars().take(8).collect();
-    format!("{stem}.{role}-{id}")
-}

@@ -182,8 +182,8 @@ pub struct Privileges {
     pub selinux: Option<SeLinuxContext>,
     /// Seccomp filter.
     pub seccomp: Option<Seccomp>,
-    /// True confines by the default `AppArmor` profile, false by none, `None` leaves it to the host.
-    pub apparmor_enabled: Option<bool>,
+    /// Name of the `AppArmor` profile: see [`crate::apparmor`]. Empty leaves the choice to the node.
+    pub apparmor_profile: String,
     /// Forbids gaining privileges through setuid programs.
     pub no_new_privileges: bool,
 }

@@ -270,14 +270,14 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
 }
 
 fn privilege_leaves(it: &mut Privileges) -> Vec<Leaf<'_>> {
-    let Privileges { credential_spec, selinux, seccomp, apparmor_enabled, no_new_privileges } = it;
+    let Privileges { credential_spec, selinux, seccomp, apparmor_profile, no_new_privileges } = it;
     vec![
         refused("TaskTemplate.ContainerSpec.Privileges.CredentialSpec", || {
             *credential_spec = Some(crate::spec::container::CredentialSpec::File(word()));
         }),
         served(|| *selinux = Some(SeLinuxContext::default())),
         served(|| *seccomp = Some(Seccomp::Unconfined)),
-        served(|| *apparmor_enabled = Some(true)),
+        served(|| *apparmor_profile = word()),
         served(|| *no_new_privileges = true),
     ]
 }

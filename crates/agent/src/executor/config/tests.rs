@@ -189,7 +189,7 @@ fn every_option_of_a_task_reaches_its_container() {
         it.oom_score_adj = -5;
         it.privileges.no_new_privileges = true;
         it.privileges.seccomp = Some(container::Seccomp::Unconfined);
-        it.privileges.apparmor_enabled = Some(false);
+        it.privileges.apparmor_profile = "mine".to_owned();
     });
     let template = std::sync::Arc::make_mut(&mut task.template);
     template.spec.resources.swap_bytes = Some(-1);
@@ -208,7 +208,7 @@ fn every_option_of_a_task_reaches_its_container() {
     (resources.limits.memory_bytes, resources.swap_bytes) = (64 << 20, Some(16 << 20));
     assert_eq!(translated(&task).resources.swap_bytes, Some(80 << 20));
     assert_eq!((config.privileges, config.seccomp), (Privileges::NoNew, Seccomp::Unconfined));
-    assert_eq!(config.apparmor, AppArmor::Unconfined);
+    assert_eq!(config.apparmor_profile, "mine");
     assert_eq!(config.log, Log::Files { max_bytes: 20_000_000, max_files: 5 });
     assert_eq!(config.log_server, None);
     let syslog = Driver { name: text("syslog"), ..Driver::default() };

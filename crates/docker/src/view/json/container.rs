@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use swarm_types::apparmor;
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{
     ContainerSpec, CredentialSpec, HealthConfig, Privileges, Seccomp,
@@ -77,9 +78,12 @@ fn privileges(privileges: &Privileges) -> Value {
         Seccomp::Unconfined => mode("unconfined").into(),
         Seccomp::Custom(profile) => mode("custom").with("Profile", STANDARD.encode(profile)).into(),
     });
-    let apparmor = privileges
-        .apparmor_enabled
-        .map(|it| Value::from(mode(if it { "default" } else { "disabled" })));
+    // Docker's services have no form for another profile.
+    let apparmor = match privileges.apparmor_profile.as_str() {
+        apparmor::DEFAULT => Some(Value::from(mode("default"))),
+        apparmor::UNCONFINED => Some(Value::from(mode("disabled"))),
+        _ => None,
+    };
     Fields::default()
         .with("CredentialSpec", spec)
         .with("SELinuxContext", selinux)

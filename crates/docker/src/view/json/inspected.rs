@@ -29,12 +29,15 @@ pub(crate) fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
     let mut program = it.program().into_iter();
     let dir = own.map(|own| own.files_dir.as_str()).filter(|dir| !dir.is_empty());
     let file = |name| dir.map(|dir| format!("{dir}/{name}")).unwrap_or_default();
+    let state = state(it.local);
     Container {
         id: task.id.to_hex(),
         created: time(task.meta.created_at),
         path: program.next().unwrap_or_default(),
         args: program.collect(),
-        state: state(it.local),
+        app_armor_profile: host::apparmor_profile(task.id, state.pid)
+            .unwrap_or_else(|| it.spec.privileges.apparmor_profile.clone()),
+        state,
         image: it.image_id(around),
         resolv_conf_path: file("resolv.conf"),
         hostname_path: file("hostname"),

@@ -4,10 +4,11 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
-    Operation, OperationKind, OperationPhase, OperationProgress, VolumeActivity, copy_name,
+    Operation, OperationKind, OperationPhase, OperationProgress, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::text::human_duration;
+use swarm_types::volume_names::copy_name;
 use swarm_types::volume_policy::BACKUP_PATH_LABEL;
 use swarm_types::{Change, IdSource, Meta, Node, NodeId, OperationId, Timestamp, Volume};
 

@@ -41,7 +41,7 @@ fields! {
     }
     Device { source, target, permissions }
     PullOptions { registry_auth }
-    Privileges { credential_spec, selinux, seccomp, apparmor_enabled, no_new_privileges }
+    Privileges { credential_spec, selinux, seccomp, apparmor_profile, no_new_privileges }
     SeLinuxContext { disable, user, role, kind, level }
     HealthConfig { test, interval, timeout, retries, start_period, start_interval }
     DnsConfig { nameservers, search, options }

@@ -1,32 +1,30 @@
 //! Profiles of `AppArmor` and labels of `SELinux`.
 
-use super::host::Loaded;
+use swarm_types::apparmor::{DEFAULT, UNCONFINED, is_listed};
+
 use super::{HostFeatures, bad};
 use crate::Error;
-use crate::container::{AppArmor, ContainerConfig, SeLinuxContext};
-
-const PROFILE: &str = "docker-default";
+use crate::container::{ContainerConfig, SeLinuxContext};
 
 /// The profile to run under; `None` means none.
 pub(super) fn apparmor(
     config: &ContainerConfig,
     host: &HostFeatures,
 ) -> Result<Option<String>, Error> {
-    let wanted = match config.apparmor {
-        AppArmor::Host if config.privileged && host.apparmor != Loaded::Off => AppArmor::Unconfined,
-        wanted => wanted,
+    let profile = match (config.apparmor_profile.as_str(), &host.apparmor_profiles) {
+        ("" | UNCONFINED, None) => None,
+        (_, None) => return Err(bad("apparmor", "this host does not use AppArmor")),
+        ("", Some(_)) if config.privileged => Some(UNCONFINED),
+        ("", Some(loaded)) => is_listed(loaded, DEFAULT).then_some(DEFAULT),
+        (name, Some(loaded)) if name == UNCONFINED || is_listed(loaded, name) => Some(name),
+        (name, Some(_)) => {
+            let why = format!(
+                "the profile {name} is not loaded on this host; load it with apparmor_parser"
+            );
+            return Err(bad("apparmor", why));
+        }
     };
-    match (wanted, host.apparmor) {
-        (AppArmor::Host | AppArmor::Default, Loaded::Profile) => Ok(Some(PROFILE.into())),
-        (AppArmor::Unconfined, Loaded::Profile | Loaded::NoProfile) => {
-            Ok(Some("unconfined".into()))
-        }
-        (AppArmor::Default, Loaded::NoProfile) => {
-            Err(bad("apparmor", format!("the profile {PROFILE} is not loaded on this host")))
-        }
-        (AppArmor::Default, Loaded::Off) => Err(bad("apparmor", "this host does not use AppArmor")),
-        (AppArmor::Host, Loaded::NoProfile) | (_, Loaded::Off) => Ok(None),
-    }
+    Ok(profile.map(str::to_owned))
 }
 
 /// The label of its processes; `None` means none of its own.
@@ -79,18 +77,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profile_missing_on_host_is_refused_unless_unconfined() {
-        let host = |apparmor| HostFeatures { apparmor, ..HostFeatures::default() };
-        let config = |apparmor| ContainerConfig { apparmor, ..ContainerConfig::default() };
-        let found = |wanted, there| apparmor(&config(wanted), &host(there)).ok();
+    fn profile_follows_request_privileges_and_host() {
+        let (off, bare) = (None, Some(""));
+        let full = Some("swarm-default (enforce)\nmine (enforce)\n");
+        for (wanted, privileged, loaded, expected) in [
+            ("", false, off, Some("")),
+            ("", false, bare, Some("")),
+            ("", false, full, Some(DEFAULT)),
+            ("", true, off, Some("")),
+            ("", true, full, Some(UNCONFINED)),
+            (UNCONFINED, false, off, Some("")),
+            (UNCONFINED, false, full, Some(UNCONFINED)),
+            ("mine", true, full, Some("mine")),
+            ("other", false, full, None),
+            (DEFAULT, false, bare, None),
+            (DEFAULT, false, off, None),
+        ] {
+            let apparmor_profile = wanted.to_owned();
+            let config = ContainerConfig { apparmor_profile, privileged, ..Default::default() };
+            let apparmor_profiles = loaded.map(str::to_owned);
+            let host = HostFeatures { apparmor_profiles, ..HostFeatures::default() };
 
-        assert_eq!(found(AppArmor::Host, Loaded::Off), Some(None));
-        assert_eq!(found(AppArmor::Host, Loaded::NoProfile), Some(None));
-        assert_eq!(found(AppArmor::Host, Loaded::Profile), Some(Some(PROFILE.into())));
-        assert_eq!(found(AppArmor::Unconfined, Loaded::Off), Some(None));
-        assert_eq!(found(AppArmor::Unconfined, Loaded::Profile), Some(Some("unconfined".into())));
-        assert_eq!(found(AppArmor::Default, Loaded::Off), None);
-        assert_eq!(found(AppArmor::Default, Loaded::NoProfile), None);
+            let found = apparmor(&config, &host).ok().map(Option::unwrap_or_default);
+
+            assert_eq!(found.as_deref(), expected, "{wanted:?} {privileged} {loaded:?}");
+        }
     }
 
     #[test]

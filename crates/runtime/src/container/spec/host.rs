@@ -24,8 +24,8 @@ pub(in crate::container) struct HostFeatures {
     pub(super) counts_swap: bool,
     /// Swappiness can be set per cgroup.
     pub(super) has_swappiness: bool,
-    /// Docker's `AppArmor` profile is there to be used.
-    pub(super) apparmor: Loaded,
+    /// The kernel's list of `AppArmor` profiles; `None` without `AppArmor`.
+    pub(super) apparmor_profiles: Option<String>,
     pub(super) selinux: bool,
     /// `/proc/self/mountinfo`, when mounts are to travel: it grows with every container.
     pub(super) mountinfo: String,
@@ -35,18 +35,6 @@ pub(in crate::container) struct HostFeatures {
     pub(super) shared_files: Vec<&'static str>,
     /// Parameters of network namespaces that Docker opens.
     pub(super) open_sysctls: Vec<(&'static str, &'static str)>,
-}
-
-/// Whether `AppArmor` confines here.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Loaded {
-    /// The host does not use it.
-    #[default]
-    Off,
-    /// It does, without a profile for containers.
-    NoProfile,
-    /// The profile `docker-default` is loaded.
-    Profile,
 }
 
 impl HostFeatures {
@@ -70,10 +58,7 @@ impl HostFeatures {
             unified_cgroups: there(&"/sys/fs/cgroup/cgroup.controllers"),
             counts_swap: counts_swap(&text("/proc/self/cgroup")),
             has_swappiness: there(&"/sys/fs/cgroup/memory/memory.swappiness"),
-            apparmor: apparmor(
-                &text("/sys/module/apparmor/parameters/enabled"),
-                &text("/sys/kernel/security/apparmor/profiles"),
-            ),
+            apparmor_profiles: crate::apparmor::loaded_profiles(),
             selinux: there(&"/sys/fs/selinux/enforce"),
             mountinfo: root_propagation(mounts)
                 .map_or_else(String::new, |_| text("/proc/self/mountinfo")),
@@ -113,14 +98,6 @@ fn counts_swap(own: &str) -> bool {
     unified.exists() || Path::new(CGROUPS).join("memory/memory.memsw.limit_in_bytes").exists()
 }
 
-fn apparmor(enabled: &str, profiles: &str) -> Loaded {
-    match enabled.trim() {
-        "Y" if profiles.lines().any(|line| line.starts_with("docker-default ")) => Loaded::Profile,
-        "Y" => Loaded::NoProfile,
-        _ => Loaded::Off,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,14 +127,5 @@ mod tests {
     fn a_capability_is_missing_when_the_daemon_cannot_have_it() {
         assert_eq!(missing_capabilities("CapEff:\t0\nCapBnd:\tfffffffffffffffd\n"), 2);
         assert_eq!(missing_capabilities(""), 0);
-    }
-
-    #[test]
-    fn a_profile_counts_when_it_is_loaded_and_used() {
-        let profiles = "docker-default (enforce)\nother (complain)\n";
-        assert_eq!(apparmor("Y\n", profiles), Loaded::Profile);
-        assert_eq!(apparmor("Y\n", "docker-default-2 (enforce)\n"), Loaded::NoProfile);
-        assert_eq!(apparmor("N\n", profiles), Loaded::Off);
-        assert_eq!(apparmor("", ""), Loaded::Off);
     }
 }

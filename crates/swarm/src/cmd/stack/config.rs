@@ -56,7 +56,7 @@ fn host_powers(project: &Project) -> Vec<String> {
     for (service, spec) in project.service_settings() {
         match spec {
             Ok(spec) => {
-                let powers = swarm_access::service_host_powers(&spec).into_iter();
+                let powers = swarm_types::host_powers::service_host_powers(&spec).into_iter();
                 lines.extend(powers.map(|it| format!("{service}: {}: {}", it.setting, it.effect)));
             }
             Err(error) => lines.push(format!("{service}: cannot be checked: {error}")),

@@ -1,5 +1,6 @@
 //! `--security-opt`
 
+use crate::apparmor;
 use crate::spec::container::{Privileges, SeLinuxContext, Seccomp};
 
 use super::InvalidValue;
@@ -18,11 +19,8 @@ pub fn security_options(options: &[String]) -> Result<Privileges, InvalidValue> 
             ("seccomp", profile) if profile.starts_with('{') => {
                 privileges.seccomp = Some(Seccomp::Custom(profile.as_bytes().to_vec()));
             }
-            ("apparmor", "unconfined") => privileges.apparmor_enabled = Some(false),
-            ("apparmor", "docker-default") => privileges.apparmor_enabled = Some(true),
-            ("apparmor", _) => {
-                let remedy = "use the profile docker-default or unconfined";
-                return Err(format!("not supported yet: {option}: {remedy}").into());
+            ("apparmor", name) if !name.is_empty() => {
+                apparmor::requested(name).clone_into(&mut privileges.apparmor_profile);
             }
             ("label", part) => {
                 label(privileges.selinux.get_or_insert_default(), part).ok_or_else(unknown)?;

@@ -7,19 +7,10 @@ use std::time::Duration;
 use super::Rule;
 use super::form::{bad_label, first_bad, quote_value, too_long, twice};
 use crate::container_api;
+use crate::host_powers;
 use crate::image::ImageRef;
 use crate::signal;
 use crate::spec::container::{ContainerSpec, Device, HealthConfig, Ulimit};
-
-/// Capabilities with which root in a container reaches files or other containers of its node.
-const ESCAPES: [&str; 6] = [
-    "ALL",
-    "CAP_DAC_READ_SEARCH",
-    "CAP_SYS_ADMIN",
-    "CAP_SYS_MODULE",
-    "CAP_SYS_PTRACE",
-    "CAP_SYS_RAWIO",
-];
 
 pub(super) const RULES: &[Rule<ContainerSpec>] = &[
     Rule {
@@ -45,16 +36,9 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "a container with the label swarm.api must not reach its node by other means: \
                remove the label, or this setting",
         found: |it| {
-            let mut capabilities = it.capability_add.iter().map(String::as_str);
-            let capability = capabilities.find(|name| ESCAPES.contains(name));
-            let settings = [
-                ("privileged", it.privileged),
-                ("devices", !it.devices.is_empty()),
-                ("pid", it.pid == "host"),
-                ("ipc", it.ipc == "host"),
-            ];
-            let setting = settings.iter().find(|it| it.1).map(|it| it.0).or(capability);
-            setting.filter(|_| it.api_role.is_some()).map(quote_value)
+            it.api_role?;
+            let escape = host_powers::of_container(it).into_iter().find(|power| power.is_escape)?;
+            Some(quote_value(&escape.setting))
         },
         breaks: |it| {
             it.labels = pair(container_api::LABEL, "read");

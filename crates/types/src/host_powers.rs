@@ -2,10 +2,11 @@
 //!
 //! The functions destructure each spec, so the compiler reports a new field that is not classified here.
 
-use swarm_types::spec::container::{ContainerSpec, Privileges, Seccomp};
-use swarm_types::spec::mount::{Mount, MountKind};
-use swarm_types::spec::service::{PublishMode, ServiceSpec};
-use swarm_types::spec::task::{NetworkTarget, TaskSpec};
+use crate::apparmor;
+use crate::spec::container::{ContainerSpec, Privileges, Seccomp};
+use crate::spec::mount::{Mount, MountKind};
+use crate::spec::service::{PublishMode, ServiceSpec};
+use crate::spec::task::{NetworkTarget, TaskSpec};
 
 /// Log drivers that only write the container's own log files.
 const FILE_LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
@@ -26,6 +27,9 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "SETUID",
     "SYS_CHROOT",
 ];
+/// Capabilities with which root in a container reaches the files or processes of its node.
+const ESCAPE_CAPABILITIES: [&str; 6] =
+    ["ALL", "DAC_READ_SEARCH", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 /// Resource limits that let a process take CPU time or memory from the whole host.
 const HOST_ULIMITS: [&str; 3] = ["rtprio", "nice", "rttime"];
 
@@ -36,10 +40,16 @@ pub struct HostPower {
     pub setting: String,
     /// What the container can do with it.
     pub effect: &'static str,
+    /// Whether the container can take over its node with it. False for mounts: only the node knows their files.
+    pub is_escape: bool,
 }
 
 fn power(setting: impl Into<String>, effect: &'static str) -> HostPower {
-    HostPower { setting: setting.into(), effect }
+    HostPower { setting: setting.into(), effect, is_escape: false }
+}
+
+fn escape(setting: impl Into<String>, effect: &'static str) -> HostPower {
+    HostPower { is_escape: true, ..power(setting, effect) }
 }
 
 /// Returns the [`host_powers`] of the task spec, and the ports that the service publishes in host mode.
@@ -88,7 +98,7 @@ pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
     powers
 }
 
-fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
+pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     #[rustfmt::skip]
     let ContainerSpec {
         privileged, devices, pid, ipc, userns_mode, capability_add, privileges, oom_score_adj,
@@ -103,25 +113,21 @@ fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     } = spec;
     let mut powers = Vec::new();
     if *privileged {
-        powers.push(power("privileged", "as good as root on its node"));
+        powers.push(escape("privileged", "as good as root on its node"));
     }
     for device in devices {
-        powers.push(power(format!("devices {}", device.source), "uses this device of its node"));
+        powers.push(escape(format!("devices {}", device.source), "uses this device of its node"));
     }
     for (key, mode, effect) in [
         ("pid", pid, "sees and may end all processes of its node"),
         ("ipc", ipc, "reads and writes the shared memory of its node"),
-        ("userns_mode", userns_mode, "has the users of its node"),
     ] {
-        powers.extend((!mode.is_empty()).then(|| power(format!("{key} {mode}"), effect)));
+        powers.extend((!mode.is_empty()).then(|| escape(format!("{key} {mode}"), effect)));
     }
-    for name in capability_add {
-        let name = name.to_ascii_uppercase();
-        let name = name.strip_prefix("CAP_").unwrap_or(&name);
-        if !DEFAULT_CAPABILITIES.contains(&name) {
-            powers.push(power(format!("cap_add {name}"), "a right that containers do not have"));
-        }
+    if !userns_mode.is_empty() {
+        powers.push(power(format!("userns_mode {userns_mode}"), "has the users of its node"));
     }
+    powers.extend(capability_add.iter().filter_map(|name| of_capability(name)));
     powers.extend(of_profiles(privileges));
     if *oom_score_adj < 0 {
         powers.push(power("oom_score_adj", "lets the kernel kill other processes first"));
@@ -133,14 +139,23 @@ fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     powers
 }
 
+fn of_capability(name: &str) -> Option<HostPower> {
+    let name = name.to_ascii_uppercase();
+    let name = name.strip_prefix("CAP_").unwrap_or(&name);
+    (!DEFAULT_CAPABILITIES.contains(&name)).then(|| HostPower {
+        is_escape: ESCAPE_CAPABILITIES.contains(&name),
+        ..power(format!("cap_add {name}"), "a right that containers do not have")
+    })
+}
+
 fn of_profiles(privileges: &Privileges) -> impl Iterator<Item = HostPower> {
-    let Privileges { credential_spec, selinux, seccomp, apparmor_enabled, no_new_privileges: _ } =
+    let Privileges { credential_spec, selinux, seccomp, apparmor_profile, no_new_privileges: _ } =
         privileges;
     let profiles = [
         ("credential_spec", credential_spec.is_some()),
         ("security_opt label", selinux.is_some()),
         ("security_opt seccomp", !matches!(seccomp, None | Some(Seccomp::Default))),
-        ("security_opt apparmor", *apparmor_enabled == Some(false)),
+        ("security_opt apparmor", !matches!(apparmor_profile.as_str(), "" | apparmor::DEFAULT)),
     ];
     let changed = profiles.into_iter().filter(|(_, is_changed)| *is_changed);
     changed.map(|(setting, _)| power(setting, "changes a protection of its node"))

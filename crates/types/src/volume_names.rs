@@ -1,0 +1,73 @@
+//! The names of volumes that Swarm derives from another name: copies, and anonymous volumes of services.
+//!
+//! Each begins with [`derived_prefix`] of its volume or service. Access checks reserve that prefix.
+
+use crate::OperationId;
+use crate::object::volume_operation::OperationKind;
+
+/// Characters of a name that a derived name keeps. A name has at most 255.
+const MAX_STEM: usize = 230;
+const STALE: &str = "stale-";
+const INCOMING: &str = "incoming-";
+const STANDBY: &str = "standby-";
+
+/// The start of all names that are derived from this volume or service.
+#[must_use]
+pub fn derived_prefix(owner: &str) -> String {
+    owner.chars().take(MAX_STEM).chain(['.']).collect()
+}
+
+/// The name of the copy that an operation makes on a node, such as `pg.standby-4fz0c1qx`.
+#[must_use]
+pub fn copy_name(volume: &str, kind: OperationKind, id: OperationId) -> String {
+    let role = if kind == OperationKind::Standby { STANDBY } else { INCOMING };
+    let id: String = id.as_str().chars().take(8).collect();
+    format!("{}{role}{id}", derived_prefix(volume))
+}
+
+/// The name that a copy gets when another one replaces it, such as `pg.stale-1`.
+#[must_use]
+pub fn stale_name(volume: &str, number: u32) -> String {
+    format!("{}{STALE}{number}", derived_prefix(volume))
+}
+
+/// Whether the name is a [`stale_name`].
+#[must_use]
+pub fn is_stale_name(name: &str) -> bool {
+    let number = name.rsplit_once('.').and_then(|(_, suffix)| suffix.strip_prefix(STALE));
+    number.is_some_and(|it| it.parse::<u32>().is_ok())
+}
+
+/// Whether `copy` has the name of an upload, a move or a restore of this volume.
+#[must_use]
+pub fn is_incoming_copy(copy: &str, volume: &str) -> bool {
+    copy.starts_with(&(derived_prefix(volume) + INCOMING))
+}
+
+/// The volume in the name of a copy; `None` for other names.
+#[must_use]
+pub fn original(copy: &str) -> Option<&str> {
+    let (volume, suffix) = copy.rsplit_once('.')?;
+    [STALE, INCOMING, STANDBY].iter().any(|role| suffix.starts_with(role)).then_some(volume)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_copy_names_its_volume() {
+        let [standby, upload] = [OperationKind::Standby, OperationKind::Import]
+            .map(|kind| copy_name("a.pg", kind, OperationId::MIN));
+        let names = [stale_name("a.pg", 1), upload, standby, "a.pg.1.data".to_owned()];
+
+        let found = names
+            .each_ref()
+            .map(|it| (original(it), is_stale_name(it), is_incoming_copy(it, "a.pg")));
+
+        let pg = Some("a.pg");
+        let expected =
+            [(pg, true, false), (pg, false, true), (pg, false, false), (None, false, false)];
+        assert_eq!(found, expected);
+    }
+}
