@@ -3,9 +3,11 @@
 //! Every writer of the daemon leaves [`RESERVE`] free. Containers do not: they may fill the disk to
 //! its last block. The daemon has to go on then, since only it can remove their tasks, images and
 //! logs. So the stores of managers and workers keep blocks of their own: [`StoreReserve`].
+//! A [`Ballast`] keeps blocks for the other writes of a removal.
 #![warn(missing_docs)]
 
 mod atomic;
+mod ballast;
 pub mod mountinfo;
 mod store_reserve;
 
@@ -18,6 +20,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
 pub use atomic::{AtomicWrite, Durability};
+pub use ballast::Ballast;
 pub use store_reserve::{FreeSpace, StoreReserve};
 
 /// Bytes that images, logs, copies and archives leave free on every disk.

@@ -17,8 +17,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use containerd_client::services::v1::PluginsRequest;
+use futures::future::BoxFuture;
 use rustix::fs::statvfs;
-use swarm_disk::Space;
+use swarm_disk::{Ballast, Space};
 use tokio::time::{Instant, timeout};
 
 use crate::error::DiskFull;
@@ -91,6 +92,27 @@ impl Runtime {
     pub(crate) fn reserves(&self) -> Vec<FreeSpace> {
         let dirs = self.disk_dirs().into_iter().chain([self.options.volume_dir.as_path()]);
         dirs.map(|dir| FreeSpace::of(dir, self.options.disk_reserve)).collect()
+    }
+
+    /// Frees some blocks on each full disk, for the writes of a stop or a removal. If that fails, these
+    /// writes report the full disk.
+    pub fn make_room(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.resize_ballasts(Ballast::make_room))
+    }
+
+    pub(crate) async fn resize_ballasts(&self, resize: fn(&Ballast) -> std::io::Result<()>) {
+        const CALL: &str = "resize the ballast file";
+        for ballast in self.ballasts() {
+            let work = move |_: &Path| resize(&ballast).map_err(Error::io(CALL));
+            if let Err(error) = self.on_disk(CALL, work).await {
+                tracing::debug!(%error, "a full disk may refuse removals");
+            }
+        }
+    }
+
+    pub(crate) fn ballasts(&self) -> Vec<Ballast> {
+        let name = format!("{}.ballast", self.options.namespace);
+        self.disk_dirs().into_iter().map(|dir| Ballast(dir.join(&name))).collect()
     }
 
     /// One directory on each disk.

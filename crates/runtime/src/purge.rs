@@ -40,6 +40,14 @@ impl Runtime {
     ///
     /// The first failure; call again.
     pub async fn purge(self, purged: &mut Purged) -> Result<(), Error> {
+        self.remove_objects(purged).await?;
+        self.ballasts().iter().try_for_each(|ballast| match std::fs::remove_file(&ballast.0) {
+            Err(absent) if absent.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(Error::io("remove the ballast file")),
+        })
+    }
+
+    async fn remove_objects(&self, purged: &mut Purged) -> Result<(), Error> {
         for id in self.everything().await? {
             self.remove(&id).await?;
             purged.containers.push(id);

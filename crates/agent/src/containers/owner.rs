@@ -245,13 +245,13 @@ impl Owner {
             Order::Stop(_) if phase == Phase::Restarting => {
                 self.record.stopped = true;
                 self.record.set_phase(Phase::Exited);
-                self.keep().map(|()| true)
+                self.keep_for_removal().await.map(|()| true)
             }
             Order::Stop(_) if !runs => Ok(false),
             Order::Stop(how) => self.stop(how).await.map(|()| true),
             Order::Killed => {
                 self.record.stopped = true;
-                self.keep().map(|()| true)
+                self.keep_for_removal().await.map(|()| true)
             }
             Order::Restart(how) => {
                 if runs {
@@ -306,6 +306,20 @@ impl Owner {
 
     pub(super) fn keep(&self) -> Result<(), ContainerError> {
         self.parts.records.keep(self.id().as_str(), &self.record).map_err(ContainerError::Record)
+    }
+
+    /// As [`Self::keep`], but a full disk is no error: a stop or a removal may be what frees the disk.
+    pub(super) async fn keep_for_removal(&self) -> Result<(), ContainerError> {
+        self.parts.executor.runtime.make_room().await;
+        match self.keep() {
+            Err(ContainerError::Record(error))
+                if error.kind() == std::io::ErrorKind::StorageFull =>
+            {
+                warn!(container = %self.id(), %error, "cannot write the record of a container");
+                Ok(())
+            }
+            written => written,
+        }
     }
 
     /// Shows users how it is.

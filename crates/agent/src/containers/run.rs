@@ -129,7 +129,7 @@ impl Owner {
     pub(super) async fn resume(&mut self) -> Result<(), ContainerError> {
         self.parts.executor.runtime.resume(self.id().as_str()).await?;
         self.record.set_phase(Phase::Running);
-        self.keep()
+        self.keep_for_removal().await
     }
 
     /// Ends the process and writes down that a user wanted it.
@@ -138,7 +138,7 @@ impl Owner {
             self.resume().await?;
         }
         self.record.stopped = true;
-        self.keep()?;
+        self.keep_for_removal().await?;
         let own = self.task.spec().container().map(|it| it.stop_grace_period);
         let grace = how.grace.or(own).unwrap_or_default();
         if how.signal.is_some() {
@@ -179,7 +179,7 @@ impl Owner {
 
     pub(super) async fn remove(&mut self) -> Result<(), ContainerError> {
         self.record.set_phase(Phase::Removing);
-        self.keep()?;
+        self.keep_for_removal().await?;
         self.parts.executor.stop(self.id(), Duration::ZERO).await?;
         self.parts.executor.remove(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());

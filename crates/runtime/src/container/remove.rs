@@ -28,6 +28,7 @@ impl Runtime {
             // A start that has begun is waited for.
             let _turn = self.lives.lock(id).await;
             self.end(id).await?;
+            self.make_room().await;
             self.delete_task(id).await?;
             let record = match self.container(id).await {
                 Ok(record) => Some(record),

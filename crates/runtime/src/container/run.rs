@@ -192,7 +192,9 @@ impl Runtime {
             let (runtime, id) = (self.clone(), id.to_owned());
             let reaped = async move {
                 let _turn = turn;
+                runtime.make_room().await;
                 if let Some(exit) = exit {
+                    runtime.note_killed_writer(&id);
                     // Without a record the exit status cannot be stored, and nothing needs it.
                     runtime.mark(&id, ENDED, list::ended_label(exit)).await.or_absent()?;
                 }

@@ -125,6 +125,7 @@ impl Runtime {
             return Ok(Dropped::Moved);
         }
         self.check_unused(std::slice::from_ref(record), spare).await?;
+        self.make_room().await;
         let request = DeleteImageRequest { name: name.clone(), ..DeleteImageRequest::default() };
         rpc("delete image", QUICK, self.link.images().delete(request)).await.or_absent()?;
         Ok(Dropped::Gone)

@@ -135,6 +135,7 @@ impl Runtime {
                 return Err(Error::VolumeInUse { name: name.into(), container });
             }
             self.forget_starts(name);
+            self.make_room().await;
             let (name, events) = (name.to_owned(), self.events.clone());
             self.change(&held, "remove a volume", move |dir| remove(dir, &name, &events)).await
         })

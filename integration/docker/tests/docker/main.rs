@@ -9,6 +9,7 @@ mod containers;
 mod cuts;
 mod files;
 mod followers;
+mod full_disk;
 mod hostile;
 mod https;
 mod images;

@@ -176,6 +176,7 @@ impl Runtime {
     /// The disk's.
     pub fn keep_volumes<'a>(&'a self, id: &'a str, keep: bool) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            self.make_room().await;
             let prefix = anonymous_prefix(id);
             let work = move |dir: &Path| {
                 for name in own_volumes(dir, &prefix)? {
