@@ -26,6 +26,9 @@ pub(crate) const DIR: &str = "payloads";
 /// Directory of secrets with a relative target, as in Docker.
 const SECRETS: &str = "/run/secrets";
 
+/// Bytes of the files of one task. The daemon's memory holds them, outside the limits of the container.
+const MAX_BYTES: usize = 32 << 20;
+
 /// The secrets and configs of this node.
 pub(crate) struct Payloads {
     received: Mutex<BTreeMap<ObjectId, Payload>>,
@@ -68,7 +71,7 @@ impl Payloads {
     /// # Errors
     ///
     /// [`ExecError::Later`] until the managers have sent all of them; [`ExecError::Spec`] for an
-    /// invalid template.
+    /// invalid template, and for more than 32 MiB.
     pub(crate) fn files(
         &self,
         task: &Task,
@@ -113,7 +116,17 @@ impl Payloads {
             true => template.fill(kind(payload.id), &payload.name, &payload.data),
             false => Ok(payload.data.clone()),
         };
-        payloads.iter().map(fill).collect()
+        let mut bytes = 0;
+        let bounded = |payload| {
+            let content = fill(payload)?;
+            bytes += content.expose().len();
+            if bytes > MAX_BYTES {
+                let why = "secrets and configs are too large: a task can have 32 MiB; use a volume";
+                return Err(ExecError::Spec { field: "Configs", why: why.to_owned() });
+            }
+            Ok(content)
+        };
+        payloads.iter().map(bounded).collect()
     }
 
     /// Unmounts the ramfs of a task. The kernel frees its memory once no process of the task runs.

@@ -102,3 +102,19 @@ fn a_template_that_fails_quotes_no_secret() {
     let message = fails("{{.Service.Nme}}");
     assert!(message.contains("Nme"), "{message}");
 }
+
+#[test]
+fn many_references_to_a_large_config_fail_the_task() {
+    let (payloads, id) = (Payloads::new(Path::new("/nonexistent")), config(1));
+    received(&payloads, vec![payload(ObjectId::Config(id), &"x".repeat(1 << 20))]);
+    let task = samples::task(1, |task| {
+        let TaskRuntime::Container(spec) = &mut task.runtime else { panic!("no container") };
+        let target = |number| Some(file(&format!("/{number}")));
+        let reference = |it| ConfigReference { id, name: "site".to_owned(), target: target(it) };
+        spec.configs = (0..33).map(reference).collect();
+    });
+
+    let refused = payloads.files(&task, &NodeFacts::default()).unwrap_err();
+
+    assert!(refused.in_full().contains("a task can have 32 MiB"), "{refused:?}");
+}

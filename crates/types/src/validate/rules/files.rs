@@ -11,6 +11,9 @@ use crate::spec::secret::{ConfigReference, FileTarget, SecretReference};
 use crate::volume_policy::VolumePolicy;
 use crate::{ConfigId, SecretId};
 
+/// Each reference becomes a file of up to 1 MiB in the memory of a node.
+const MAX_REFERENCES: usize = 256;
+
 pub(super) const RULES: &[Rule<ContainerSpec>] = &[
     Rule {
         id: "mount-target",
@@ -152,6 +155,16 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
             twice(files).map(quote_value)
         },
         breaks: |it| it.configs = vec![config("/etc/site"), config("/etc/site")],
+    },
+    Rule {
+        id: "reference-count",
+        field: "TaskTemplate.ContainerSpec",
+        says: "too many secrets and configs: a container can have 256 together",
+        found: |it| {
+            let count = it.secrets.len() + it.configs.len();
+            (count > MAX_REFERENCES).then(|| count.to_string())
+        },
+        breaks: |it| it.configs = (0..=MAX_REFERENCES).map(|n| config(&format!("/{n}"))).collect(),
     },
 ];
 
