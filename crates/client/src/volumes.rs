@@ -159,7 +159,8 @@ impl Client {
             match call!(self.volume_store().remove(request)) {
                 Ok(_) => {
                     pruned.removed.push(name);
-                    pruned.freed_bytes += volume.content_bytes.unwrap_or_default();
+                    pruned.freed_bytes =
+                        pruned.freed_bytes.saturating_add(volume.content_bytes.unwrap_or_default());
                 }
                 Err(error) if error.is_missing() => {}
                 Err(error) if error.is_in_the_way() => pruned.skipped.push(error.to_string()),

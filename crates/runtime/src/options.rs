@@ -22,6 +22,9 @@ use crate::volumes::activity::Activity;
 /// Number of starts that a receiver of [`Runtime::started`] may fall behind.
 const STARTS_BACKLOG: usize = 256;
 
+/// The blocking pool has 512 threads, and starts and removals need some of them.
+const MAX_WALKS: usize = 16;
+
 /// Where containerd is and what of it is ours.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -109,6 +112,8 @@ pub struct Runtime {
     pub(crate) options: Arc<Options>,
     /// A permit per container that is being started.
     pub(crate) starts: Arc<Semaphore>,
+    /// A permit per thread that walks the files of a container or of volumes for a caller.
+    pub(crate) walks: Arc<Semaphore>,
     /// Receives the id of each container whose process has started.
     pub(crate) started: broadcast::Sender<String>,
     /// Containers that are started or removed, by id.
@@ -159,6 +164,7 @@ impl Runtime {
                 link,
                 options: Arc::new(options),
                 starts,
+                walks: Arc::new(Semaphore::new(MAX_WALKS)),
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
                 images,

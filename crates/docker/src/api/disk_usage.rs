@@ -33,10 +33,10 @@ struct Usage {
 impl Usage {
     fn add(&mut self, item: Value, bytes: u64, is_active: bool) {
         self.items.push(item);
-        self.bytes += bytes;
+        self.bytes = self.bytes.saturating_add(bytes);
         match is_active {
             true => self.active += 1,
-            false => self.reclaimable += bytes,
+            false => self.reclaimable = self.reclaimable.saturating_add(bytes),
         }
     }
 }

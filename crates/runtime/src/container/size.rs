@@ -41,10 +41,11 @@ impl Runtime {
                 let usage = usage.ok_or(Error::TimedOut { call: CALL, waited: MEASURE_TIMEOUT })?;
                 Ok(usage.content.saturating_sub(top_layer::bytes(upper)))
             };
-            let mut size = ContainerSize { written: self.on_disk(CALL, work).await?, image: 0 };
+            let mut size = ContainerSize { written: self.walk(CALL, work).await?, image: 0 };
             let mut layer = self.parent_snapshot(id).await?;
             while !layer.is_empty() {
-                size.image += self.layer_size(&layer).await?.unwrap_or_default();
+                let bytes = self.layer_size(&layer).await?.unwrap_or_default();
+                size.image = size.image.saturating_add(bytes);
                 layer = self.parent_snapshot(&layer).await?;
             }
             Ok(size)

@@ -170,6 +170,22 @@ impl Runtime {
         .await
     }
 
+    /// As [`Self::on_disk`], for long work that any caller can start. The thread holds a permit, because
+    /// it runs on after its caller has hung up.
+    pub(crate) async fn walk<T: Send + 'static>(
+        &self,
+        call: &'static str,
+        work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = tokio::time::timeout(IO_TIMEOUT, self.walks.clone().acquire_owned()).await;
+        let permit = permit.map_err(|_| Error::TimedOut { call, waited: IO_TIMEOUT })?;
+        self.on_disk(call, move |dir| {
+            let _permit = permit;
+            work(dir)
+        })
+        .await
+    }
+
     /// Runs blocking work on the volumes' directory and waits for it, for a bounded time.
     pub(crate) async fn on_disk<T: Send + 'static>(
         &self,

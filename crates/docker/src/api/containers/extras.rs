@@ -14,7 +14,9 @@ const DROPPED: &str = "Bridge EndpointID Gateway GlobalIPv6Address GlobalIPv6Pre
 /// Measures a container. As in Docker, a size of -1 means that this failed.
 pub(super) async fn add_sizes(api: &Api, id: TaskId, view: &mut Value) {
     let (written, total) = match api.client.container_size(id).await {
-        Ok(size) => (size.written_bytes.into(), (size.written_bytes + size.image_bytes).into()),
+        Ok(size) => {
+            (size.written_bytes.into(), size.written_bytes.saturating_add(size.image_bytes).into())
+        }
         Err(_) => (Value::from(-1), Value::from(-1)),
     };
     (view["SizeRw"], view["SizeRootFs"]) = (written, total);

@@ -219,7 +219,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         match api.client.change_container(local.task.id, change).await {
             Ok(_) => {
                 removed.push(local.task.id.to_hex());
-                freed += size.written_bytes;
+                freed = size.written_bytes.saturating_add(freed);
             }
             // It was started or removed meanwhile.
             Err(error) if error.is_in_the_way() || error.is_missing() => {}

@@ -68,7 +68,7 @@ impl Runtime {
                 let found = Comparison::all(&written, &before.top, &after.top, mount_points);
                 found.map_err(Error::io(CALL))
             };
-            self.on_disk(CALL, compare).await
+            self.walk(CALL, compare).await
         })
     }
 }

@@ -132,7 +132,7 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
     let (name, holders) = (tracked.volume.name(), holders(tracked));
     let on = |node: &NodeId| listings.get(node)?.iter().find(|volume| volume.name == name);
     let copies = || holders.iter().filter_map(on);
-    let size: Option<u64> = holders.iter().map(|node| on(node)?.size).sum();
+    let size = holders.iter().try_fold(0, |sum, node| Some(on(node)?.size?.saturating_add(sum)));
     let mut labels = tracked.volume.annotations.labels.clone();
     // A copy keeps the options that it was created with; the managers have the present ones.
     let own_labels = copies().flat_map(|copy| copy.labels.clone());
