@@ -75,7 +75,23 @@ fn was_killed(dir: &Path) -> bool {
     flush::runs(dir) == Writer::Gone && dir.join(SOURCES).exists()
 }
 
+fn write_note(id: &str, dir: &Path, effect: &str) {
+    tracing::warn!(container = id, "the log writer was killed: {effect}");
+    let (note, mut frames) = (format!("swarm: the log writer was killed: {effect}\n"), Vec::new());
+    Lines::new(Kind::Stderr).push(note.as_bytes(), now(), &mut frames);
+    Store::open(dir, Bounds::read(dir)).append(&frames, now());
+}
+
 impl Runtime {
+    /// Explains the end of a container whose log writer was killed and not replaced in time.
+    pub(crate) fn note_killed_writer(&self, id: &str) {
+        let dir = self.log_path(id);
+        if was_killed(&dir) {
+            write_note(id, &dir, "output may be lost, and SIGPIPE may have ended the container");
+            end(&dir);
+        }
+    }
+
     /// Watches the log writer of a container. Never returns.
     pub(crate) async fn supervise_writer(&self, id: &str) -> std::convert::Infallible {
         let dir = self.log_path(id);
@@ -99,12 +115,9 @@ impl Runtime {
         let has_terminal = self.has_terminal(id).await?;
         let effect =
             if has_terminal { "the container is killed too" } else { "output may be lost" };
-        tracing::warn!(container = id, "the log writer was killed: {effect}");
-        let (note, mut frames) =
-            (format!("swarm: the log writer was killed: {effect}\n"), Vec::new());
-        Lines::new(Kind::Stderr).push(note.as_bytes(), now(), &mut frames);
-        Store::open(dir, Bounds::read(dir)).append(&frames, now());
+        write_note(id, dir, effect);
         if has_terminal {
+            end(dir);
             return self.kill(id, Signal::KILL).await;
         }
         self.start_writer(dir).map_err(Error::io("start the log writer of a container"))?;

@@ -66,6 +66,8 @@ fn killed_log_writers_are_replaced(node: &Node, docker: &Docker) {
     for (name, flags) in containers {
         let _ = docker.run(&["run", flags, "--name", name, "links:test", "sh", "-c", script]).ok();
     }
+    let script = "while sleep 0.1 && echo line; do :; done";
+    let _ = docker.run(&["run", "-d", "--name", "fragile", "links:test", "sh", "-c", script]).ok();
     let own = format!("log-writer\0{}/", node.dir().display());
     for process in fs::read_dir("/proc").unwrap().flatten() {
         if fs::read_to_string(process.path().join("cmdline")).is_ok_and(|it| it.contains(&own)) {
@@ -84,5 +86,9 @@ fn killed_log_writers_are_replaced(node: &Node, docker: &Docker) {
         });
     }
     assert_eq!(docker.run(&["wait", "terminal"]).ok(), "137");
-    let _ = docker.run(&["rm", "-f", "piped", "input"]).ok();
+    until("a program that SIGPIPE may end gets a note too", || {
+        let logs = docker.run(&["logs", "fragile"]).stderr;
+        if logs.contains("the log writer was killed") { Ok(()) } else { Err(logs) }
+    });
+    let _ = docker.run(&["rm", "-f", "piped", "input", "fragile"]).ok();
 }
