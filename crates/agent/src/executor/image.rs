@@ -32,8 +32,9 @@ pub(crate) async fn fetch_image(
     pulled.map(drop).map_err(|error| unpulled(image, !login.expose().is_empty(), error))
 }
 
-/// Pulls the image again if its tag has another build in the registry. If that fails, the task uses the
-/// image of this node, so that an outage of the registry stops no restart.
+/// Pulls the image again if its tag has another build in the registry, or if the node has it for another
+/// platform. If that fails, the task uses the image of this node, so that an outage of the registry
+/// stops no restart.
 pub(super) async fn refresh_image(runtime: &Runtime, image: &str, login: &Sensitive) {
     let refreshed = async {
         let auth = Auth::from_header(login.expose())?;

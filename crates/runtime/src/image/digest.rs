@@ -75,7 +75,7 @@ impl Runtime {
 
     /// Whether the registry has another build under the tag than this node has pulled. Asks once, for
     /// at most 5 s. Returns false without asking for a reference with a digest, and for an image that
-    /// was loaded, built or tagged here.
+    /// was loaded, built or tagged here. An image that was pulled for another platform is always superseded.
     ///
     /// # Errors
     ///
@@ -87,12 +87,15 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let image = reference::parse(reference)?;
-            if image.digest().is_some() {
-                return Ok(false);
-            }
             let Some(Origin::Registry(pulled)) = self.image_origin(reference).await? else {
                 return Ok(false);
             };
+            if !self.unpacked(reference).await?.is_for_this_host() {
+                return Ok(true);
+            }
+            if image.digest().is_some() {
+                return Ok(false);
+            }
             let remote = Remote::open(&image, auth, self.options.registries())?;
             let found = tokio::time::timeout(CHECK, pull::current(&remote, &image)).await;
             Ok(found.map_err(|_| no_answer(image.domain(), CHECK))??.digest != pulled)

@@ -101,6 +101,10 @@ pub(crate) struct Unpacked {
 }
 
 impl Unpacked {
+    fn is_for_this_host(&self) -> bool {
+        crate::Platform::here().runs(&self.facts.document)
+    }
+
     /// Defaults for its containers.
     pub(crate) fn config(&self) -> &ImageConfig {
         &self.facts.document.config

@@ -443,3 +443,42 @@ async fn lists_and_dockers_own_manifests_are_read_and_schema_1_is_refused() {
     let refused = pull(&world, &old.name()).await.unwrap_err().to_string();
     assert!(refused.contains("schema 1"), "{refused}");
 }
+
+#[tokio::test]
+async fn image_of_another_platform_is_superseded_by_that_of_this_host() {
+    let world = World::empty().await;
+    let members = image().members(Format::Oci).unwrap();
+    let blob = |digest: &str| &members[&format!("blobs/sha256/{}", &digest[7..])];
+    let own = blob(&image().digest());
+    let mut manifest: Value = serde_json::from_slice(own).unwrap();
+    let mut config: Value =
+        serde_json::from_slice(blob(manifest["config"]["digest"].as_str().unwrap())).unwrap();
+    let here = config["architecture"].clone();
+    config["architecture"] = json!("vax");
+    let config = config.to_string().into_bytes();
+    manifest["config"]["digest"] = json!(digest(&config));
+    manifest["config"]["size"] = json!(config.len());
+    let foreign = manifest.to_string().into_bytes();
+    let mut content = Content::of(&image());
+    content.blob(&digest(&config), config);
+    let entries = [(own, here), (&foreign, json!("vax"))].map(|(manifest, architecture)| {
+        content.manifest(&digest(manifest), OCI, manifest);
+        let platform = json!({ "os": "linux", "architecture": architecture });
+        json!({ "mediaType": OCI, "digest": digest(manifest), "size": manifest.len(), "platform": platform })
+    });
+    let list = "application/vnd.oci.image.index.v1+json";
+    let index = json!({ "schemaVersion": 2, "mediaType": list, "manifests": entries }).to_string();
+    let pin = digest(index.as_bytes());
+    content.manifest("1", list, index.as_bytes());
+    content.manifest(&pin, list, index.as_bytes());
+    let mock = Mock::good(content).await;
+    let (runtime, auth, vax) = (&world.runtime, Auth::default(), "vax".parse().unwrap());
+
+    for name in [mock.name(), format!("{}/web@{pin}", mock.host)] {
+        runtime.pull_for(&vax, &name, &auth, |_| {}).await.unwrap();
+        assert!(runtime.is_superseded(&name, &auth).await.unwrap(), "{name}");
+
+        assert_eq!(pull(&world, &name).await.unwrap().digest, image().digest());
+        assert!(!runtime.is_superseded(&name, &auth).await.unwrap(), "{name}");
+    }
+}
