@@ -33,7 +33,7 @@ services:
       ACME_SERVER: https://acme-v02.api.letsencrypt.org/directory
     networks: [edge]
     configs: [{source: renew, target: /renew.py}]
-    secrets: [{source: certificates, target: certificates.yml}]
+    secrets: [{source: certificates, target: certificates.yml, mode: 0400}]
     volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
     deploy:
       mode: replicated-job

@@ -19,6 +19,7 @@ import tempfile
 import time
 
 SECRET = "certificates"
+NOBODY = 65534
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
 
@@ -72,7 +73,10 @@ def order(host, folder):
     command += ["--server", os.environ.get("ACME_SERVER", LETS_ENCRYPT)]
     for option in ("--config-dir", "--work-dir", "--logs-dir"):
         command += [option, folder]
-    if subprocess.run(command).returncode != 0:
+    # Only certbot talks to the internet. As another user, it reaches neither the socket nor the secret.
+    os.chown(folder, NOBODY, NOBODY)
+    user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
+    if subprocess.run(command, env=os.environ | {"HOME": folder}, **user).returncode != 0:
         return None
     files = {"certFile": "fullchain.pem", "keyFile": "privkey.pem"}
     return {key: open(f"{folder}/live/{host}/{name}").read() for key, name in files.items()}

@@ -8,13 +8,13 @@ use docker_test::Docker;
 use node_test::{Node, Ran};
 
 const FOLDER: &str = env!("CARGO_MANIFEST_DIR");
-/// Signs each certificate by itself, and refuses one host name.
+/// Signs each certificate by itself, and refuses one host name. Fails if it can use the socket.
 const CERTBOT: &str = r#"#!/bin/sh
 while [ $# -gt 0 ]; do
     case $1 in --config-dir) live=$2/live ;; --cert-name) name=$2 ;; esac
     shift
 done
-[ "$name" != wrong.example ] || exit 1
+[ "$name" != wrong.example ] && [ ! -w "${DOCKER_HOST#unix://}" ] || exit 1
 mkdir -p "$live/$name" && cd "$live/$name" || exit 1
 openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj / -addext "subjectAltName=DNS:$name" \
     -keyout privkey.pem -out fullchain.pem 2>/dev/null
@@ -26,6 +26,7 @@ fn a_secret_rotates_when_a_host_name_has_no_fresh_certificate() {
     let node = Node::ready();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
     let dir = tempfile::tempdir().unwrap();
+    fs::set_permissions(dir.path(), Permissions::from_mode(0o777)).unwrap();
     let [certbot, secret] = ["certbot", "secret"].map(|name| dir.path().join(name));
     fs::write(&certbot, CERTBOT).unwrap();
     fs::set_permissions(&certbot, Permissions::from_mode(0o755)).unwrap();
