@@ -40,6 +40,8 @@ pub enum Action<'a> {
     Read(&'a str),
     /// To deploy a stack or roll it back. The write is checked too.
     Change(&'a str),
+    /// To name this secret or config in a deploy, which compares its data.
+    Define(&'a Object),
     /// To give a secret or config other data or labels.
     ChangePayload(&'a Object, &'a Snapshot),
     /// To run commands in a task, send it signals, or copy its files.
@@ -81,6 +83,10 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
             Err(caller.deny("change or enter anything", Grant::Role(Role::Deployer)))
         }
         Action::Change(stack) => ownership::check_stack(caller, "objects", stack),
+        Action::Define(payload) => {
+            let object = format!("{} {}", payload.id().kind(), payload.annotations().name);
+            ownership::check_stack(caller, &object, payload.stack())
+        }
         Action::ChangePayload(payload, state) => {
             Ownership::new(caller, state).check_payload(payload)
         }

@@ -6,7 +6,7 @@ use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::{Object, Stacks};
 
 use crate::denied::ADMIN;
-use crate::ownership::{check_stack, has_prefix};
+use crate::ownership::has_prefix;
 use crate::{Action, Context, Denied};
 
 type Checked = Result<(), Denied>;
@@ -84,12 +84,12 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
                 .caller
                 .deny(format!("define secret {name}, which opens the backups"), ADMIN));
         }
-        let present = state.secret_by_name(name).map(|it| it.spec.annotations.stack());
-        present.map_or(Ok(()), |owner| check_stack(cx.caller, &format!("secret {name}"), owner))?;
+        let present = state.secret_by_name(name).cloned().map(Object::Secret);
+        present.map_or(Ok(()), |it| cx.authorize(Action::Define(&it)))?;
     }
     for name in stack.configs.iter().filter_map(|it| Some(&it.annotations.as_ref()?.name)) {
-        let present = state.config_by_name(name).map(|it| it.spec.annotations.stack());
-        present.map_or(Ok(()), |owner| check_stack(cx.caller, &format!("config {name}"), owner))?;
+        let present = state.config_by_name(name).cloned().map(Object::Config);
+        present.map_or(Ok(()), |it| cx.authorize(Action::Define(&it)))?;
     }
     Ok(())
 }

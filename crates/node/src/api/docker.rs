@@ -11,7 +11,7 @@ use std::path::Path;
 use swarm_client::Client;
 use swarm_docker::Server;
 use swarm_runtime::sockets::{Binding, Owner, Protocol};
-use swarm_types::{Principal, Role};
+use swarm_types::Principal;
 
 use super::Api;
 use crate::daemon::Daemon;
@@ -50,15 +50,7 @@ impl swarm_docker::Node for Api {
     }
 
     fn is_admin(&self, principal: &Principal) -> bool {
-        match principal {
-            Principal::LocalAdmin => true,
-            Principal::Container(container) => container.rights.role == Role::Admin,
-            Principal::User(id) => {
-                let manager = self.view.borrow().as_ref().and_then(|it| it.manager().cloned());
-                let user = manager.and_then(|manager| manager.active_user(*id).ok());
-                user.is_some_and(|user| user.rights.role == Role::Admin)
-            }
-        }
+        self.gate(principal.clone()).caller().is_ok_and(|caller| caller.is_admin())
     }
 }
 

@@ -103,21 +103,29 @@ impl Gate {
         self.api.view.borrow().as_ref()?.manager().cloned()
     }
 
-    async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let id = match &self.principal {
-            Principal::LocalAdmin => {
-                return self.pass_as(Caller::local_admin().into(), request).await;
-            }
+    fn manager_of_users(&self) -> Result<ManagerHandle, Status> {
+        let gone = || Status::unavailable("this node is no manager any more: try another manager");
+        self.manager().ok_or_else(gone)
+    }
+
+    /// The principal with the rights that it has now.
+    pub(super) fn caller(&self) -> Result<Caller, Status> {
+        match &self.principal {
+            Principal::LocalAdmin => Ok(Caller::local_admin()),
             Principal::Container(it) => {
                 let (name, rights) = (it.name.clone(), it.rights.clone());
-                let caller = Caller { principal: self.principal.clone(), name, rights };
-                return self.pass_as(caller.into(), request).await;
+                Ok(Caller { principal: self.principal.clone(), name, rights })
             }
-            Principal::User(id) => *id,
+            Principal::User(id) => user::caller(&self.manager_of_users()?, *id),
+        }
+    }
+
+    async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let caller = Arc::new(self.caller()?);
+        let Principal::User(id) = self.principal else {
+            return self.pass_as(caller, request).await;
         };
-        let gone = || Status::unavailable("this node is no manager any more: try another manager");
-        let manager = self.manager().ok_or_else(gone)?;
-        let caller = Arc::new(user::caller(&manager, id)?);
+        let manager = self.manager_of_users()?;
         let until = || user::changed(manager.clone(), id, caller.clone());
         let request = request.map(|body| Ending::request(body, until()));
         let response = self.pass_as(caller.clone(), request).await?;
