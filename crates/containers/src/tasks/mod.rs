@@ -11,6 +11,7 @@ mod list;
 mod load;
 mod logs;
 mod metrics;
+mod permits;
 mod port;
 mod remote;
 mod remote_logs;
@@ -39,6 +40,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{LocalNode, images, volumes};
+use permits::{Permits, PermitsByRole};
 use remote::Remote;
 use remote_logs::{Left, RemoteLogs};
 use samples::{Cluster, Samples};
@@ -79,22 +81,7 @@ struct TasksByNode {
 pub(crate) struct Tasks {
     local: LocalNode,
     callers: Callers,
-    of_admins: Permits,
-    /// Viewers and deployers have their own, so that they cannot lock admins out.
-    of_others: Permits,
-}
-
-/// The calls that may still begin.
-#[derive(Debug)]
-struct Permits {
-    execs: Arc<Semaphore>,
-    readers: Arc<Semaphore>,
-}
-
-impl Default for Permits {
-    fn default() -> Self {
-        Self { execs: Arc::new(Semaphore::new(EXECS)), readers: Arc::new(Semaphore::new(READERS)) }
-    }
+    permits: PermitsByRole,
 }
 
 pub(crate) type Answers<T> = ReceiverStream<Result<T, Status>>;
@@ -131,14 +118,7 @@ impl LocalNode {
 
 impl Tasks {
     pub(crate) fn new(local: LocalNode, callers: Callers) -> Self {
-        Self { local, callers, of_admins: Permits::default(), of_others: Permits::default() }
-    }
-
-    fn permits<T>(&self, request: &Request<T>) -> &Permits {
-        match request.extensions().get::<Arc<swarm_access::Caller>>() {
-            Some(caller) if !caller.is_admin() => &self.of_others,
-            _ => &self.of_admins,
-        }
+        Self { local, callers, permits: PermitsByRole::default() }
     }
 
     /// Writes a call to the audit log of the node on which the user made it.
@@ -242,7 +222,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::LogsRequest>,
     ) -> Result<Response<Self::LogsStream>, Status> {
-        let permit = permit(&self.permits(&request).readers, "readers")?;
+        let permit = permit(&self.permits.of(&request).readers, "readers")?;
         let request = request.into_inner();
         let (query, after) = (logs::query(&request)?, logs::places(&request)?);
         let places = self.places(&request.tasks).await?;
@@ -267,7 +247,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let permit = permit(&self.permits(&request).execs, "commands")?;
+        let permit = permit(&self.permits.of(&request).execs, "commands")?;
         let mut requests = request.into_inner();
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
@@ -318,7 +298,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::StatsRequest>,
     ) -> Result<Response<Self::StatsStream>, Status> {
-        let permit = permit(&self.permits(&request).readers, "readers")?;
+        let permit = permit(&self.permits.of(&request).readers, "readers")?;
         let request = request.into_inner();
         let follow = request.follow;
         let cluster = if request.tasks.is_empty() { self.cluster().await? } else { None };
@@ -365,7 +345,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListLocalTasksRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
-        let permit = permit(&self.permits(&request).readers, "readers")?;
+        let permit = permit(&self.permits.of(&request).readers, "readers")?;
         let follow = request.into_inner().follow;
         let tasks = self.local.member().await?.map(|member| member.tasks.clone());
         Ok(Response::new(self.local.answer(|sender| async move {
@@ -405,7 +385,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::CheckNodeRequest>,
     ) -> Result<Response<v1::CheckNodeResponse>, Status> {
-        let _permit = permit(&self.permits(&request).readers, "readers")?;
+        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
         let request = request.into_inner();
         match self.other_node(&request.node).await? {
             Some(node) => Remote::find(&self.local, node).await?.check(request).await,
@@ -417,7 +397,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListNodeVolumesRequest>,
     ) -> Result<Response<v1::ListLocalVolumesResponse>, Status> {
-        let _permit = permit(&self.permits(&request).readers, "readers")?;
+        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             return Remote::find(&self.local, node).await?.list_volumes(request).await;
@@ -435,7 +415,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ExportVolumeRequest>,
     ) -> Result<Response<Self::ExportVolumeStream>, Status> {
-        let permits = self.permits(&request);
+        let permits = self.permits.of(&request);
         let request = request.into_inner();
         let node = self.other_node(&request.node).await?;
         self.audit("ExportVolume", &request.name.escape_debug());
@@ -448,7 +428,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ImportVolumeRequest>>,
     ) -> Result<Response<Self::ImportVolumeStream>, Status> {
-        let permits = self.permits(&request);
+        let permits = self.permits.of(&request);
         let mut parts = request.into_inner();
         let header = volume_data::header(&mut parts).await?;
         let node = self.other_node(&header.node).await?;
@@ -464,7 +444,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListSnapshotsRequest>,
     ) -> Result<Response<Self::ListSnapshotsStream>, Status> {
-        let permits = self.permits(&request);
+        let permits = self.permits.of(&request);
         let mut request = request.into_inner();
         if self.callers == Callers::Users {
             volume_data::add_repository(&self.local, &mut request).await?;
@@ -479,7 +459,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::RemoveNodeVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        let _permit = permit(&self.permits(&request).readers, "readers")?;
+        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             self.audit("RemoveVolume", &format_args!("{} on node {node}", request.name));
@@ -500,7 +480,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::LoadRequest>>,
     ) -> Result<Response<Self::LoadImagesStream>, Status> {
-        let permit = permit(&self.permits(&request).readers, "readers")?;
+        let permit = permit(&self.permits.of(&request).readers, "readers")?;
         let mut parts = request.into_inner();
         let header = images::header(&mut parts).await?;
         let elsewhere = self.other_node(&header.node).await?;

@@ -142,3 +142,27 @@ async fn document(client: &reqwest::Client, url: Url) -> Result<Value, String> {
     }
     serde_json::from_slice(&body).map_err(|_| format!("{url} sends no JSON"))
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn cancelled_fetch_counts_as_an_attempt_and_keeps_the_known_keys() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let issuer = format!("http://{}", silent.local_addr().unwrap());
+        let key = serde_json::json!({ "kty": "RSA", "kid": "known", "n": "AQAB", "e": "AQAB" });
+        let keys = Some((Instant::now(), vec![serde_json::from_value(key).unwrap()]));
+        let cache = Arc::new(Cache { keys, ..Cache::default() }.into());
+        let issuers = Issuers(Mutex::new([(issuer.clone(), cache)].into()));
+        let find = |id| timeout(Duration::from_millis(50), issuers.key(&issuer, Some(id)));
+
+        assert!(find("other").await.is_err(), "the issuer does not answer");
+
+        let second = find("other").await.expect("no second fetch").unwrap_err();
+        assert!(second.message().contains("cancelled"), "{second}");
+        assert!(find("known").await.unwrap().unwrap().is_some());
+    }
+}

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use node_test::{Netns, Node, Ran};
+use node_test::{Netns, Node, Ran, Stream};
 
 use super::{Laptop, words};
 
@@ -70,7 +70,21 @@ pub(super) fn limit_deployers_and_viewers(manager: &Node, netns: &Netns) {
     let tagged = docker(&deployer)("tag busybox:test other:1");
     assert!(tagged.refusal().contains("permission denied"), "{tagged}");
     viewer_reads_no_values(&viewer, &web, &agent);
+    replaced_key_ends_docker_streams(manager, &viewer, &web);
     let _ = manager.swarm(&words("stack rm blog")).ok();
+}
+
+/// The user keeps its rights, so only the end of the connection stops the stream.
+fn replaced_key_ends_docker_streams(manager: &Node, vic: &Laptop<'_>, web: &str) {
+    let variables = vic.swarm("context export --docker prod").ok().to_owned();
+    let mut shell = vic.command(Path::new("sh"), "-c");
+    shell.arg(format!("{variables}\nexec docker logs -f {web}"));
+    let logs = vic.netns.run(|| Stream::start(shell));
+    let _ = logs.until(&["started"]);
+
+    let _ = manager.swarm(&words("user update --new-token vic")).ok();
+
+    let _ = logs.ended();
 }
 
 fn deployer_releases(dora: &Laptop<'_>) {

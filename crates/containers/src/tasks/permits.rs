@@ -1,0 +1,62 @@
+//! Bounds on the commands and readers of a node.
+
+use std::sync::Arc;
+
+use swarm_access::Caller;
+use tokio::sync::Semaphore;
+use tonic::Request;
+
+use super::{EXECS, READERS};
+
+/// Viewers and deployers have their own permits, so that they cannot lock admins out.
+#[derive(Debug, Default)]
+pub(super) struct PermitsByRole {
+    of_admins: Permits,
+    of_others: Permits,
+}
+
+impl PermitsByRole {
+    pub(super) fn of<T>(&self, request: &Request<T>) -> &Permits {
+        match request.extensions().get::<Arc<Caller>>() {
+            Some(caller) if !caller.is_admin() => &self.of_others,
+            _ => &self.of_admins,
+        }
+    }
+}
+
+/// The calls that may still begin.
+#[derive(Debug)]
+pub(super) struct Permits {
+    pub(super) execs: Arc<Semaphore>,
+    pub(super) readers: Arc<Semaphore>,
+}
+
+impl Default for Permits {
+    fn default() -> Self {
+        Self { execs: Arc::new(Semaphore::new(EXECS)), readers: Arc::new(Semaphore::new(READERS)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::Role;
+
+    use super::*;
+    use crate::tasks::permit;
+
+    #[test]
+    fn deployer_with_all_its_commands_running_does_not_lock_admins_out() {
+        let permits = PermitsByRole::default();
+        let exec = |role| {
+            let (mut caller, mut request) = (Caller::local_admin(), Request::new(()));
+            caller.rights.role = role;
+            request.extensions_mut().insert(Arc::new(caller));
+            permit(&permits.of(&request).execs, "commands")
+        };
+
+        let _running: Vec<_> = (0..EXECS).map(|_| exec(Role::Deployer).unwrap()).collect();
+
+        assert!(exec(Role::Deployer).is_err());
+        assert!(exec(Role::Admin).is_ok());
+    }
+}
