@@ -4,24 +4,28 @@
 //! its last block. The daemon has to go on then, since only it can remove their tasks, images and
 //! logs. So the stores of managers and workers keep blocks of their own: [`StoreReserve`].
 //! A [`Ballast`] keeps blocks for the other writes of a removal.
+//!
+//! The client uses [`AtomicWrite`], so the parts that need Linux are left out on other systems.
 #![warn(missing_docs)]
 
 mod atomic;
+#[cfg(target_os = "linux")]
 mod ballast;
+#[cfg(target_os = "linux")]
 pub mod mountinfo;
+#[cfg(target_os = "linux")]
 mod store_reserve;
 
-use std::fs::OpenOptions;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use rustix::io::Errno;
+use rustix::fs::statvfs;
 
 pub use atomic::{AtomicWrite, Durability};
+#[cfg(target_os = "linux")]
 pub use ballast::Ballast;
-pub use store_reserve::{FreeSpace, StoreReserve};
+#[cfg(target_os = "linux")]
+pub use store_reserve::{FreeSpace, StoreReserve, allocate};
 
 /// Bytes that images, logs, copies and archives leave free on every disk.
 pub const RESERVE: u64 = 512 << 20;
@@ -59,23 +63,6 @@ impl Space {
     pub const fn percent_used(&self) -> u64 {
         let all = self.used.saturating_add(self.free);
         if all == 0 { 100 } else { self.used.saturating_mul(100).div_ceil(all) }
-    }
-}
-
-/// Allocates the first `bytes` of a file, which is made if there is none and keeps its length. False
-/// when the disk has no room for them.
-///
-/// # Errors
-///
-/// The kernel's.
-pub fn allocate(path: &Path, bytes: u64) -> io::Result<bool> {
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes) {
-        Ok(()) => Ok(true),
-        Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
-        // This file system cannot keep blocks for a file: only free ones count.
-        Err(_) => Ok(Space::of(path)?.is_none_or(|space| space.free >= bytes)),
     }
 }
 

@@ -150,6 +150,23 @@ impl StoreReserve {
     }
 }
 
+/// Allocates the first `bytes` of a file, which is made if there is none and keeps its length. False
+/// when the disk has no room for them.
+///
+/// # Errors
+///
+/// The kernel's.
+pub fn allocate(path: &Path, bytes: u64) -> io::Result<bool> {
+    let mut options = OpenOptions::new();
+    let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes) {
+        Ok(()) => Ok(true),
+        Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
+        // This file system cannot keep blocks for a file: only free ones count.
+        Err(_) => Ok(Space::of(path)?.is_none_or(|space| space.free >= bytes)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;

@@ -11,6 +11,7 @@ use axum::http::{HeaderValue, Method, Request};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use swarm_client::Client;
+use swarm_http::connections;
 use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,6 @@ use tower::ServiceExt;
 use crate::api::Api;
 use crate::api::containers::exec_table::ExecTables;
 use crate::api::events::Events;
-use crate::http::connections;
 use crate::http::path::{self, ENGINE, NEWEST};
 use crate::routes;
 

@@ -1,10 +1,15 @@
 //! The `swarm` program: parses the command line, runs one command and prints its error.
+//!
+//! Without the feature `daemon`, the program is only the client, and builds for macOS too.
+#![cfg_attr(not(feature = "daemon"), allow(dead_code, reason = "the whole program is checked"))]
 
 mod attached;
 mod cmd;
 mod complete;
 mod credentials;
 mod flags;
+#[cfg(feature = "daemon")]
+mod helpers;
 mod options;
 mod output;
 mod prompt;
@@ -15,25 +20,20 @@ mod view;
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::Path;
 use std::process::ExitCode;
 
 use options::Cli;
 use output::Printer;
 
 fn main() -> ExitCode {
-    // These processes run for as long as the containers. Handled first, so that they use little
-    // memory.
-    let mut args = std::env::args_os();
-    let program = args.next().unwrap_or_default();
-    if Path::new(&program).ends_with(swarm_cni::PROGRAM) {
-        return swarm_cni::main();
-    }
-    if Path::new(&program).ends_with("docker") {
-        return remote::dial_stdio::of_docker(args);
-    }
-    if let Some(code) = run_helper(args) {
+    #[cfg(feature = "daemon")]
+    if let Some(code) = helpers::run(std::env::args_os()) {
         return code;
+    }
+    let mut args = std::env::args_os().skip(1);
+    if args.next().is_some_and(|name| name == complete::COMMAND) {
+        let written = std::io::stdout().write_all(complete::answer(args).as_bytes());
+        return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let args = options::without_docker_prefix(std::env::args_os());
     let cli = match Cli::read(args.clone()) {
@@ -45,33 +45,6 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => out.end(&error).into(),
     }
-}
-
-/// Runs a command that other programs call. Shells call `complete`. Three helpers outlive the daemon:
-/// `log-writer DIR`, which containerd calls for a container's output, `dns RUN_DIR`, and `socket-holder
-/// PATH`. `None` for any other command.
-fn run_helper(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
-    let name = args.next()?;
-    if name == "log-writer" {
-        swarm_runtime::write_logs(Path::new(&args.next()?));
-        return Some(ExitCode::SUCCESS);
-    }
-    if name == remote::dial_stdio::COMMAND {
-        return Some(remote::dial_stdio::of_swarm(args.next()));
-    }
-    if name == complete::COMMAND {
-        let written = std::io::stdout().write_all(complete::answer(args).as_bytes());
-        return Some(if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-    }
-    // The resolver logs its own errors. The daemon notices when no process holds the socket.
-    let ended = if name == swarm_net::dns::COMMAND {
-        swarm_net::dns::run(args)
-    } else if name == swarm_runtime::sockets::holder::COMMAND {
-        swarm_runtime::sockets::holder::run(args)
-    } else {
-        return None;
-    };
-    Some(if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Prints help, or a usage error. A usage error exits with 1, as in Docker.

@@ -14,7 +14,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command as Words, CommandFactory, FromArgMatches, Parser};
 
-use crate::cmd::Command;
+use crate::cmd::{Command, OF_THE_DAEMON};
 use crate::output::Format;
 
 /// Default path of the node's socket.
@@ -212,6 +212,9 @@ fn at(command: Words, path: &str, change: impl FnOnce(Words) -> Words) -> Words 
         return change(command);
     }
     let (first, rest) = path.split_once(' ').unwrap_or((path, ""));
+    if command.find_subcommand(first).is_none() && OF_THE_DAEMON.contains(&first) {
+        return command;
+    }
     // Boxed, because each level of recursion would otherwise create a new, larger type.
     let change: Box<dyn FnOnce(Words) -> Words> = Box::new(change);
     command.mut_subcommand(first, |sub| at(sub, rest, change))

@@ -3,6 +3,7 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
+use crate::cmd::OF_THE_DAEMON;
 use crate::options::Cli;
 
 /// Docker's commands and flags that Swarm does not have yet.
@@ -85,6 +86,9 @@ fn habit(error: &Error, root: &Command) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;
     };
+    if OF_THE_DAEMON.contains(&word.as_str()) {
+        return Some(format!("; this program is only the client: run `swarm {word}` on a node"));
+    }
     if let Some((_, instead)) = DOCKER_COMMAND_HINTS.iter().find(|(habit, _)| habit == word) {
         return Some(format!("; use {instead}"));
     }

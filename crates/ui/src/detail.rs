@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_client::{
     Client, ClientError, Consistency, LogPart, LogQuery, NodeVerdict, UsagePoint, WholeLines,
 };
-use swarm_docker::http::stream::Sender;
+use swarm_http::stream::Sender;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
 

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarm_client::{Client, ClientError};
-use swarm_docker::http::connections;
+use swarm_http::connections;
 use swarm_types::{IdSource, Sensitive, SessionId};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedMutexGuard, Semaphore};

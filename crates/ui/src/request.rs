@@ -22,7 +22,7 @@ use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use hyper::body::Incoming;
-use swarm_docker::http::stream;
+use swarm_http::stream;
 
 use crate::html::{Html, html};
 use crate::stream::{changes, ticks};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_docker::http::stream::Sender;
+use swarm_http::stream::Sender;
 use tokio::time::sleep;
 
 use crate::follow::{Shown, Updates};

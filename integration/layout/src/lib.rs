@@ -9,13 +9,13 @@
 #[must_use]
 pub fn floor(package: &str) -> Option<u8> {
     Some(match package {
-        "swarm-types" | "swarm-disk" => 0,
+        "swarm-types" | "swarm-disk" | "swarm-http" => 0,
         "swarm-proto" | "swarm-transfer" => 1,
         "swarm-state" | "swarm-crypto" | "swarm-compose" | "swarm-template" => 2,
         "swarm-planner" | "swarm-raft" | "swarm-net" | "swarm-runtime" | "swarm-client" => 3,
         "swarm-access" => 3,
-        "swarm-manager" | "swarm-agent" | "swarm-docker" | "swarm-cni" => 4,
-        "swarm-containers" | "swarm-dev" | "swarm-import" | "swarm-ui" => 5,
+        "swarm-manager" | "swarm-agent" | "swarm-docker-json" | "swarm-cni" => 4,
+        "swarm-containers" | "swarm-dev" | "swarm-docker" | "swarm-import" | "swarm-ui" => 5,
         "swarm-node" => 6,
         "swarm" => 7,
         _ => return None,

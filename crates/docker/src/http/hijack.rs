@@ -3,50 +3,17 @@
 //! Docker hijacks a connection also if the client asks for no upgrade, and hyper does not. So the handler
 //! asks the server of its connection to stop hyper, and never returns an answer.
 
-use std::io::Cursor;
-
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::header::UPGRADE;
 use axum::http::request::Parts;
-use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use swarm_http::takeover::Takeover;
+pub(crate) use swarm_http::takeover::{Connection, Reader, Writer, send};
 use tokio::sync::{mpsc, oneshot};
 
 use super::ApiError;
 use super::reply::Outcome;
 use super::stream::RAW;
-
-pub(crate) type Reader = Box<dyn AsyncRead + Send + Unpin>;
-pub(crate) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
-
-/// A hijacked connection to a client.
-pub(crate) struct Connection {
-    pub(crate) reader: Reader,
-    pub(crate) writer: Writer,
-}
-
-/// A handler's request for its connection.
-pub(super) struct Takeover {
-    /// Status line and headers of the answer.
-    head: String,
-    handler: oneshot::Sender<Connection>,
-}
-
-impl Takeover {
-    /// Sends the head, and gives the stream to the handler. `unread` are bytes that hyper has read ahead.
-    pub(super) async fn complete<C>(self, stream: C, unread: Bytes)
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let (reader, mut writer) = tokio::io::split(stream);
-        if send(&mut writer, self.head.as_bytes()).await.is_ok() {
-            let reader = Box::new(Cursor::new(unread).chain(reader));
-            // The handler is gone if the node stops.
-            let _ = self.handler.send(Connection { reader, writer: Box::new(writer) });
-        }
-    }
-}
 
 /// Lets a handler take over its connection.
 pub(crate) struct Hijack {
@@ -87,10 +54,4 @@ impl Hijack {
 /// Waits until the server drops the handler.
 pub(crate) async fn no_answer() -> Outcome {
     std::future::pending().await
-}
-
-/// Sends bytes at once. TLS may keep them in a buffer otherwise.
-pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
-    to.write_all(bytes).await?;
-    to.flush().await
 }

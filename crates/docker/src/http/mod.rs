@@ -1,13 +1,11 @@
-//! Docker's conventions for HTTP: versions in paths, error bodies, and streams. The web page of
-//! managers uses [`connections`] and [`stream`] too.
+//! Docker's conventions for HTTP: versions in paths, error bodies, and streams.
 
 pub(crate) mod body;
-pub mod connections;
 pub(crate) mod error;
 pub(crate) mod hijack;
 pub(crate) mod path;
 pub(crate) mod query;
 pub(crate) mod reply;
-pub mod stream;
+pub(crate) mod stream;
 
 pub use error::ApiError;

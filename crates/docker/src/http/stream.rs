@@ -1,7 +1,5 @@
 //! Answers that come as they happen, and Docker's framing of output streams.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
@@ -10,14 +8,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Value, json};
 use swarm_client::Tar;
 use swarm_template::VisibleJson;
-use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::path::Version;
-
-/// Chunks of an answer that wait for a slow client.
-const IN_FLIGHT: usize = 16;
 
 /// Output without framing: of a terminal.
 pub(crate) const RAW: &str = "application/vnd.docker.raw-stream";
@@ -52,14 +45,14 @@ pub(crate) fn frame(tty: bool, channel: Channel, data: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Sends the body of an answer whose head was sent. Dropping it ends the answer.
+/// Sends the body of an answer, as bytes or as Docker's lines of JSON.
 #[derive(Clone, Debug)]
-pub struct Sender(mpsc::Sender<Bytes>);
+pub(crate) struct Sender(swarm_http::stream::Sender);
 
 impl Sender {
     /// Waits while a slow client has unread chunks; false when the client is gone.
-    pub async fn send(&self, data: Bytes) -> bool {
-        self.0.send(data).await.is_ok()
+    pub(crate) async fn send(&self, data: Bytes) -> bool {
+        self.0.send(data).await
     }
 
     /// One JSON object and a line break.
@@ -71,33 +64,14 @@ impl Sender {
     pub(crate) async fn send_error(&self, why: &str) {
         self.send_json(&json!({ "errorDetail": { "message": why }, "error": why })).await;
     }
-
-    /// Resolves when the client has disconnected.
-    pub async fn closed(&self) {
-        self.0.closed().await;
-    }
 }
 
-/// An answer whose headers are sent at once and whose body is what `write` sends. `write` is
-/// dropped when the caller is gone.
-pub fn answer<F>(content_type: &'static str, write: impl FnOnce(Sender) -> F) -> Response
+/// As [`swarm_http::stream::answer`].
+pub(crate) fn answer<F>(content_type: &'static str, write: impl FnOnce(Sender) -> F) -> Response
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (sender, receiver) = mpsc::channel(IN_FLIGHT);
-    let sender = Sender(sender);
-    let gone = sender.clone();
-    let write = write(sender);
-    tokio::spawn(async move {
-        tokio::select! {
-            () = write => {}
-            () = gone.closed() => {}
-        }
-    });
-    let pieces = ReceiverStream::new(receiver).map(Ok::<_, Infallible>);
-    let mut response = Response::new(Body::from_stream(pieces));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
+    swarm_http::stream::answer(content_type, |sender| write(Sender(sender)))
 }
 
 /// An answer that is a tar. An error breaks the connection, so that the caller does not keep half of it.

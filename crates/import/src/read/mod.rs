@@ -14,7 +14,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use swarm_compose::{ClientHost, Dialect, Ids, Objects, Source, file_name};
-use swarm_docker::specs::{self, ReadError};
+use swarm_docker_json::specs::{self, ReadError};
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::service::ServiceSpec;

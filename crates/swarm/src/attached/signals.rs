@@ -4,26 +4,36 @@ use std::task::Poll;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The signals to wait for, each with its number.
+/// Signals by their number in a container, and their kind on this machine. The numbers of SIGUSR1 and SIGUSR2
+/// differ between Linux and macOS.
+const FORWARDED: [(u8, SignalKind); 6] = [
+    (15, SignalKind::terminate()),
+    (1, SignalKind::hangup()),
+    (2, SignalKind::interrupt()),
+    (3, SignalKind::quit()),
+    (10, SignalKind::user_defined1()),
+    (12, SignalKind::user_defined2()),
+];
+
+/// The signals to wait for, each with its number on Linux.
 pub(crate) struct Signals(Vec<(u8, Signal)>);
 
 impl Signals {
     /// Catches SIGTERM and SIGHUP. SIGINT is not caught, so it ends this program at once.
     pub(crate) fn that_end() -> std::io::Result<Self> {
-        Self::of(&[15, 1])
+        Self::of(&FORWARDED[..2])
     }
 
     /// Catches the signals that this program forwards to the process in the container.
     pub(crate) fn to_forward() -> std::io::Result<Self> {
-        Self::of(&[15, 1, 2, 3, 10, 12])
+        Self::of(&FORWARDED)
     }
 
-    fn of(numbers: &[u8]) -> std::io::Result<Self> {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        // Without SIGHUP if this process ignores it, as under `nohup`.
-        let taken = numbers.iter().filter(|number| **number != 1 || !ignores_hangup(&status));
+    fn of(signals: &[(u8, SignalKind)]) -> std::io::Result<Self> {
+        // `nohup` starts programs with SIGHUP ignored.
         let taken =
-            taken.map(|number| Ok((*number, signal(SignalKind::from_raw((*number).into()))?)));
+            signals.iter().filter(|(_, it)| *it != SignalKind::hangup() || !is_ignored(*it));
+        let taken = taken.map(|(number, kind)| Ok((*number, signal(*kind)?)));
         taken.collect::<std::io::Result<_>>().map(Self)
     }
 
@@ -39,25 +49,24 @@ impl Signals {
     }
 }
 
-/// Whether `status`, the content of `/proc/PID/status`, shows that the process ignores SIGHUP.
-/// `nohup` starts programs this way.
-fn ignores_hangup(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());
-    ignored.is_some_and(|signals| signals & 1 == 1)
+/// Whether this process ignores the signal.
+fn is_ignored(kind: SignalKind) -> bool {
+    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only fills `present`.
+    unsafe {
+        let mut present: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(kind.as_raw_value(), std::ptr::null(), &raw mut present) == 0
+            && present.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Rust's runtime ignores SIGPIPE.
     #[test]
-    fn process_under_nohup_ignores_sighup() {
-        for (ignored, is_ignored) in
-            [("0000000000000001", true), ("0000000000001001", true), ("0000000000001000", false)]
-        {
-            let status = format!("Name:\tswarm\nSigBlk:\t0000000000000001\nSigIgn:\t{ignored}\n");
-            assert_eq!(ignores_hangup(&status), is_ignored, "{ignored}");
-        }
+    fn ignored_signal_differs_from_default_one() {
+        assert!(is_ignored(SignalKind::pipe()));
+        assert!(!is_ignored(SignalKind::user_defined2()));
     }
 }

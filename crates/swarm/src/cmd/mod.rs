@@ -5,7 +5,9 @@ mod backup_key;
 mod ca;
 mod completion;
 mod context;
+#[cfg(feature = "daemon")]
 mod daemon;
+#[cfg(feature = "daemon")]
 mod dev;
 mod doctor;
 mod down;
@@ -16,6 +18,7 @@ mod explain;
 mod help;
 mod history;
 mod image;
+#[cfg(feature = "daemon")]
 mod import;
 mod info;
 mod init;
@@ -32,6 +35,7 @@ mod port_forward;
 mod prune;
 mod ps;
 mod rebalance;
+#[cfg(feature = "daemon")]
 mod restore;
 mod run;
 mod service;
@@ -55,10 +59,14 @@ use crate::options::{Cli, calls_daemon};
 use crate::output::Printer;
 use crate::remote::Target;
 
+/// Commands that work on a node's host. The client alone does not have them.
+pub(crate) const OF_THE_DAEMON: [&str; 4] = ["daemon", "dev", "import", "restore"];
+
 /// A command.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run the daemon that makes this host a node
+    #[cfg(feature = "daemon")]
     Daemon(daemon::Daemon),
     /// Create a swarm; this node becomes its first manager
     Init(init::Init),
@@ -81,6 +89,7 @@ pub(crate) enum Command {
     /// Save or replace the key of the swarm's backups in the repository
     BackupKey(backup_key::BackupKey),
     /// Create a swarm from a backup, on a new host
+    #[cfg(feature = "daemon")]
     Restore(restore::Restore),
     /// Show the state of this node and its swarm
     Info(info::Info),
@@ -125,6 +134,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Stack(stack::Command),
     /// Take over the stacks of a Docker swarm
+    #[cfg(feature = "daemon")]
     Import(import::Import),
     /// Manage tasks
     #[command(subcommand)]
@@ -152,6 +162,7 @@ pub(crate) enum Command {
     /// Show which tasks would move to nodes with fewer tasks
     Rebalance(rebalance::Rebalance),
     /// Run a test cluster on this machine
+    #[cfg(feature = "daemon")]
     Dev(dev::Dev),
     /// Print the completion script for a shell
     Completion(completion::Completion),
@@ -173,11 +184,13 @@ pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
         Command::User(command) => user::run(command, &client, out).await,
         Command::Context(command) => context::run(command, &cli.global, out).await,
         Command::PortForward(command) => port_forward::run(command, &client, out).await,
+        #[cfg(feature = "daemon")]
         Command::Daemon(command) => daemon::run(command, &cli.global, out).await,
         Command::Completion(command) => completion::run(&command, out),
         Command::Man(command) => man::run(&command),
         Command::Help(command) => help::run(&command, out),
         Command::Version(command) => version::run(command, &client, out).await,
+        #[cfg(feature = "daemon")]
         Command::Dev(command) => dev::run(command, out).await,
         Command::Init(command) => init::run(command, &client, out).await,
         Command::Join(command) => join::run(command, &client, out).await,
@@ -189,6 +202,7 @@ pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
         Command::Ca(command) => ca::run(command, &client, out).await,
         Command::Backup(command) => backup::run(command, &client, out).await,
         Command::BackupKey(command) => backup_key::run(command, &client, out).await,
+        #[cfg(feature = "daemon")]
         Command::Restore(command) => restore::run(command, &client, out).await,
         Command::Info(command) => info::run(command, &client, out).await,
         Command::Node(command) => node::run(command, &client, out).await,
@@ -204,6 +218,7 @@ pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
         Command::Up(command) => up::run(command, &client, out).await,
         Command::Down(command) => down::run(command, &client, out).await,
         Command::Stack(command) => stack::run(command, &client, out).await,
+        #[cfg(feature = "daemon")]
         Command::Import(command) => import::run(command, &cli.global, &client, out).await,
         Command::Task(command) => task::run(command, &client, out).await,
         Command::Ps(command) => ps::run(command, &client, out).await,

@@ -20,6 +20,7 @@ use crate::output::Printer;
 
 /// How long the page may take to accept a connection of this host.
 const CONNECT: Duration = Duration::from_secs(2);
+const IS_MACOS: bool = cfg!(target_os = "macos");
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  swarm ui\n  swarm ui --listen 10.0.0.1:2378")]
@@ -84,12 +85,14 @@ fn forward(session: &str, listen: SocketAddr) -> Option<String> {
 /// Browsers refuse to run as root.
 fn has_desktop() -> bool {
     let has_display = ["WAYLAND_DISPLAY", "DISPLAY"].iter().any(|name| env::var_os(name).is_some());
-    has_display && std::io::stdout().is_terminal() && !rustix::process::geteuid().is_root()
+    (IS_MACOS || has_display)
+        && std::io::stdout().is_terminal()
+        && !rustix::process::geteuid().is_root()
 }
 
 /// Without a browser, the printed address is enough.
 fn browse(url: &str) {
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(if IS_MACOS { "open" } else { "xdg-open" });
     command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let _ = command.spawn();
 }

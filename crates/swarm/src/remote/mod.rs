@@ -1,7 +1,6 @@
 //! Chooses the node that a command calls: the socket of this host, a host by ssh, or a context.
 
 pub(crate) mod binds;
-pub(crate) mod dial_stdio;
 pub(crate) mod store;
 
 use std::path::PathBuf;

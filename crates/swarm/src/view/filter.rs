@@ -1,6 +1,6 @@
 //! The option `--filter KEY=VALUE`.
 
-pub(crate) use swarm_docker::view::filter::Filters;
+pub(crate) use swarm_docker_json::view::filter::Filters;
 
 /// The option `--filter` of all lists.
 #[derive(clap::Args, Clone, Debug, Default)]

@@ -17,7 +17,7 @@ pub(crate) mod user;
 pub(crate) mod volumes;
 
 use swarm_client::{Answer, Consistency};
-pub(crate) use swarm_docker::view::{json, moment, short_name, with_defaults};
+pub(crate) use swarm_docker_json::view::{json, moment, short_name, with_defaults};
 use swarm_types::Timestamp;
 use swarm_types::image::ImageRef;
 use swarm_types::text::human_duration;

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 
 use swarm_client::{NodeVerdict, ServiceRow, UsagePoint, Verdict};
-use swarm_docker::view::{published, short_name as short_image};
+use swarm_docker_json::view::{published, short_name as short_image};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
 

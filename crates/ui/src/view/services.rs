@@ -1,7 +1,7 @@
 //! The services by stack, with the progress of updates.
 
 use swarm_client::ServiceRow;
-use swarm_docker::view::short_name;
+use swarm_docker_json::view::short_name;
 
 use crate::changes::{Item, Part};
 use crate::cluster::{Cluster, Health, UpdateProgress, name, name_in_stack, stack};

@@ -13,6 +13,7 @@ use super::super::Shared;
 use super::super::images::pull::reference;
 use super::archive::here;
 use super::instance;
+use crate::host;
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
@@ -21,7 +22,7 @@ use crate::read;
 
 pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outcome {
     let local = here(&api, query.text("container")).await?;
-    let config = object!(instance(&api.client, &local).await.config());
+    let config = object!(instance(&api.client, &local).await.config(&host::name()));
     let config = read::image_config(&config, &body.0, query.all("changes"))?;
     let name = match query.text("repo") {
         "" => String::new(),

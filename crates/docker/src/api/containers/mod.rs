@@ -29,6 +29,7 @@ use swarm_types::lookup::Miss;
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::{Api, Shared};
+use crate::host;
 use crate::http::ApiError;
 use crate::http::path::Version;
 use crate::http::query::Query;
@@ -115,7 +116,11 @@ pub(crate) async fn inspect(
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
     let (instance, around) = tokio::join!(instance(&api.client, &local), surroundings(&api));
-    let mut view = object!(json::container(&instance, &around));
+    let mut container = json::container(&instance, &around);
+    if let Some(profile) = host::apparmor_profile(local.task.id, container.state.pid) {
+        container.app_armor_profile = profile;
+    }
+    let mut view = object!(container);
     if query.flag("size") {
         extras::add_sizes(&api, local.task.id, &mut view).await;
     }
@@ -160,6 +165,8 @@ async fn surroundings(api: &Api) -> json::Surroundings {
         networks,
         images: images.unwrap_or_default(),
         volumes: volumes.unwrap_or_default(),
+        host_name: host::name(),
+        cgroupns_mode: host::cgroupns_mode(),
     }
 }
 

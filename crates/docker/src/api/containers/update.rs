@@ -5,6 +5,7 @@ use serde_json::json as object;
 
 use super::super::Shared;
 use super::{find_local, of_service};
+use crate::host;
 use crate::http::body::Json;
 use crate::http::reply::{self, Outcome};
 use crate::read;
@@ -16,7 +17,8 @@ pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: J
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }
-    let update = read::update(&body.0, Instance::new(&local, &Config::default()).host_config())?;
+    let present = Instance::new(&local, &Config::default()).host_config(host::cgroupns_mode());
+    let update = read::update(&body.0, present)?;
     api.client.update_container(local.task.id, update).await?;
     api.events.container(&local.task, "update");
     reply::json(&object!({ "Warnings": [] }))

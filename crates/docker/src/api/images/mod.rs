@@ -30,7 +30,7 @@ pub(crate) async fn inspect(
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
     platform::check(&api, &image.name, query.all("platform")).await?;
-    reply::json(&json::image_with(image, &images, &document(&api, &image.name).await?, version))
+    reply::json(&json::image_with(image, &images, &document(&api, &image.name).await?, version.0))
 }
 
 /// The configuration that the image was built with.

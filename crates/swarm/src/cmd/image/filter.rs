@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_client::Image;
-use swarm_docker::view::patterns::Patterns;
+use swarm_docker_json::view::patterns::Patterns;
 use swarm_types::image::ImageRef;
 
 use super::name::repository;

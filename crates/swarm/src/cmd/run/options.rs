@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use swarm_docker::view::json::words::RESTART_MODES;
+use swarm_docker_json::view::json::words::RESTART_MODES;
 use swarm_proto::v1::RestartMode;
 use swarm_types::spec::container::{Device, Ulimit};
 use swarm_types::spec::mount::Mount;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_docker::view::json::words::BRIDGE;
+use swarm_docker_json::view::json::words::BRIDGE;
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{ContainerNetwork, CreateContainerRequest, MountNotation, Notation};
 use swarm_types::defaults::STOP_GRACE_PERIOD;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use swarm_client::{Managers, Standing};
-use swarm_docker::view::reachability;
+use swarm_docker_json::view::reachability;
 use swarm_types::Node;
 use swarm_types::object::node::NodeDescription;
 use swarm_types::text::binary_size;

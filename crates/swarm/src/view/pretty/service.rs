@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_docker::view::published;
+use swarm_docker_json::view::published;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};

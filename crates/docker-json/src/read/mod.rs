@@ -1,0 +1,47 @@
+//! Specs of Docker's API as the cluster's own types.
+//!
+//! A spec that was shown by [`crate::view::json`] reads back as it was: clients change a service by
+//! sending all of it, and a field that came back changed would replace the service's tasks.
+
+mod cluster;
+mod container;
+mod image_config;
+mod mount;
+mod network;
+mod node;
+mod object;
+mod plain;
+mod plain_limits;
+mod plain_network;
+mod secret;
+mod service;
+mod task;
+mod update;
+
+use swarm_types::spec::{Annotations, Driver};
+
+pub use cluster::cluster;
+pub use image_config::image_config;
+pub use network::network;
+pub use node::{availability, node};
+pub use object::Object;
+pub use object::ReadError;
+pub(crate) use plain::image_defaults;
+pub use plain::{Creation, plain};
+pub use plain_network::endpoint;
+pub use secret::{config, secret};
+pub use service::{names_replicas, service};
+pub use task::{Networks, named_networks};
+pub use update::update;
+
+fn annotations(spec: &Object<'_>) -> Result<Annotations, ReadError> {
+    Ok(Annotations { name: spec.text("Name")?, labels: spec.map("Labels")? })
+}
+
+fn driver(spec: &Object<'_>, key: &str) -> Result<Option<Driver>, ReadError> {
+    let Some(driver) = spec.some_object(key)? else { return Ok(None) };
+    Ok(Some(Driver { name: driver.text("Name")?, options: driver.map("Options")? }))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+//! Docker's messages about containers, as types that are both read and written.
+//!
+//! Fields and their order are those of moby's `api/types/container`. An `Option` is a nil-able Go value.
+//! Mounts and health checks stay JSON here: services have the same ones, and `read` and `view` convert them.
+#![expect(clippy::struct_excessive_bools, reason = "the fields of Docker's API")]
+
+mod config;
+mod container;
+mod decode;
+mod host_config;
+
+pub use config::{
+    Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,
+};
+pub use container::{
+    Container, GraphDriver, Health, MountPoint, NetworkSettings, Port, Probe, State, Summary,
+    SummaryHostConfig, SummaryNetworks,
+};
+pub use decode::decode;
+pub(crate) use decode::decode_noting_unknown;
+pub use host_config::{
+    DeviceMapping, HostConfig, LogConfig, PortBinding, RestartPolicy, ThrottleDevice, Ulimit,
+    WeightDevice,
+};
+use serde::{Serialize, Serializer};
+
+/// For fields that Go leaves out when they are zero.
+fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// For lists and maps that Go writes as `null` when they have no items.
+fn or_null<T: Default + PartialEq + Serialize, S: Serializer>(
+    value: &T,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    if is_zero(value) { to.serialize_none() } else { value.serialize(to) }
+}

@@ -1,0 +1,40 @@
+//! Converts between Docker's JSON and specs, for callers that have a whole document.
+
+use serde_json::Value;
+use swarm_template::VisibleJson;
+use swarm_types::NetworkId;
+use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
+use swarm_types::spec::service::ServiceSpec;
+
+use crate::read::{self, Networks, Object};
+use crate::view::json::service_spec;
+use crate::view::with_defaults;
+
+pub use crate::read::ReadError;
+
+/// Reads the spec of a secret.
+pub fn secret(spec: &Value) -> Result<SecretSpec, ReadError> {
+    read::secret(&Object::root(spec)?)
+}
+
+/// Reads the spec of a config.
+pub fn config(spec: &Value) -> Result<ConfigSpec, ReadError> {
+    read::config(&Object::root(spec)?)
+}
+
+/// Reads the spec of a network.
+pub fn network(spec: &Value) -> Result<NetworkSpec, ReadError> {
+    read::network(&Object::root(spec)?)
+}
+
+/// Reads the spec of a service. `networks` has the id and name of each network that it may use.
+pub fn service(spec: &Value, networks: &[(NetworkId, String)]) -> Result<ServiceSpec, ReadError> {
+    read::service(&Object::root(spec)?, &Networks(networks.to_vec()))
+}
+
+/// The spec of a service as the API returns it, with its defaults.
+#[must_use]
+pub fn service_json(spec: &ServiceSpec) -> Value {
+    serde_json::to_value(VisibleJson(&service_spec(&with_defaults(spec)))).unwrap_or_default()
+}

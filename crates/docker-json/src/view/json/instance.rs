@@ -1,0 +1,215 @@
+//! A container of a task or of a user, as `/containers` shows it.
+
+use std::collections::BTreeMap;
+
+use swarm_client::LocalTask;
+use swarm_proto::v1::local_container::Phase;
+use swarm_proto::v1::{CreateContainerRequest, HostOptions, Notation, container_health};
+use swarm_types::image::ImageRef;
+use swarm_types::spec::container::{ContainerSpec, HealthConfig};
+use swarm_types::text::human_duration;
+use swarm_types::{Task, TaskState, Timestamp};
+
+use super::{Surroundings, image_id};
+use crate::read::image_defaults;
+use crate::schema::{Config, EndpointSettings, Summary, SummaryHostConfig, SummaryNetworks};
+use crate::view::short_name;
+
+/// A container with the defaults of its image, whether a task or a user owns it. All views are made from it.
+#[derive(Debug)]
+pub struct Instance<'a> {
+    pub local: &'a LocalTask,
+    pub spec: ContainerSpec,
+    /// Without `options` and `notation`. For a task it has only the ports and volumes of the image.
+    pub settings: CreateContainerRequest,
+    pub(super) options: HostOptions,
+    pub(super) notation: Notation,
+}
+
+impl<'a> Instance<'a> {
+    /// `image` is only read for a task. A container of a user has had its image's defaults since its creation.
+    pub fn new(local: &'a LocalTask, image: &Config) -> Self {
+        let mut spec = local.task.spec().container().cloned().unwrap_or_default();
+        spec.labels = container_labels(&local.task);
+        let own = local.container.as_ref().and_then(|it| it.request.clone());
+        let mut settings = own.unwrap_or_else(|| {
+            spec.inherit(&image_defaults(image).unwrap_or_default());
+            CreateContainerRequest {
+                exposed_ports: image.exposed_ports.keys().cloned().collect(),
+                volumes: image.volumes.keys().cloned().collect(),
+                ..CreateContainerRequest::default()
+            }
+        });
+        let options = settings.options.take().unwrap_or_default();
+        let notation = settings.notation.take().unwrap_or_default();
+        Self { local, spec, settings, options, notation }
+    }
+
+    /// The digest of its image; empty for a task whose image this node does not have.
+    pub fn image_id(&self, around: &Surroundings) -> String {
+        match self.settings.image_id.as_str() {
+            "" => image_id(&self.spec.image, &around.images),
+            recorded => recorded.to_owned(),
+        }
+    }
+
+    /// What the container runs, with its arguments.
+    pub(super) fn program(&self) -> Vec<String> {
+        [&self.spec.command[..], &self.spec.args].concat()
+    }
+
+    /// Whether it has a process.
+    pub(super) fn runs(&self) -> bool {
+        matches!(container_state(self.local), "running" | "paused")
+    }
+}
+
+/// An item of `GET /containers/json`.
+pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
+    let (task, id) = (&it.local.task, it.image_id(around));
+    let is_id = id.trim_start_matches("sha256:").starts_with(&it.spec.image);
+    let has_moved = !is_id && image_id(&it.spec.image, &around.images) != id;
+    // Docker's list has less of each network than `inspect`.
+    let brief = |(name, it)| {
+        (
+            name,
+            EndpointSettings {
+                aliases: Vec::new(),
+                dns_names: Vec::new(),
+                links: Vec::new(),
+                ..it
+            },
+        )
+    };
+    Summary {
+        id: task.id.to_hex(),
+        names: vec![format!("/{}", task.name())],
+        image: match it.local.container {
+            Some(_) if has_moved => id.clone(),
+            Some(_) => it.spec.image.clone(),
+            None => short_name(&it.spec.image),
+        },
+        image_id: id,
+        command: command_line(&it.program()),
+        created: task.meta.created_at.0 / 1_000_000_000,
+        ports: it.port_list(),
+        labels: it.spec.labels.clone(),
+        state: container_state(it.local),
+        status: status(it.local, Timestamp::now()),
+        host_config: SummaryHostConfig { network_mode: it.network_mode() },
+        network_settings: SummaryNetworks {
+            networks: it.endpoints(&around.networks).into_iter().map(brief).collect(),
+        },
+        mounts: it.mount_points(&around.volumes),
+    }
+}
+
+/// A command in one line, as Docker shows it. It is not for a shell: quotes in a word stay as they are.
+fn command_line(words: &[String]) -> String {
+    let quoted =
+        |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
+    words.iter().map(quoted).collect::<Vec<_>>().join(" ")
+}
+
+/// Whether an image is the one that is meant, by a name without a tag too.
+pub fn is_image(image: &str, wanted: &str) -> bool {
+    let bare = image.split('@').next().unwrap_or_default();
+    let full = |name: &str| name.parse::<ImageRef>().map(|it| it.to_string()).ok();
+    let known = full(bare);
+    known.is_some() && known == full(wanted)
+}
+
+/// The user's labels, and those that tell whose container it is.
+pub fn container_labels(task: &Task) -> BTreeMap<String, String> {
+    let mut labels = task.spec().container().map(|it| it.labels.clone()).unwrap_or_default();
+    if task.service().is_none() {
+        return labels;
+    }
+    let service = task.service().map(|id| id.to_string()).unwrap_or_default();
+    let node = task.node.map(|id| id.to_string()).unwrap_or_default();
+    for (key, value) in [
+        ("com.docker.swarm.node.id", node),
+        ("com.docker.swarm.service.id", service),
+        ("com.docker.swarm.service.name", task.template.service_annotations.name.clone()),
+        ("com.docker.swarm.task", String::new()),
+        ("com.docker.swarm.task.id", task.id.to_string()),
+        ("com.docker.swarm.task.name", task.name()),
+    ] {
+        labels.insert(key.to_owned(), value);
+    }
+    labels
+}
+
+/// Docker's word for how far the container came.
+pub fn container_state(local: &LocalTask) -> &'static str {
+    if let Some(container) = &local.container {
+        return match container.phase() {
+            Phase::Created | Phase::Unspecified => "created",
+            Phase::Running => "running",
+            Phase::Paused => "paused",
+            Phase::Restarting => "restarting",
+            Phase::Exited => "exited",
+            Phase::Removing => "removing",
+        };
+    }
+    let task = &local.task;
+    match task.status.state {
+        TaskState::Running => "running",
+        // A task is Starting until the first successful health check of its container. Only the node of the
+        // container knows its process before that.
+        TaskState::Starting if task.status.container.as_ref().is_some_and(|it| it.pid > 0) => {
+            "running"
+        }
+        state if state.is_terminal() => "exited",
+        _ => "created",
+    }
+}
+
+pub(super) fn exit_code(task: &Task) -> i32 {
+    task.status.container.as_ref().and_then(|it| it.exit_code).unwrap_or_default()
+}
+
+/// Docker's word for the health of a container; `None` when nothing checks it. Of containers on other nodes
+/// only the check of the service is known, and not that of the image.
+pub fn health(local: &LocalTask) -> Option<&'static str> {
+    use container_health::State;
+    let task = &local.task;
+    if let Some(health) = &local.health {
+        return Some(match health.state() {
+            State::Healthy => "healthy",
+            State::Unhealthy => "unhealthy",
+            State::Starting | State::Unspecified => "starting",
+        });
+    }
+    let is_checked =
+        task.spec().container()?.healthcheck.as_ref().is_some_and(HealthConfig::is_enabled);
+    if local.container.is_some() {
+        let word = match container_state(local) {
+            "created" => return None,
+            "running" | "paused" => "starting",
+            _ => "unhealthy",
+        };
+        return is_checked.then_some(word);
+    }
+    is_checked.then_some(match task.status.state {
+        TaskState::Running if !task.status.unready => "healthy",
+        TaskState::Running => "unhealthy",
+        state if state.is_terminal() => return None,
+        _ => "starting",
+    })
+}
+
+fn status(local: &LocalTask, now: Timestamp) -> String {
+    let task = &local.task;
+    let since = human_duration(now.since(task.status.at));
+    match (container_state(local), health(local)) {
+        ("paused", _) => format!("Up {since} (Paused)"),
+        ("restarting", _) => format!("Restarting ({}) {since} ago", exit_code(task)),
+        ("removing", _) => "Removal In Progress".to_owned(),
+        ("running", Some("starting")) => format!("Up {since} (health: starting)"),
+        ("running", Some(health)) => format!("Up {since} ({health})"),
+        ("running", None) => format!("Up {since}"),
+        ("exited", _) => format!("Exited ({}) {} ago", exit_code(task), since),
+        _ => "Created".to_owned(),
+    }
+}
