@@ -54,6 +54,19 @@ pub(crate) fn import_volume(cx: &Context<'_>, request: &v1::ImportVolumeRequest)
     }
 }
 
+/// The images of a deployer get no tags. Other services start their images by tag, also later ones.
+pub(crate) fn load_images(cx: &Context<'_>, request: &mut v1::LoadRequest) -> Checked {
+    let Some(v1::load_request::Part::Header(header)) = &mut request.part else {
+        return Err(no_header());
+    };
+    cx.state()?;
+    if header.import.is_some() {
+        return Err(cx.caller.deny("import files as an image", ADMIN));
+    }
+    header.by_digest = true;
+    Ok(())
+}
+
 fn no_header() -> Denied {
     Denied::unreadable("its first message names no object")
 }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use swarm_proto::v1::PushedImage;
 use swarm_proto::v1::images_client::ImagesClient;
 use swarm_proto::{field, v1};
+use swarm_types::image::NAMELESS;
 use swarm_types::{NodeId, Sensitive};
 use tokio::io::AsyncRead;
 use tokio_stream::wrappers::ReceiverStream;
@@ -43,6 +44,12 @@ impl Image {
     #[must_use]
     pub fn has_tag(&self) -> bool {
         !self.name.contains('@')
+    }
+
+    /// Whether the name has a repository. An image without one is only known by its digest.
+    #[must_use]
+    pub fn has_repository(&self) -> bool {
+        self.name.split_once('@').is_none_or(|(repository, _)| repository != NAMELESS)
     }
 
     /// Whether the image is dangling: none of `images`, which are all images of the node, gives it
@@ -94,7 +101,8 @@ impl Client {
     }
 
     /// Loads the images in a tar archive, which has the format docker-archive or OCI layout. If the
-    /// archive has a single image, `name` replaces its name.
+    /// archive has a single image, `name` replaces its name. The images of a deployer get no tags:
+    /// their names are `REPOSITORY@DIGEST`.
     ///
     /// An archive may be large, so the call has no deadline of its own. The daemon aborts it if no
     /// data arrives for a while.
@@ -359,5 +367,5 @@ impl Client {
 
 fn header(name: Option<&str>, node: Option<NodeId>) -> Header {
     let node = node.map(field::put_id).unwrap_or_default();
-    Header { name: name.unwrap_or_default().to_owned(), node, import: None }
+    Header { name: name.unwrap_or_default().to_owned(), node, ..Header::default() }
 }

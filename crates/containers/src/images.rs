@@ -271,6 +271,7 @@ pub(crate) async fn load(
     let name = Some(header.name.as_str()).filter(|name| !name.is_empty());
     let images = match &header.import {
         Some(wanted) => runtime.import(archive, import(name, wanted)?).await,
+        None if header.by_digest => runtime.load_by_digest(archive, name).await,
         None => runtime.load(archive, name).await,
     };
     let images = images.map_err(|error| refused(&error))?;

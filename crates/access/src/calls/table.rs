@@ -252,7 +252,7 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Attachments/Attach", Admin),
     Call::new("Attachments/Detach", Admin),
-    // Images. Nodes start the image that has a name, so only admins give names.
+    // Images. Nodes start the image that has a tag, so only admins give tags.
     Call::new("Images/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListImagesResponse| {
             it.images.retain(|_| cx.reads("") || cx.caller.rights.role == Deployer)
@@ -266,8 +266,8 @@ pub static CALLS: &[Call] = &[
             cx.authorize(UseImage(&it.reference))
         })),
     Call::new("Tasks/FindImage", Deployer),
-    Call::new("Images/Load", Admin)
-        .alternative("push the image to a registry"),
+    Call::new("Images/Load", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     Call::new("Images/Pull", Admin)
         .alternative("nodes pull the images of services by themselves"),
     Call::new("Images/Push", Admin),
@@ -275,8 +275,8 @@ pub static CALLS: &[Call] = &[
     Call::new("Images/Remove", Admin),
     Call::new("Images/Save", Admin),
     Call::new("Images/Login", Admin),
-    Call::new("Tasks/LoadImages", Admin)
-        .alternative("push the image to a registry"),
+    Call::new("Tasks/LoadImages", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     // Nodes and the cluster.
     Call::new("Control/ListNodes", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListNodesResponse| {

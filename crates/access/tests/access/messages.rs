@@ -44,6 +44,30 @@ fn exec(task: Vec<u8>, privileged: bool) -> Vec<u8> {
 }
 
 #[test]
+fn deployer_loads_images_only_by_digest() {
+    use v1::load_request::{Header, Import, Part};
+    let world = World::new();
+    let load = |part| v1::LoadRequest { part: Some(part) }.encode_to_vec();
+    let tagged = Header { name: "web:1".to_owned(), ..Header::default() };
+    let pinned = Header { by_digest: true, ..tagged.clone() };
+    let import = Header { import: Some(Import::default()), ..pinned.clone() };
+    for name in ["Images/Load", "Tasks/LoadImages"] {
+        let passed = |part| request(&world, &ann(), name, &load(part));
+
+        assert_eq!(
+            passed(Part::Header(tagged.clone())),
+            Ok(Some(load(Part::Header(pinned.clone()))))
+        );
+        assert_verdict(passed(Part::Header(import.clone())), "import files", name);
+        assert_verdict(passed(Part::Chunk(vec![0])), "names no object", name);
+        let on_worker = Context { caller: &ann(), state: None, local_task: &|_| None };
+        let filter = call(&format!("/swarm.v1.{name}")).request.unwrap();
+        let verdict = filter(&on_worker, &load(Part::Header(tagged.clone())));
+        assert_verdict(verdict, "through a worker", name);
+    }
+}
+
+#[test]
 fn a_deployer_enters_only_tasks_that_it_could_write() {
     let world = World::new();
     let task = |service| field::put_id(world.task(service).id);

@@ -28,7 +28,7 @@ mod shared;
 mod store;
 mod unused;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use containerd_client::services::v1::{GetImageRequest, Image as Record, ListImagesRequest};
@@ -37,7 +37,7 @@ use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::archive::{self, Bundle, Manifest};
+use crate::archive::{self, Bundle, Contents, Manifest};
 use crate::container::IMAGE;
 use crate::content;
 use crate::disk_space::FreeSpace;
@@ -128,9 +128,39 @@ impl Runtime {
         archive: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
     ) -> Result<Vec<Image>, Error> {
+        self.store_archive(&self.read_archive(archive, name).await?).await
+    }
+
+    /// As [`Self::load`], but names each image `REPOSITORY@DIGEST` with the digest of its manifest. So
+    /// every name on this node keeps its meaning, whatever names the archive has.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub async fn load_by_digest(
+        &self,
+        archive: impl AsyncRead + Send + Unpin,
+        name: Option<&str>,
+    ) -> Result<Vec<Image>, Error> {
+        let mut contents = self.read_archive(archive, name).await?;
+        for Bundle { names, manifest_digest, .. } in &mut contents.bundles {
+            let repositories: BTreeSet<&str> = names.iter().map(|it| repository(it)).collect();
+            *names = repositories.iter().map(|it| format!("{it}@{manifest_digest}")).collect();
+        }
+        self.store_archive(&contents).await
+    }
+
+    async fn read_archive(
+        &self,
+        archive: impl AsyncRead + Send + Unpin,
+        name: Option<&str>,
+    ) -> Result<Contents, Error> {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);
-        let contents = archive::read(archive, name.map(str::to_owned), &spool, *limits).await?;
+        archive::read(archive, name.map(str::to_owned), &spool, *limits).await
+    }
+
+    async fn store_archive(&self, contents: &Contents) -> Result<Vec<Image>, Error> {
         let images = self.store_bundles(&contents.bundles).await?;
         for image in &images {
             self.events.image("load", &image.digest, None, &image.config.labels);

@@ -77,6 +77,12 @@ impl<'a> Store<'a> {
                 continue;
             }
             for name in bundle.names.iter().chain(&nameless) {
+                // A pulled image keeps the label of its origin.
+                let pinned = present.iter().filter(is_same).find(|it| it.name == *name);
+                if let Some(record) = pinned.filter(|_| name.contains('@')) {
+                    records.push(record.clone());
+                    continue;
+                }
                 let named = Named {
                     name,
                     media_type: &bundle.manifest_type,

@@ -79,10 +79,11 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     } else if let Some(here) = here {
         keep_at_files(&mut stack, here);
     }
-    if args.build && !builds.is_empty() {
-        build::build(&args.project.files()?, &builds, client, out).await?;
-    }
-    build::mark(&mut stack, &builds, client).await?;
+    let untagged = match args.build && !builds.is_empty() {
+        true => Some(build::build(&args.project.files()?, &builds, client, out).await?),
+        false => None,
+    };
+    build::mark(&mut stack, &builds, untagged, client).await?;
     let client = &args.port_conflict.apply(client);
     let options = DeployOptions { prune: args.prune, run_ended: true, ..args.on_failure.options() };
     let stack = stack::prepare(stack, &args.images, client, out).await?;

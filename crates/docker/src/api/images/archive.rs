@@ -26,7 +26,7 @@ pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome
             Err(error) => return sender.send_error(&error.message).await,
         };
         for image in images {
-            let (label, name) = match image.has_tag() {
+            let (label, name) = match image.has_repository() {
                 true => ("Loaded image", short_name(&image.name)),
                 false => ("Loaded image ID", image.digest),
             };

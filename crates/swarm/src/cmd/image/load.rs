@@ -1,6 +1,7 @@
 //! `swarm image load [-i FILE [--all-nodes]] [--name NAME]`
 //!
-//! Reads standard input when no file is given. Prints one line per image.
+//! Reads standard input when no file is given. Prints one line per image. The images of a deployer
+//! get their digest in place of a tag.
 
 use std::path::{Path, PathBuf};
 
@@ -34,32 +35,42 @@ pub(crate) struct Load {
 pub(crate) async fn run(args: Load, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let name = args.name.as_deref();
     if let Some(path) = args.input.as_ref().filter(|_| args.all_nodes) {
-        return everywhere(path, name, client, out).await;
+        explain_digests(&everywhere(path, name, client, out).await?, out);
+        return Ok(());
     }
     let source: Box<dyn AsyncRead + Send + Unpin> = match &args.input {
         Some(path) => Box::new(open(path).await?),
         None => Box::new(tokio::io::stdin()),
     };
-    for image in client.load_images(source, name).await.context("load images")? {
+    let images = client.load_images(source, name).await.context("load images")?;
+    for image in &images {
         if out.quiet() {
             out.line(&image.digest)?;
-        } else if image.has_tag() {
+        } else if image.has_repository() {
             out.line(format_args!("Loaded image: {}", short_name(&image.name)))?;
         } else {
             out.line(format_args!("Loaded image ID: {}", image.digest))?;
         }
     }
+    explain_digests(&images, out);
     Ok(())
 }
 
-/// Loads the archive on every node. Fails if a node does not have the images afterwards, and names
-/// it.
+/// A service that names the tag would get another image.
+fn explain_digests(images: &[Image], out: &mut Printer) {
+    if images.iter().any(|it| it.has_repository() && !it.has_tag()) {
+        out.note("Give services this name with its digest: only the images of admins get a tag.");
+    }
+}
+
+/// Loads the archive on every node, and returns the images of all nodes. Fails if a node does not have
+/// the images afterwards, and names it.
 pub(in crate::cmd) async fn everywhere(
     path: &Path,
     name: Option<&str>,
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<Image>> {
     // Open the file once, so that a missing file is reported once and not for every node.
     open(path).await?;
     let nodes = client.nodes(Consistency::Linearizable).await?.value;
@@ -70,7 +81,7 @@ pub(in crate::cmd) async fn everywhere(
     };
     let mut loads =
         std::pin::pin!(stream::iter(nodes.into_iter().map(load)).buffered(MAX_CONCURRENT_LOADS));
-    let mut failed = Vec::new();
+    let (mut all, mut failed) = (Vec::new(), Vec::new());
     while let Some((host, loaded)) = loads.next().await {
         match loaded {
             Ok(images) => {
@@ -80,12 +91,13 @@ pub(in crate::cmd) async fn everywhere(
                         true => out.line(&image.digest)?,
                         false => out.line(format_args!("Loaded image on {host}: {name}"))?,
                     }
+                    all.push(image);
                 }
             }
             Err(error) => failed.push(format!("{host}: {error:#}")),
         }
     }
-    crate::cmd::all_done(&failed)
+    crate::cmd::all_done(&failed).map(|()| all)
 }
 
 async fn on(

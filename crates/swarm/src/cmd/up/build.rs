@@ -1,13 +1,15 @@
 //! `swarm up --build`: builds the images of a project with `docker buildx`.
 //!
 //! The images go to all nodes as archives, so a cluster needs no registry. Services get the digest of
-//! their build as a label: another build of the same name replaces their tasks.
+//! their build as a label: another build of the same name replaces their tasks. The build of a deployer
+//! gets no tag on the nodes, so its services name the digest too.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
-use swarm_client::{Client, Image};
+use swarm_client::{Client, Consistency, Image};
 use swarm_compose::{Build, Stack};
 use swarm_types::image::ImageRef;
 use swarm_types::spec::task::TaskRuntime;
@@ -21,13 +23,16 @@ const SETUP: &str = "docker buildx create --use";
 /// As Docker Compose labels its containers.
 const LABEL: &str = "com.docker.compose.image";
 
-/// Builds the images and loads them on every node.
+/// Digests of builds, by the name of the image in the compose file.
+type Digests = BTreeMap<String, String>;
+
+/// Builds the images and loads them on every node. Returns the builds that got no tag there.
 pub(super) async fn build(
     files: &[String],
     builds: &[Build],
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Digests> {
     let dir = tempfile::tempdir().context("make a directory for the images")?;
     let archive = |build: &Build| dir.path().join(format!("{}.tar", build.service));
     let mut bake = Command::new("docker");
@@ -53,24 +58,35 @@ pub(super) async fn build(
     if !built.success() {
         bail!("docker buildx built nothing ({built}): if it has no builder yet, run `{SETUP}`");
     }
+    let mut untagged = Digests::new();
     for build in builds {
-        load::everywhere(&archive(build), None, client, out).await?;
+        let loaded = load::everywhere(&archive(build), None, client, out).await?;
+        if let Some(image) = loaded.into_iter().find(|it| !it.has_tag()) {
+            untagged.insert(build.image.clone(), image.digest);
+        }
     }
-    Ok(())
+    Ok(untagged)
 }
 
-/// Labels the services of images that were built, and refuses those whose image is missing.
+/// Labels the services of images that were built, and refuses those whose image is missing. `untagged`
+/// is the result of [`build`]; `None` without `--build`.
 pub(super) async fn mark(
     stack: &mut Stack,
     builds: &[Build],
+    untagged: Option<Digests>,
     client: &Client,
 ) -> anyhow::Result<()> {
     if builds.is_empty() {
         return Ok(());
     }
+    let untagged = match untagged {
+        Some(built) => built,
+        None => deployed(stack, client).await?,
+    };
     let images = client.images().await?;
     for build in builds {
-        let Some(digest) = digest(&images, &build.image) else {
+        let pinned = untagged.get(&build.image).map(String::as_str);
+        let Some(digest) = pinned.or_else(|| digest(&images, &build.image)) else {
             if build.is_named {
                 continue;
             }
@@ -85,10 +101,27 @@ pub(super) async fn mark(
                 && container.image == build.image
             {
                 container.labels.insert(LABEL.to_owned(), digest.to_owned());
+                if pinned.is_some() {
+                    container.image = format!("{}@{digest}", build.image);
+                }
             }
         }
     }
     Ok(())
+}
+
+/// The builds without a tag that the services of the stack have now.
+async fn deployed(stack: &Stack, client: &Client) -> anyhow::Result<Digests> {
+    let rows = client.services(Consistency::Linearizable).await?.value;
+    let pinned = stack.services.iter().filter_map(|service| {
+        let (name, image) = (&service.spec.annotations.name, service.spec.image());
+        let stored = rows.iter().find(|row| row.service.spec.annotations.name == *name)?;
+        let stored = stored.service.spec.task.container()?;
+        let digest = stored.labels.get(LABEL)?;
+        let expected: ImageRef = format!("{image}@{digest}").parse().ok()?;
+        (stored.image.parse() == Ok(expected)).then(|| (image.to_owned(), digest.clone()))
+    });
+    Ok(pinned.collect())
 }
 
 /// The digest of an image that was loaded. One from a registry is looked up there.
