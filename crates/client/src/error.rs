@@ -156,7 +156,11 @@ impl ClientError {
         // The error of a remote connection has its own advice.
         let remote = io_source(&status).and_then(|it| it.get_ref()?.downcast_ref::<RemoteError>());
         if let Some(error) = remote {
-            return Self::Refused(Box::new(Status::unavailable(error.to_string())));
+            let code = match error {
+                RemoteError::Refused(_) | RemoteError::Expired => Code::Unauthenticated,
+                _ => Code::Unavailable,
+            };
+            return Self::Refused(Box::new(Status::new(code, error.to_string())));
         }
         let target = target.to_owned();
         match broken(&status) {

@@ -11,14 +11,17 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
+use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::Client;
+use crate::{Client, ClientError};
 pub use context::{UserContext, UserProof};
 pub use ssh::{InvalidSshHost, SshHost};
 
 /// Interval of pings, and the time for their answers. They end a stream whose server has lost power.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// Pause before a broken stream is opened again.
+const REOPEN_AFTER: Duration = Duration::from_secs(2);
 /// Position and value of the type in the first frame of an HTTP/2 server, which is SETTINGS.
 const FIRST_FRAME: (usize, u8) = (3, 4);
 
@@ -51,6 +54,30 @@ pub enum RemoteError {
 }
 
 impl Client {
+    /// Resolves with the refusal when the user is removed, expires, or gets another key or other rights.
+    /// Waits on through the loss of a manager. Never resolves for the socket of this host.
+    pub async fn access_ended(&self) -> ClientError {
+        if !self.is_remote() {
+            return std::future::pending().await;
+        }
+        let is_final = |code| matches!(code, Code::Unauthenticated | Code::PermissionDenied);
+        loop {
+            match self.hold_stream().await {
+                Err(ClientError::Refused(status)) if is_final(status.code()) => {
+                    return ClientError::Refused(status);
+                }
+                _ => tokio::time::sleep(REOPEN_AFTER).await,
+            }
+        }
+    }
+
+    /// Keeps a quiet stream open. A manager ends all streams of a user together with its access.
+    async fn hold_stream(&self) -> Result<(), ClientError> {
+        let mut events = self.events(&["cluster"]).await?;
+        while events.next().await?.is_some() {}
+        Ok(())
+    }
+
     /// A client that gets its connections to another host from `connect`.
     fn far<F, S>(connect: impl Fn() -> F + Send + 'static, target: String) -> Self
     where

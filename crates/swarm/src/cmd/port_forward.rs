@@ -1,9 +1,11 @@
 //! `swarm port-forward [--address IP] SERVICE|TASK [LOCAL:]PORT`
 //!
 //! Listens on this machine, and passes each connection to a port of a task. Runs until it is
-//! interrupted. The task is looked up for each connection, so the command outlasts an update.
+//! interrupted, or the user's access ends. The task is looked up for each connection, so the command
+//! outlasts an update.
 
 use std::net::IpAddr;
+use std::pin::pin;
 
 use anyhow::Context;
 use swarm_client::{Client, ClientError, ExecInput, ExecOutput};
@@ -48,8 +50,10 @@ pub(crate) async fn run(
         .with_context(|| format!("cannot listen on port {local}; name another, as in 0:{port}"))?;
     out.line(format_args!("Forwarding {} to {}:{port}", listener.local_addr()?, args.target))?;
     let mut connections = JoinSet::new();
+    let mut access_ended = pin!(client.access_ended());
     loop {
         tokio::select! {
+            refusal = &mut access_ended => return Err(refusal).context("stopped forwarding"),
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
                 let (stream, _) = accepted.context("accept a connection")?;
                 let (target, client) = (args.target.clone(), client.clone());

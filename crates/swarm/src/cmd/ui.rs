@@ -2,7 +2,7 @@
 //!
 //! Prints an address of the manager's web page, which works once, and opens it in the browser of a
 //! desktop. Over SSH, it prints the command that makes the page reachable from the user's machine.
-//! With a remote node, this process serves the page, with the rights of its user.
+//! With a remote node, this process serves the page, with the rights of its user and until these end.
 
 use std::env;
 use std::io::IsTerminal;
@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::Context;
 use swarm_client::{Client, OpenPage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -43,7 +44,10 @@ pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow:
     let (listen, url) = ui.open(args.listen).await?;
     announce(&args, &OpenPage { listen: listen.to_string(), url }, client, out).await?;
     out.note("This command serves the page: end it with Ctrl-C.");
-    Ok(tokio::signal::ctrl_c().await?)
+    tokio::select! {
+        interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
+        refusal = client.access_ended() => Err(refusal).context("stopped serving the page"),
+    }
 }
 
 async fn announce(

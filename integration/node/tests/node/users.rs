@@ -16,7 +16,7 @@ use swarm_crypto::Credentials;
 use swarm_crypto::ca::{NodeKey, UserCertificate};
 use swarm_proto::{field, v1};
 use swarm_types::Sensitive;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 use testbed::Format;
 use tonic::Code;
 
@@ -69,6 +69,15 @@ impl<'a> Laptop<'a> {
 
     fn stream(&self, line: &str) -> Stream {
         self.netns.run(|| Stream::start(self.command(&program(), line)))
+    }
+
+    /// Starts a command that listens on this machine. Also returns the file with its errors.
+    fn server(&self, line: &str) -> (Stream, NamedTempFile) {
+        let (mut command, errors) = (self.command(&program(), line), NamedTempFile::new().unwrap());
+        command.stderr(errors.reopen().unwrap());
+        let server = self.netns.run(|| Stream::start(command));
+        let _ = server.until(&["127.0.0.1:"]);
+        (server, errors)
     }
 
     /// The stored context `prod`.
@@ -233,11 +242,19 @@ fn old_keys_are_locked_out(manager: &Node, netns: &Netns) {
     let logs = new.stream("--context prod logs -f shop_echo");
     let _ = logs.until(&["started"]);
 
+    let servers = ["ui --no-browser --listen 127.0.0.1:7008", "port-forward shop_echo 7009:7"];
+    let servers = servers.map(|line| new.server(&format!("--context prod {line}")));
+
     let _ = manager.swarm(&words("user rm bob")).ok();
     let _ = manager.swarm(&words("user create bob --role admin")).ok();
 
     assert!(!logs.ended().success());
     new.is_refused("--context prod node ls", "the user was removed");
+    for (server, errors) in servers {
+        assert!(!server.ended().success());
+        let errors = fs::read_to_string(errors).unwrap();
+        assert!(errors.contains(": the user was removed"), "{errors}");
+    }
 }
 
 fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
