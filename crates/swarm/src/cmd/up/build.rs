@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use swarm_client::{Client, Consistency, Image};
-use swarm_compose::{Build, Stack};
+use swarm_compose::{Build, IMAGE_LABEL, Stack};
 use swarm_types::image::ImageRef;
 use swarm_types::spec::task::TaskRuntime;
 use tokio::process::Command;
@@ -103,6 +103,9 @@ pub(super) async fn mark(
                 container.labels.insert(LABEL.to_owned(), digest.to_owned());
                 if pinned.is_some() {
                     container.image = format!("{}@{digest}", build.image);
+                    // `--resolve-image changed` compares this label, and would keep the last build.
+                    let labels = &mut service.spec.annotations.labels;
+                    labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
                 }
             }
         }

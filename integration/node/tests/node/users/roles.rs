@@ -1,13 +1,26 @@
 //! A deployer's day, and the attacks of a deployer and a viewer, by `swarm` and by `docker`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use node_test::{Netns, Node, Ran, Stream};
+use testbed::{Config, Format, Layers};
 
 use super::{Laptop, words};
 
 const PASSWORD: &str = "hunter2";
+/// Stands for `docker buildx bake`.
+const BAKE: &str =
+    "#!/bin/sh\nfor it; do case $it in *dest=*) cp ~/own.tar ${it#*dest=}; esac; done";
+const BUILT: &str = "services:
+  app:
+    build: .
+    image: busybox:test
+    command: [sleep, '100000']
+    stop_signal: SIGKILL
+    network_mode: none
+    deploy: {update_config: {monitor: 1ms}}";
 
 /// The admin's file. `agent` has host access, and prints a password in its health check.
 fn compose(node: &str, version: u32) -> String {
@@ -70,6 +83,7 @@ pub(super) fn limit_deployers_and_viewers(manager: &Node, netns: &Netns) {
     let tagged = docker(&deployer)("tag busybox:test other:1");
     assert!(tagged.refusal().contains("permission denied"), "{tagged}");
     viewer_reads_no_values(&viewer, &web, &agent);
+    loads_move_no_tag(manager, &deployer, &viewer);
     replaced_key_ends_docker_streams(manager, &viewer, &web);
     let _ = manager.swarm(&words("stack rm blog")).ok();
 }
@@ -104,6 +118,33 @@ fn deployer_releases(dora: &Laptop<'_>) {
         let ran = dora.swarm(line);
         assert!(ran.ok().contains("blog") && !ran.stdout.contains("shop"), "{ran}");
     }
+}
+
+/// The archive has the tag of the image that `blog_agent` runs with host access.
+fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
+    let at = |name: &str| dora.home.path().join(name);
+    let config = Config { env: vec!["BUILT_BY=dora".to_owned()], ..Config::default() };
+    let image = testbed::busybox("busybox:test", &config, Layers::Plain);
+    image.write(Format::DockerArchive, fs::File::create(at("own.tar")).unwrap()).unwrap();
+    let tagged = || manager.swarm(&words("image inspect -f {{.Id}} busybox:test")).ok().to_owned();
+    let before = tagged();
+
+    let loaded = dora.swarm("image load -i own.tar");
+    let name = loaded.ok().strip_prefix("Loaded image: ").unwrap();
+    assert!(name.starts_with("busybox@sha256:") && loaded.stderr.contains("digest"), "{loaded}");
+    assert_eq!(docker(dora)("load -i own.tar").ok(), loaded.ok());
+    assert!(docker(dora)("import own.tar busybox:test").refusal().contains("permission denied"));
+    vic.is_refused(&format!("image load -i {}", at("own.tar").display()), "--role deployer");
+
+    fs::create_dir(at("bin")).unwrap();
+    fs::write(at("bin/docker"), BAKE).unwrap();
+    fs::set_permissions(at("bin/docker"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(at("built.yaml"), BUILT).unwrap();
+    for up in ["up --build", "up"] {
+        let _ = dora.swarm(&format!("{up} --file built.yaml --project-name blog")).ok();
+        assert!(dora.swarm("exec blog_app env").ok().contains("BUILT_BY=dora"), "{up}");
+    }
+    assert_eq!(tagged(), before);
 }
 
 fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {
