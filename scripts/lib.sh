@@ -163,6 +163,16 @@ END
     } || cargo install --quiet --locked cargo-deny
 }
 
+# need_zigbuild: installs cargo-zigbuild and Zig from PyPI. They compile C and link for macOS.
+need_zigbuild() {
+    export PATH="$TARGET/zigbuild/bin:$PATH"
+    [ ! -e "$TARGET/zigbuild/bin/cargo-zigbuild" ] || return 0
+    need_packages python3-venv
+    say "installing cargo-zigbuild"
+    python3 -m venv "$TARGET/zigbuild"
+    "$TARGET/zigbuild/bin/pip" install --quiet --disable-pip-version-check cargo-zigbuild==0.24.1 ziglang==0.17.1
+}
+
 # need_mutants: builds cargo-mutants, which breaks code to try the tests.
 need_mutants() {
     export PATH="$PATH:$TARGET/cargo-mutants/bin"

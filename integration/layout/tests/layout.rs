@@ -92,6 +92,37 @@ fn heavy_dependencies_stay_in_their_crates() {
     }
 }
 
+/// `scripts/client` builds the client for macOS, but is no part of the default run.
+#[test]
+fn client_depends_on_no_crate_that_needs_linux() {
+    let portable = [
+        "client",
+        "compose",
+        "crypto",
+        "disk",
+        "docker-json",
+        "http",
+        "proto",
+        "template",
+        "types",
+        "ui",
+    ];
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "--package", "swarm", "--no-default-features"])
+        .args(["--edges", "normal", "--prefix", "none"])
+        .current_dir(root())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let used: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+
+    let own: Vec<&str> = used.iter().filter_map(|it| it.strip_prefix("swarm-")).collect();
+    assert_eq!(own, portable);
+    let needs_linux = |it: &&&str| it.contains("netlink") || ["nix", "procfs"].contains(*it);
+    assert_eq!(used.iter().find(needs_linux), None);
+}
+
 #[test]
 fn the_top_level_holds_nothing_unexpected() {
     let expected: BTreeSet<&str> = [
