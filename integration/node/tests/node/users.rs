@@ -135,6 +135,9 @@ volumes: {{data: }}"
 
     let _ = ann.stream("logs -f shop_echo").until(&["started"]);
     assert_eq!(ann.with_input("exec -i shop_echo tee /data/note", "typed").ok(), "typed");
+    let mut in_terminal = ann.command(Path::new("script"), "/dev/null -qec");
+    in_terminal.arg(format!("{} exec -it shop_echo busybox tty", program().display()));
+    assert!(ann.run(&mut in_terminal).ok().contains("/dev/pts/"));
     assert_eq!(ann.swarm("run --like shop_echo cat /data/note").ok(), "typed");
     assert!(ann.swarm("volume export shop_data").ok().contains("typed"));
     let checked = ann.swarm("doctor").to_string();
@@ -276,9 +279,10 @@ fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
     let logs = dan.stream("logs -f shop_echo");
     let _ = logs.until(&["started"]);
 
-    let _ = manager.swarm(&words("user update dan --stack blog")).ok();
+    let _ = manager.swarm(&words("user update dan --stack blog --network-add edge")).ok();
 
     assert!(!logs.ended().success());
+    assert!(manager.swarm(&words("user ls")).ok().contains("edge"));
     assert_eq!(docker("service ls -q").ok(), "");
     let _ = manager.swarm(&words("user rm dan")).ok();
     assert!(docker("service ls").refusal().contains("the user was removed"));

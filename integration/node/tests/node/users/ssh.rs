@@ -18,6 +18,8 @@ pub(super) fn reaches_the_sockets(node: &Node) {
 
     let echoed = laptop.with_input(&format!("-H {HOST} exec -i shop_echo cat"), "typed");
     assert_eq!(echoed.ok(), "typed");
+    let mut list = laptop.command(&program(), "service ls --format {{.Name}}");
+    assert_eq!(laptop.run(list.env("SWARM_HOST", HOST)).ok(), "shop_echo");
     laptop.is_refused(
         &format!("-H {HOST}/run/none.sock node ls"),
         "cannot reach the daemon at /run/none.sock",
