@@ -76,7 +76,8 @@ def order(host, folder):
     # Only certbot talks to the internet. As another user, it reaches neither the socket nor the secret.
     os.chown(folder, NOBODY, NOBODY)
     user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
-    if subprocess.run(command, env=os.environ | {"HOME": folder}, **user).returncode != 0:
+    environment = os.environ | {"HOME": folder, "TMPDIR": folder}
+    if subprocess.run(command, env=environment, **user).returncode != 0:
         return None
     files = {"certFile": "fullchain.pem", "keyFile": "privkey.pem"}
     return {key: open(f"{folder}/live/{host}/{name}").read() for key, name in files.items()}
