@@ -1,199 +1,230 @@
-//! Versions of secrets and configs, which are handled alike.
+//! Secrets and configs: the calls of the control API, lookup by name, and rotation.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 
 use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
-use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
+use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Config, ConfigId, FreshId, Secret, SecretId, Service};
+use swarm_types::{Config, Payload, Secret, Service};
 
+use crate::resolve::pick;
 use crate::retry::call;
-use crate::services::request_id;
-use crate::{Client, ClientError, Consistency};
+use crate::services::{answer, request_id};
+use crate::{Answer, Client, ClientError, Consistency};
 
-/// A secret or config.
-pub(crate) trait Payload: Sized + Send {
-    type Id: Copy + PartialEq + FreshId + Send;
-    type Spec: Sync;
+type Call<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
-    fn id(&self) -> Self::Id;
-    fn annotations(&self) -> &Annotations;
-    fn all(client: &Client) -> impl Future<Output = Result<Vec<Self>, ClientError>> + Send;
+/// The calls for a secret or config. No answer has the data of a secret.
+pub trait PayloadApi: Payload {
+    /// Creates one. Refused if the spec is invalid or the name is in use.
+    fn create<'a>(client: &'a Client, spec: &'a Self::Spec) -> Call<'a, Self>;
+    /// All of this kind by id, without their data.
+    fn list(client: &Client, consistency: Consistency) -> Call<'_, Answer<Vec<Self>>>;
+    /// The one with this id. [`Client::payload`] also accepts names.
+    fn get(client: &Client, id: Self::Id, consistency: Consistency) -> Call<'_, Answer<Self>>;
+    /// Replaces the labels. A `spec` without data keeps the stored data. Refused if `spec` changes
+    /// more than labels, or if the stored spec is no longer at `spec_version`.
+    fn update<'a>(
+        client: &'a Client,
+        id: Self::Id,
+        spec_version: u64,
+        spec: &'a Self::Spec,
+    ) -> Call<'a, Self>;
     /// Rotates, and gives the new version to all services in the same write.
-    fn roll_out(
-        &self,
-        client: &Client,
-        spec: &Self::Spec,
-    ) -> impl Future<Output = Result<(), ClientError>> + Send;
-    fn remove(&self, client: &Client) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Name and id of each reference of a container.
-    fn references(container: &mut ContainerSpec) -> Vec<(&str, &mut Self::Id)>;
+    fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()>;
+    /// Removes one, and returns warnings. Refused if a service uses it, or if it does not exist.
+    fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>>;
+    /// Name and id of each reference of a container to this kind.
+    fn references(container: &ContainerSpec) -> Vec<(&str, Self::Id)>;
 }
 
-macro_rules! payload {
-    ($kind:ident $id:ident $spec:ident $request:ident $all:ident $rotate:ident $remove:ident) => {
-        impl Payload for $kind {
-            type Id = $id;
-            type Spec = $spec;
+/// Both kinds have their own messages, with the same fields.
+macro_rules! payload_api {
+    (
+        $kind:ident $one:ident $all:ident:
+        $create:ident($Create:ident), $list:ident($List:ident), $get:ident($Get:ident),
+        $update:ident($Update:ident), $rotate:ident($Rotate:ident), $remove:ident($Remove:ident),
+    ) => {
+        impl PayloadApi for $kind {
+            fn create<'a>(client: &'a Client, spec: &'a Self::Spec) -> Call<'a, Self> {
+                Box::pin(async move {
+                    let request = v1::$Create { request_id: request_id(), spec: Some(spec.into()) };
+                    let created = call!(client.control().$create(request))?.$one;
+                    field::part(created, Self::KIND).map_err(|error| client.unreadable(error))
+                })
+            }
 
-            fn id(&self) -> $id {
-                self.id
+            fn list(client: &Client, consistency: Consistency) -> Call<'_, Answer<Vec<Self>>> {
+                Box::pin(async move {
+                    let request = v1::$List { stale: consistency == Consistency::Stale };
+                    let listed = call!(client.control().$list(request))?;
+                    let all: Result<Vec<Self>, _> =
+                        listed.$all.into_iter().map(Self::try_from).collect();
+                    let all = all.map_err(|error| client.unreadable(error))?;
+                    Ok(answer(all, listed.applied_index, listed.age_ms))
+                })
             }
-            fn annotations(&self) -> &Annotations {
-                &self.spec.annotations
+
+            fn get(
+                client: &Client,
+                id: Self::Id,
+                consistency: Consistency,
+            ) -> Call<'_, Answer<Self>> {
+                Box::pin(async move {
+                    let stale = consistency == Consistency::Stale;
+                    let request = v1::$Get { id: field::put_id(id), stale };
+                    let found = call!(client.control().$get(request))?;
+                    let value = field::part(found.$one, Self::KIND);
+                    let value = value.map_err(|error| client.unreadable(error))?;
+                    Ok(answer(value, found.applied_index, found.age_ms))
+                })
             }
-            async fn all(client: &Client) -> Result<Vec<Self>, ClientError> {
-                Ok(client.$all(Consistency::Linearizable).await?.value)
+
+            fn update<'a>(
+                client: &'a Client,
+                id: Self::Id,
+                spec_version: u64,
+                spec: &'a Self::Spec,
+            ) -> Call<'a, Self> {
+                Box::pin(async move {
+                    let (id, spec) = (field::put_id(id), Some(spec.into()));
+                    let request = v1::$Update { request_id: request_id(), id, spec_version, spec };
+                    let updated = call!(client.control().$update(request))?.$one;
+                    field::part(updated, Self::KIND).map_err(|error| client.unreadable(error))
+                })
             }
-            async fn roll_out(&self, client: &Client, spec: &$spec) -> Result<(), ClientError> {
-                let request = v1::$request {
-                    request_id: request_id(),
-                    id: field::put_id(self.id),
-                    spec: Some(spec.into()),
-                };
-                call!(client.control().$rotate(request)).map(drop)
+
+            fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()> {
+                Box::pin(async move {
+                    let (id, spec) = (field::put_id(id), Some(spec.into()));
+                    let request = v1::$Rotate { request_id: request_id(), id, spec };
+                    call!(client.control().$rotate(request)).map(drop)
+                })
             }
-            async fn remove(&self, client: &Client) -> Result<(), ClientError> {
-                client.$remove(self.id).await.map(drop)
+
+            fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>> {
+                Box::pin(async move {
+                    let request = v1::$Remove { request_id: request_id(), id: field::put_id(id) };
+                    Ok(call!(client.control().$remove(request))?.warnings)
+                })
             }
-            fn references(container: &mut ContainerSpec) -> Vec<(&str, &mut $id)> {
-                let all = container.$all.iter_mut();
-                all.map(|reference| (reference.name.as_str(), &mut reference.id)).collect()
+
+            fn references(container: &ContainerSpec) -> Vec<(&str, Self::Id)> {
+                container.$all.iter().map(|it| (it.name.as_str(), it.id)).collect()
             }
         }
     };
 }
 
-payload! { Secret SecretId SecretSpec RotateSecretRequest secrets rotate_secret remove_secret }
-payload! { Config ConfigId ConfigSpec RotateConfigRequest configs rotate_config remove_config }
+payload_api! {
+    Secret secret secrets:
+    create_secret(CreateSecretRequest), list_secrets(ListSecretsRequest),
+    get_secret(GetSecretRequest), update_secret(UpdateSecretRequest),
+    rotate_secret(RotateSecretRequest), remove_secret(RemoveSecretRequest),
+}
+
+payload_api! {
+    Config config configs:
+    create_config(CreateConfigRequest), list_configs(ListConfigsRequest),
+    get_config(GetConfigRequest), update_config(UpdateConfigRequest),
+    rotate_config(RotateConfigRequest), remove_config(RemoveConfigRequest),
+}
 
 impl Client {
-    /// Rotates a secret, and updates all services that use it. Returns these services. The rotation
-    /// starts no job, and a paused update stays paused.
+    /// Finds a secret or config by id, name or unique start of an id. Only a config has its data.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NotFound`], [`ClientError::Ambiguous`]; [`ClientError::Refused`] without a leader.
+    pub fn payload<'a, P: PayloadApi>(&'a self, wanted: &'a str) -> Call<'a, P> {
+        Box::pin(async move {
+            let all = P::list(self, Consistency::Linearizable).await?.value;
+            let all: Vec<_> = all.into_iter().map(|it| (it.id().to_string(), it)).collect();
+            let (_, found) = pick(
+                P::KIND,
+                wanted,
+                &all,
+                |(id, _)| id.as_str(),
+                |(_, it)| it.spec().annotations().name.as_str(),
+            )?;
+            Ok(P::get(self, found.id(), Consistency::Linearizable).await?.value)
+        })
+    }
+
+    /// Rotates a secret or config, and updates all services that use it. Returns these services. The
+    /// rotation starts no job, and a paused update stays paused.
     ///
     /// # Errors
     ///
     /// The first step that failed. The same call completes the others.
-    pub fn roll_out_secret<'a>(
+    pub fn roll_out<'a, P: PayloadApi>(
         &'a self,
-        secret: &'a Secret,
-        spec: &'a SecretSpec,
-    ) -> BoxFuture<'a, Result<Vec<Service>, ClientError>> {
-        Box::pin(async move { self.roll_out(secret, spec).await })
+        present: &'a P,
+        spec: &'a P::Spec,
+    ) -> Call<'a, Vec<Service>> {
+        Box::pin(async move {
+            let annotations = present.spec().annotations();
+            let name = annotations.version_of().unwrap_or(&annotations.name);
+            let before = self.services_using::<P>(name).await?;
+            P::rotate(self, present.id(), spec).await?;
+            let mut after = self.services_using::<P>(name).await?;
+            after.retain(|(new, service)| {
+                before.iter().any(|(old, it)| it.id == service.id && old != new)
+            });
+            self.remove_old_versions::<P>(name).await?;
+            Ok(after.into_iter().map(|(_, service)| service).collect())
+        })
     }
 
-    /// As [`Self::roll_out_secret`], for a config.
-    ///
-    /// # Errors
-    ///
-    /// As there.
-    pub fn roll_out_config<'a>(
-        &'a self,
-        config: &'a Config,
-        spec: &'a ConfigSpec,
-    ) -> BoxFuture<'a, Result<Vec<Service>, ClientError>> {
-        Box::pin(async move { self.roll_out(config, spec).await })
-    }
-
-    /// Removes the older versions of the secret `name` that no service uses or can be rolled back to.
+    /// Removes the older versions of `name` that no service has in its spec, or in the spec that it can be
+    /// rolled back to. Those that a task still uses stay until the next call.
     ///
     /// # Errors
     ///
     /// The first call that failed.
-    pub fn remove_old_secrets<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    pub fn remove_old_versions<'a, P: PayloadApi>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
-            self.remove_old_versions::<Secret>(|it| it.version_of() == Some(name)).await
+            let mut old = P::list(self, Consistency::Linearizable).await?.value;
+            old.retain(|it| it.spec().annotations().version_of() == Some(name));
+            if old.is_empty() {
+                return Ok(());
+            }
+            for row in self.services(Consistency::Linearizable).await?.value {
+                let previous = row.service.previous.map(|previous| previous.spec);
+                for spec in [row.service.spec].iter().chain(&previous) {
+                    let used = references::<P>(spec);
+                    old.retain(|it| used.values().all(|id| *id != it.id()));
+                }
+            }
+            for version in old {
+                match P::remove(self, version.id()).await {
+                    Err(error) if !error.is_missing() && !error.is_in_the_way() => {
+                        return Err(error);
+                    }
+                    _ => {}
+                }
+            }
+            Ok(())
         })
-    }
-
-    /// As [`Self::remove_old_secrets`], for configs.
-    ///
-    /// # Errors
-    ///
-    /// As there.
-    pub fn remove_old_configs<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
-        Box::pin(async move {
-            self.remove_old_versions::<Config>(|it| it.version_of() == Some(name)).await
-        })
-    }
-
-    async fn roll_out<T: Payload>(
-        &self,
-        present: &T,
-        spec: &T::Spec,
-    ) -> Result<Vec<Service>, ClientError> {
-        let annotations = present.annotations();
-        let name = annotations.version_of().unwrap_or(&annotations.name);
-        let before = self.users::<T>(name).await?;
-        present.roll_out(self, spec).await?;
-        let mut after = self.users::<T>(name).await?;
-        after.retain(|(new, service)| {
-            before.iter().any(|(old, it)| it.id == service.id && old != new)
-        });
-        let updated = after.into_iter().map(|(_, service)| service).collect();
-        self.remove_old_versions::<T>(|it| it.version_of() == Some(name)).await?;
-        Ok(updated)
     }
 
     /// The services that use the secret or config `name`, each with its version.
-    async fn users<T: Payload>(&self, name: &str) -> Result<Vec<(T::Id, Service)>, ClientError> {
-        let rows = self.services(Consistency::Linearizable).await?.value.into_iter();
-        let version = |service: Service| Some((*ids::<T>(&service.spec).get(name)?, service));
-        Ok(rows.filter_map(|row| version(row.service)).collect())
-    }
-
-    /// Removes the older versions that no service has in its spec, or in the spec that it can be rolled back
-    /// to. Those that a task still uses stay until the next call.
-    ///
-    /// `is_meant` limits this to the caller's own objects: the rollback of another stack may need the others.
-    async fn remove_old_versions<T: Payload>(
+    async fn services_using<P: PayloadApi>(
         &self,
-        is_meant: impl Fn(&Annotations) -> bool + Send,
-    ) -> Result<(), ClientError> {
-        let mut old = T::all(self).await?;
-        old.retain(|it| it.annotations().version_of().is_some() && is_meant(it.annotations()));
-        if old.is_empty() {
-            return Ok(());
-        }
-        let services = self.services(Consistency::Linearizable).await?.value;
-        for row in services {
-            let previous = row.service.previous.map(|previous| previous.spec);
-            for spec in [row.service.spec].iter().chain(&previous) {
-                let used = ids::<T>(spec);
-                old.retain(|it| used.values().all(|id| *id != it.id()));
-            }
-        }
-        for version in old {
-            match version.remove(self).await {
-                Err(error) if !error.is_missing() && !error.is_in_the_way() => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Names and ids of the secrets, or of the configs, that a service uses.
-fn references<T: Payload>(spec: &mut ServiceSpec) -> Vec<(&str, &mut T::Id)> {
-    match &mut spec.task.runtime {
-        TaskRuntime::Container(container) => T::references(container),
-        _ => Vec::new(),
+        name: &str,
+    ) -> Result<Vec<(P::Id, Service)>, ClientError> {
+        let rows = self.services(Consistency::Linearizable).await?.value.into_iter();
+        let version = |service: Service| {
+            let id = *references::<P>(&service.spec).get(name)?;
+            Some((id, service))
+        };
+        Ok(rows.filter_map(|row| version(row.service)).collect())
     }
 }
 
 /// The ids of the secrets, or of the configs, that a service uses, by name.
-fn ids<T: Payload>(spec: &ServiceSpec) -> BTreeMap<String, T::Id> {
-    let mut spec = spec.clone();
-    references::<T>(&mut spec).into_iter().map(|(name, id)| (name.to_owned(), *id)).collect()
+fn references<P: PayloadApi>(spec: &ServiceSpec) -> BTreeMap<&str, P::Id> {
+    spec.task.container().into_iter().flat_map(P::references).collect()
 }

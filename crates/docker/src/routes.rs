@@ -7,10 +7,11 @@ use axum::Router;
 use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use swarm_types::{Config, Secret};
 
 use crate::api::{
-    Api, build, cluster, configs, containers, disk_usage, events, images, info, logs, networks,
-    nodes, registry, secrets, services, system, tasks, volumes,
+    Api, build, cluster, containers, disk_usage, events, images, info, logs, networks, nodes,
+    payloads, registry, services, system, tasks, volumes,
 };
 use crate::http::ApiError;
 use crate::http::body::Unused;
@@ -133,17 +134,17 @@ fn swarm_routes() -> Vec<Route> {
         delete("/services/{id}", services::remove),
         post("/services/{id}/update", services::update).differs("as `POST /services/create`"),
         get("/services/{id}/logs", logs::of_service),
-        get("/secrets", secrets::list),
-        post("/secrets/create", secrets::create),
-        get("/secrets/{id}", secrets::inspect),
-        delete("/secrets/{id}", secrets::remove),
-        post("/secrets/{id}/update", secrets::update)
+        get("/secrets", payloads::list::<Secret>),
+        post("/secrets/create", payloads::create::<Secret>),
+        get("/secrets/{id}", payloads::inspect::<Secret>),
+        delete("/secrets/{id}", payloads::remove::<Secret>),
+        post("/secrets/{id}/update", payloads::update::<Secret>)
             .differs("with other data, it rotates the secret"),
-        get("/configs", configs::list).differs("without the data"),
-        post("/configs/create", configs::create),
-        get("/configs/{id}", configs::inspect),
-        delete("/configs/{id}", configs::remove),
-        post("/configs/{id}/update", configs::update)
+        get("/configs", payloads::list::<Config>).differs("without the data"),
+        post("/configs/create", payloads::create::<Config>),
+        get("/configs/{id}", payloads::inspect::<Config>),
+        delete("/configs/{id}", payloads::remove::<Config>),
+        post("/configs/{id}/update", payloads::update::<Config>)
             .differs("with other data, it rotates the config"),
         get("/tasks", tasks::list),
         get("/tasks/{id}", tasks::inspect),

@@ -54,7 +54,7 @@ pub use object::cluster::Cluster;
 pub use object::deployment::Deployment;
 pub use object::network::Network;
 pub use object::node::{Node, StopNotice};
-pub use object::secret::{Config, Secret};
+pub use object::secret::{Config, Payload, Secret};
 pub use object::service::Service;
 pub use object::task::{ContainerRef, Task, TaskStatus, Template};
 pub use object::user::User;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::Annotations;
-use swarm_types::{Node, ServiceId, Task};
+use swarm_types::{Config, Node, Secret, ServiceId, Task};
 use tokio::time::Instant;
 
 use super::{StackError, StackStep, is_of, name};
-use crate::{Client, ClientError, Consistency, TaskFilter};
+use crate::{Client, ClientError, Consistency, PayloadApi, TaskFilter};
 
 /// Interval between two checks of ending tasks.
 const POLL: Duration = Duration::from_millis(250);
@@ -105,13 +105,13 @@ impl Client {
         for (name, id) in of(stack, all.into_iter().map(|it| (it.spec.annotations, it.id))) {
             removal.remove("network", &name, self.remove_network(id)).await;
         }
-        let all = self.secrets(Consistency::Linearizable).await?.value;
+        let all = Secret::list(self, Consistency::Linearizable).await?.value;
         for (name, id) in of(stack, all.into_iter().map(|it| (it.spec.annotations, it.id))) {
-            removal.remove("secret", &name, self.remove_secret(id).map_ok(drop)).await;
+            removal.remove("secret", &name, Secret::remove(self, id).map_ok(drop)).await;
         }
-        let all = self.configs(Consistency::Linearizable).await?.value;
+        let all = Config::list(self, Consistency::Linearizable).await?.value;
         for (name, id) in of(stack, all.into_iter().map(|it| (it.spec.annotations, it.id))) {
-            removal.remove("config", &name, self.remove_config(id).map_ok(drop)).await;
+            removal.remove("config", &name, Config::remove(self, id).map_ok(drop)).await;
         }
         Ok(())
     }

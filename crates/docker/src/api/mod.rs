@@ -2,7 +2,6 @@
 
 pub(crate) mod build;
 pub(crate) mod cluster;
-pub(crate) mod configs;
 pub(crate) mod containers;
 pub(crate) mod disk_usage;
 pub(crate) mod events;
@@ -11,8 +10,8 @@ pub(crate) mod info;
 pub(crate) mod logs;
 pub(crate) mod networks;
 pub(crate) mod nodes;
+pub(crate) mod payloads;
 pub(crate) mod registry;
-pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod system;
 pub(crate) mod tasks;

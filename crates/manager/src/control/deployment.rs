@@ -16,10 +16,10 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
+use swarm_types::{Change, Config, Deployment, DeploymentId, IdSource, Refusal, RequestId, Secret};
 use tonic::Status;
 
-use super::{Control, credentials, invalid, network, secret, service, single_calls};
+use super::{Control, credentials, invalid, network, payload, service, single_calls};
 use crate::{errors, origin};
 
 /// How often a request is planned again because the state has changed.
@@ -201,12 +201,11 @@ impl Control {
         }
         for spec in &mut stack.secrets {
             let context = check_name("secret", &spec.annotations)?;
-            *spec = secret::accepted(spec.clone()).map_err(within(context))?;
+            *spec = payload::accepted::<Secret>(spec.clone()).map_err(within(context))?;
         }
         for spec in &mut stack.configs {
             let context = check_name("config", &spec.annotations)?;
-            let valid = swarm_types::validate(spec.clone(), &mut IdSource::system());
-            *spec = valid.map_err(invalid).map_err(within(context))?.into_inner();
+            *spec = payload::accepted::<Config>(spec.clone()).map_err(within(context))?;
         }
         for it in &mut stack.services {
             let context = check_name("service", &it.spec.annotations)?;

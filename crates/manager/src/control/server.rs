@@ -1,7 +1,10 @@
 //! The calls of the control API, with their access checks and audit log.
 
+use futures::TryFutureExt;
 use swarm_proto::v1;
-use swarm_types::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, UserId, VolumeId};
+use swarm_types::{
+    Config, ConfigId, NetworkId, NodeId, Secret, SecretId, ServiceId, TaskId, UserId, VolumeId,
+};
 use tonic::{Request, Response};
 
 use super::{Answer, Control, created, object_id, request_id, token, watch};
@@ -395,7 +398,10 @@ impl v1::control_server::Control for Control {
             "CreateConfig",
             request,
             |it| created::<ConfigId>(&it.request_id),
-            |id, _, request| self.create_config(id, request.spec),
+            |id, _, request| {
+                self.create_payload::<Config>(id, request.spec)
+                    .map_ok(|it| v1::CreateConfigResponse { config: Some(it) })
+            },
         )
         .await
     }
@@ -405,7 +411,10 @@ impl v1::control_server::Control for Control {
         request: Request<v1::ListConfigsRequest>,
     ) -> Answer<v1::ListConfigsResponse> {
         self.caller(&request)?;
-        self.configs(request.into_inner()).await.map(Response::new)
+        let view = self.view(request.get_ref().stale).await?;
+        let (configs, applied_index, age_ms) =
+            (view.payloads::<Config>(), view.index(), view.age_ms);
+        Ok(Response::new(v1::ListConfigsResponse { configs, applied_index, age_ms }))
     }
 
     async fn get_config(
@@ -413,7 +422,10 @@ impl v1::control_server::Control for Control {
         request: Request<v1::GetConfigRequest>,
     ) -> Answer<v1::GetConfigResponse> {
         self.caller(&request)?;
-        self.config(request.into_inner()).await.map(Response::new)
+        let id = object_id(&request.get_ref().id)?;
+        let view = self.view(request.get_ref().stale).await?;
+        let (config, applied_index) = (Some(view.payload::<Config>(id)?), view.index());
+        Ok(Response::new(v1::GetConfigResponse { config, applied_index, age_ms: view.age_ms }))
     }
 
     async fn update_config(
@@ -424,7 +436,10 @@ impl v1::control_server::Control for Control {
             "UpdateConfig",
             request,
             |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, request| self.update_config(id, config, request),
+            |id, config, it| {
+                self.update_payload::<Config>(id, config, it.spec_version, it.spec)
+                    .map_ok(|it| v1::UpdateConfigResponse { config: Some(it) })
+            },
         )
         .await
     }
@@ -437,7 +452,10 @@ impl v1::control_server::Control for Control {
             "RotateConfig",
             request,
             |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, request| self.rotate_config(id, config, request),
+            |id, config, request| {
+                self.rotate_payload::<Config>(id, config, request.spec)
+                    .map_ok(|it| v1::RotateConfigResponse { config: Some(it) })
+            },
         )
         .await
     }
@@ -450,7 +468,10 @@ impl v1::control_server::Control for Control {
             "RemoveConfig",
             request,
             |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, _| self.remove_config(id, config),
+            |id, config, _| {
+                self.remove_payload::<Config>(id, config)
+                    .map_ok(|warnings| v1::RemoveConfigResponse { warnings })
+            },
         )
         .await
     }
@@ -463,7 +484,10 @@ impl v1::control_server::Control for Control {
             "CreateSecret",
             request,
             |it| created::<SecretId>(&it.request_id),
-            |id, _, request| self.create_secret(id, request.spec),
+            |id, _, request| {
+                self.create_payload::<Secret>(id, request.spec)
+                    .map_ok(|it| v1::CreateSecretResponse { secret: Some(it) })
+            },
         )
         .await
     }
@@ -473,7 +497,10 @@ impl v1::control_server::Control for Control {
         request: Request<v1::ListSecretsRequest>,
     ) -> Answer<v1::ListSecretsResponse> {
         self.caller(&request)?;
-        self.secrets(request.into_inner()).await.map(Response::new)
+        let view = self.view(request.get_ref().stale).await?;
+        let (secrets, applied_index, age_ms) =
+            (view.payloads::<Secret>(), view.index(), view.age_ms);
+        Ok(Response::new(v1::ListSecretsResponse { secrets, applied_index, age_ms }))
     }
 
     async fn get_secret(
@@ -481,7 +508,10 @@ impl v1::control_server::Control for Control {
         request: Request<v1::GetSecretRequest>,
     ) -> Answer<v1::GetSecretResponse> {
         self.caller(&request)?;
-        self.secret(request.into_inner()).await.map(Response::new)
+        let id = object_id(&request.get_ref().id)?;
+        let view = self.view(request.get_ref().stale).await?;
+        let (secret, applied_index) = (Some(view.payload::<Secret>(id)?), view.index());
+        Ok(Response::new(v1::GetSecretResponse { secret, applied_index, age_ms: view.age_ms }))
     }
 
     async fn update_secret(
@@ -492,7 +522,10 @@ impl v1::control_server::Control for Control {
             "UpdateSecret",
             request,
             |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, request| self.update_secret(id, secret, request),
+            |id, secret, it| {
+                self.update_payload::<Secret>(id, secret, it.spec_version, it.spec)
+                    .map_ok(|it| v1::UpdateSecretResponse { secret: Some(it) })
+            },
         )
         .await
     }
@@ -505,7 +538,10 @@ impl v1::control_server::Control for Control {
             "RotateSecret",
             request,
             |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, request| self.rotate_secret(id, secret, request),
+            |id, secret, request| {
+                self.rotate_payload::<Secret>(id, secret, request.spec)
+                    .map_ok(|it| v1::RotateSecretResponse { secret: Some(it) })
+            },
         )
         .await
     }
@@ -518,7 +554,10 @@ impl v1::control_server::Control for Control {
             "RemoveSecret",
             request,
             |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, _| self.remove_secret(id, secret),
+            |id, secret, _| {
+                self.remove_payload::<Secret>(id, secret)
+                    .map_ok(|warnings| v1::RemoveSecretResponse { warnings })
+            },
         )
         .await
     }

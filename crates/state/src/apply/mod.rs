@@ -9,8 +9,8 @@ mod hostname;
 mod network;
 mod node;
 mod open;
+mod payload;
 mod rotation;
-mod secret;
 mod service;
 mod session;
 mod slot;
@@ -305,14 +305,18 @@ impl Txn {
                 self.set_network(*network, ipam, vnis, driver_options)
             }
             Change::RemoveNetwork(id) => self.remove_network(*id),
-            Change::CreateSecret(secret) => self.create_secret(secret),
-            Change::UpdateSecret(id, spec) => self.update_secret(*id, spec),
-            Change::RenameSecret(id, annotations) => self.rename_secret(*id, annotations),
-            Change::RemoveSecret(id) => self.remove_secret(*id),
-            Change::CreateConfig(config) => self.create_config(config),
-            Change::UpdateConfig(id, spec) => self.update_config(*id, spec),
-            Change::RenameConfig(id, annotations) => self.rename_config(*id, annotations),
-            Change::RemoveConfig(id) => self.remove_config(*id),
+            Change::CreateSecret(secret) => self.create(Secret::clone(secret)),
+            Change::UpdateSecret(id, spec) => self.update_payload::<Secret>(*id, spec),
+            Change::RenameSecret(id, annotations) => {
+                self.rename_payload::<Secret>(*id, annotations)
+            }
+            Change::RemoveSecret(id) => self.remove_payload::<Secret>(*id),
+            Change::CreateConfig(config) => self.create(Config::clone(config)),
+            Change::UpdateConfig(id, spec) => self.update_payload::<Config>(*id, spec),
+            Change::RenameConfig(id, annotations) => {
+                self.rename_payload::<Config>(*id, annotations)
+            }
+            Change::RemoveConfig(id) => self.remove_payload::<Config>(*id),
             Change::CreateVolume(volume) => self.create(Volume::clone(volume)),
             Change::SetVolumeScope { volume, scope, node } => {
                 self.set_volume_scope(*volume, *scope, *node)

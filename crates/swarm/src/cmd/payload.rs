@@ -7,11 +7,11 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use anyhow::Context;
-use swarm_client::{Client, ClientError, Consistency};
-use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
+use swarm_client::{Client, ClientError, Consistency, PayloadApi};
+use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
-use swarm_types::{Meta, Sensitive, Service, Timestamp};
+use swarm_types::{Config, Meta, Secret, Sensitive, Service, Timestamp};
 
 use super::service::wait::{self, Wait};
 use crate::flags::grammar;
@@ -157,19 +157,15 @@ pub(crate) async fn run_config(
                 data: read(&args.file)?.expose().to_vec(),
                 templating: args.templating(),
             };
-            let created = client.create_config(&spec).await.context("create config")?;
+            let created = Config::create(client, &spec).await.context("create config")?;
             Ok(out.line(created.id)?)
         }
         ConfigCommand::Rotate(args) => {
-            args.wait.check()?;
-            let config = client.config(&args.name, Consistency::Linearizable).await?.value;
-            let data = read(&args.file)?.expose().to_vec();
-            let spec = ConfigSpec { data, ..config.spec.clone() };
-            let updated = client.roll_out_config(&config, &spec).await.context("rotate config")?;
-            converged(&updated, args.wait, client, out).await
+            rotate::<Config>(args, |spec, data| spec.data = data.expose().to_vec(), client, out)
+                .await
         }
         ConfigCommand::Ls(args) => {
-            let configs = client.configs(Consistency::Linearizable).await?.value;
+            let configs = Config::list(client, Consistency::Linearizable).await?.value;
             let entries = configs.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
                 meta: it.meta,
@@ -179,26 +175,9 @@ pub(crate) async fn run_config(
             out.list(&list(&CONFIGS, entries.collect(), &args.filter)?)
         }
         ConfigCommand::Inspect(args) => {
-            let find = async |name: &str| {
-                client.config(name, Consistency::Linearizable).await.map(|it| it.value)
-            };
-            let (found, missing) = super::look_up(&args.names, find).await;
-            if args.pretty {
-                found.iter().try_for_each(|it| out.pretty(pretty::config(it)))?;
-            } else {
-                out.inspect(&found.iter().map(json::config).collect::<Vec<_>>())?;
-            }
-            super::all_done(&missing)
+            inspect(args, json::config, pretty::config, client, out).await
         }
-        ConfigCommand::Rm(args) => {
-            let remove = async |name: &str| {
-                let found = client.config(name, Consistency::Linearizable).await;
-                let config = found.map_err(ClientError::without_suggestion)?.value;
-                let warnings = client.remove_config(config.id).await?;
-                client.remove_old_configs(&config.spec.annotations.name).await.map(|()| warnings)
-            };
-            remove_each(&args.names, out, remove).await
-        }
+        ConfigCommand::Rm(args) => remove::<Config>(args, client, out).await,
     }
 }
 
@@ -215,18 +194,14 @@ pub(crate) async fn run_secret(
                 templating: args.templating(),
                 driver: None,
             };
-            let created = client.create_secret(&spec).await.context("create secret")?;
+            let created = Secret::create(client, &spec).await.context("create secret")?;
             Ok(out.line(created.id)?)
         }
         SecretCommand::Rotate(args) => {
-            args.wait.check()?;
-            let secret = client.secret(&args.name, Consistency::Linearizable).await?.value;
-            let spec = SecretSpec { data: read(&args.file)?, ..secret.spec.clone() };
-            let updated = client.roll_out_secret(&secret, &spec).await.context("rotate secret")?;
-            converged(&updated, args.wait, client, out).await
+            rotate::<Secret>(args, |spec, data| spec.data = data, client, out).await
         }
         SecretCommand::Ls(args) => {
-            let secrets = client.secrets(Consistency::Linearizable).await?.value;
+            let secrets = Secret::list(client, Consistency::Linearizable).await?.value;
             let entries = secrets.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
                 meta: it.meta,
@@ -236,27 +211,24 @@ pub(crate) async fn run_secret(
             out.list(&list(&SECRETS, entries.collect(), &args.filter)?)
         }
         SecretCommand::Inspect(args) => {
-            let find = async |name: &str| {
-                client.secret(name, Consistency::Linearizable).await.map(|it| it.value)
-            };
-            let (found, missing) = super::look_up(&args.names, find).await;
-            if args.pretty {
-                found.iter().try_for_each(|it| out.pretty(pretty::secret(it)))?;
-            } else {
-                out.inspect(&found.iter().map(json::secret).collect::<Vec<_>>())?;
-            }
-            super::all_done(&missing)
+            inspect(args, json::secret, pretty::secret, client, out).await
         }
-        SecretCommand::Rm(args) => {
-            let remove = async |name: &str| {
-                let found = client.secret(name, Consistency::Linearizable).await;
-                let secret = found.map_err(ClientError::without_suggestion)?.value;
-                let warnings = client.remove_secret(secret.id).await?;
-                client.remove_old_secrets(&secret.spec.annotations.name).await.map(|()| warnings)
-            };
-            remove_each(&args.names, out, remove).await
-        }
+        SecretCommand::Rm(args) => remove::<Secret>(args, client, out).await,
     }
+}
+
+async fn rotate<P: PayloadApi>(
+    args: Rotate,
+    set_data: fn(&mut P::Spec, Sensitive),
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    args.wait.check()?;
+    let present: P = client.payload(&args.name).await?;
+    let mut spec = present.spec().clone();
+    set_data(&mut spec, read(&args.file)?);
+    let updated = client.roll_out(&present, &spec).await.context(format!("rotate {}", P::KIND))?;
+    converged(&updated, args.wait, client, out).await
 }
 
 /// Prints the services that got another version, and waits until their tasks have it.
@@ -283,18 +255,34 @@ async fn converged(
     Ok(())
 }
 
-/// Removes each object. Prints the warnings of the removals at the end.
-async fn remove_each(
-    names: &[String],
+async fn inspect<P: PayloadApi>(
+    args: Inspect,
+    json: fn(&P) -> serde_json::Value,
+    pretty: fn(&P) -> String,
+    client: &Client,
     out: &mut Printer,
-    mut remove: impl AsyncFnMut(&str) -> Result<Vec<String>, ClientError>,
 ) -> anyhow::Result<()> {
+    let find = async |name: &str| client.payload::<P>(name).await;
+    let (found, missing) = super::look_up(&args.names, find).await;
+    if args.pretty {
+        found.iter().try_for_each(|it| out.pretty(pretty(it)))?;
+    } else {
+        out.inspect(&found.iter().map(json).collect::<Vec<_>>())?;
+    }
+    super::all_done(&missing)
+}
+
+/// Removes each object with its older versions. Prints the warnings of the removals at the end.
+async fn remove<P: PayloadApi>(args: Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let mut warnings = Vec::new();
     let each = async |name: &str| {
-        warnings.extend(remove(name).await?);
+        let found: P = client.payload(name).await.map_err(ClientError::without_suggestion)?;
+        let of_removal = P::remove(client, found.id()).await?;
+        client.remove_old_versions::<P>(&found.spec().annotations().name).await?;
+        warnings.extend(of_removal);
         Ok::<(), ClientError>(())
     };
-    let done = super::each(names, out, each).await;
+    let done = super::each(&args.names, out, each).await;
     warnings.iter().for_each(|warning| out.warn(warning));
     done
 }

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap_complete::CompletionCandidate;
-use swarm_client::{Client, ClientError, Consistency, TaskFilter};
+use swarm_client::{Client, ClientError, Consistency, PayloadApi, TaskFilter};
 use swarm_types::text::natural_cmp;
+use swarm_types::{Config, Secret};
 use tokio::time::timeout;
 
 use crate::options::DEFAULT_SOCKET;
@@ -78,11 +79,11 @@ async fn of(kind: Kind, client: &Client) -> Result<Vec<String>, ClientError> {
             networks.into_iter().map(|it| it.spec.annotations.name).collect()
         }
         Kind::Config => {
-            let configs = client.configs(stale).await?.value;
+            let configs = Config::list(client, stale).await?.value;
             configs.into_iter().map(|it| it.spec.annotations.name).collect()
         }
         Kind::Secret => {
-            let secrets = client.secrets(stale).await?.value;
+            let secrets = Secret::list(client, stale).await?.value;
             secrets.into_iter().map(|it| it.spec.annotations.name).collect()
         }
         Kind::Volume => {

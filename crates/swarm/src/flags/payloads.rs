@@ -3,11 +3,11 @@
 //! Users name secrets and configs, but a spec also needs their ids. The flags write references with
 //! a placeholder id. [`look_up`] then replaces it.
 
-use swarm_client::{Client, ClientError, Consistency};
+use swarm_client::{Client, ClientError, Consistency, PayloadApi};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::secret::{ConfigReference, SecretReference};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{ConfigId, SecretId};
+use swarm_types::{Config, ConfigId, Secret, SecretId};
 
 use super::container;
 use super::grammar::{self, NamedFile};
@@ -99,7 +99,7 @@ pub(crate) async fn look_up(spec: &mut ServiceSpec, client: &Client) -> Result<(
         return Ok(());
     };
     if it.secrets.iter().any(|secret| secret.id == SecretId::MIN) {
-        let all = client.secrets(Consistency::Linearizable).await?.value;
+        let all = Secret::list(client, Consistency::Linearizable).await?.value;
         for reference in it.secrets.iter_mut().filter(|secret| secret.id == SecretId::MIN) {
             let found = all.iter().find(|it| it.spec.annotations.name == reference.name);
             let names = all.iter().map(|it| &it.spec.annotations.name);
@@ -108,7 +108,7 @@ pub(crate) async fn look_up(spec: &mut ServiceSpec, client: &Client) -> Result<(
         }
     }
     if it.configs.iter().any(|config| config.id == ConfigId::MIN) {
-        let all = client.configs(Consistency::Linearizable).await?.value;
+        let all = Config::list(client, Consistency::Linearizable).await?.value;
         for reference in it.configs.iter_mut().filter(|config| config.id == ConfigId::MIN) {
             let found = all.iter().find(|it| it.spec.annotations.name == reference.name);
             let names = all.iter().map(|it| &it.spec.annotations.name);

@@ -27,6 +27,45 @@ pub struct ConfigSpec {
     pub templating: Option<Driver>,
 }
 
+/// The spec of a secret or config. No method reveals the data.
+pub trait PayloadSpec: Clone + PartialEq + Send + Sync {
+    /// Name and labels.
+    fn annotations(&self) -> &Annotations;
+    /// Name and labels, to change them.
+    fn annotations_mut(&mut self) -> &mut Annotations;
+    /// Whether the data has at least one byte.
+    fn has_data(&self) -> bool;
+    /// Replaces the data by that of `other`.
+    fn copy_data(&mut self, other: &Self);
+    /// Whether data and template engine are those of `other`.
+    fn has_content_of(&self, other: &Self) -> bool;
+}
+
+macro_rules! payload_spec {
+    ($spec:ident, $no_data:expr) => {
+        impl PayloadSpec for $spec {
+            fn annotations(&self) -> &Annotations {
+                &self.annotations
+            }
+            fn annotations_mut(&mut self) -> &mut Annotations {
+                &mut self.annotations
+            }
+            fn has_data(&self) -> bool {
+                self.data != $no_data
+            }
+            fn copy_data(&mut self, other: &Self) {
+                self.data.clone_from(&other.data);
+            }
+            fn has_content_of(&self, other: &Self) -> bool {
+                self.data == other.data && self.templating == other.templating
+            }
+        }
+    };
+}
+
+payload_spec!(SecretSpec, Sensitive::default());
+payload_spec!(ConfigSpec, Vec::<u8>::new());
+
 /// A secret mounted into a container.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SecretReference {

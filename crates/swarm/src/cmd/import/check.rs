@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::Context;
-use swarm_client::{Client, Consistency};
+use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{Object, Stack};
 use swarm_import::read::{Import, StackFile};
-use swarm_types::Node;
+use swarm_types::{Config, Node, Secret};
 
 use crate::cmd::stack;
 use crate::output::Printer;
@@ -55,7 +55,7 @@ async fn assume_created(stack: &mut Stack, found: &Import, client: &Client) -> a
     for spec in objects.networks.values().filter(|it| missing(&it.annotations.name)) {
         own(&mut stack.networks, &spec.annotations.name, spec);
     }
-    let present = client.configs(Consistency::Linearizable).await?.value;
+    let present = Config::list(client, Consistency::Linearizable).await?.value;
     let missing = |name: &str| present.iter().all(|it| it.spec.annotations.name != name);
     for spec in objects.configs.iter().filter(|it| missing(&it.annotations.name)) {
         own(&mut stack.configs, &spec.annotations.name, spec);
@@ -63,7 +63,7 @@ async fn assume_created(stack: &mut Stack, found: &Import, client: &Client) -> a
     // A compose file can only create a secret that has a driver.
     let secrets = objects.secrets.iter();
     let secrets = secrets.filter(|it| it.driver.is_some() && !it.annotations.stack().is_empty());
-    let present = client.secrets(Consistency::Linearizable).await?.value;
+    let present = Secret::list(client, Consistency::Linearizable).await?.value;
     let missing = |name: &str| present.iter().all(|it| it.spec.annotations.name != name);
     for spec in secrets.filter(|it| missing(&it.annotations.name)) {
         own(&mut stack.secrets, &spec.annotations.name, spec);

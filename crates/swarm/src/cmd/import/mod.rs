@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use swarm_client::{Client, Consistency};
+use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
 use swarm_import::docker::{Address, Docker};
 use swarm_import::downtime::Downtime;
@@ -22,8 +22,8 @@ use swarm_import::read::{
 use swarm_import::script;
 use swarm_import::secrets::{self, Wanted};
 use swarm_import::volumes::{self, Copy, Target};
-use swarm_types::Node;
 use swarm_types::text::grammar;
+use swarm_types::{Node, Secret};
 
 use crate::options::Global;
 use crate::output::Printer;
@@ -220,7 +220,7 @@ async fn secrets(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let present = client.secrets(Consistency::Linearizable).await?.value;
+    let present = Secret::list(client, Consistency::Linearizable).await?.value;
     let present: BTreeSet<String> =
         present.into_iter().map(|it| it.spec.annotations.name).collect();
     let mut wanted = Vec::new();
@@ -250,7 +250,7 @@ async fn secrets(
         let name = &secret.annotations.name;
         if let Some(data) = data.remove(name) {
             let spec = swarm_types::spec::secret::SecretSpec { data, ..secret.clone() };
-            client.create_secret(&spec).await.with_context(|| format!("create secret {name}"))?;
+            Secret::create(client, &spec).await.with_context(|| format!("create secret {name}"))?;
             out.line(format_args!("secret {name}"))?;
         }
     }

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
-use swarm_client::{Client, Consistency};
+use swarm_client::Client;
 use swarm_crypto::backup::FILE_IN_REPOSITORY;
 use swarm_transfer::restic::{Root, Snapshot, select};
-use swarm_types::Sensitive;
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::text::human_duration;
+use swarm_types::{Secret, Sensitive};
 use tempfile::NamedTempFile;
 
 use crate::output::Printer;
@@ -72,9 +72,9 @@ impl Source {
             // Managers would try the new secret at the old address.
             set_backup(client, None).await?;
         }
-        let secret = client.secret(&stored.secret, Consistency::Linearizable).await?.value;
+        let secret = client.payload::<Secret>(&stored.secret).await?;
         let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec.clone() };
-        client.roll_out_secret(&secret, &spec).await?;
+        client.roll_out(&secret, &spec).await?;
         if has_moved {
             let config = BackupConfig { repository: self.address.clone(), ..stored };
             set_backup(client, Some(config)).await?;

@@ -1,0 +1,78 @@
+//! `/secrets` and `/configs`. Only `inspect` of a config returns data.
+
+use axum::extract::{Path, State};
+use serde_json::{Value, json as object};
+use swarm_client::{Consistency, PayloadApi};
+use swarm_types::spec::secret::PayloadSpec;
+use swarm_types::{Config, Secret};
+
+use super::{Shared, annotated, list as list_of};
+use crate::http::body::Json;
+use crate::http::query::Query;
+use crate::http::reply::{self, Outcome};
+use crate::read::{self, Object, ReadError};
+use crate::view::json;
+
+/// A secret or config in Docker's API.
+pub(crate) trait Resource: PayloadApi {
+    /// The filters of its list.
+    const FILTERS: &[&str];
+    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError>;
+    const JSON: fn(&Self) -> Value;
+}
+
+impl Resource for Secret {
+    const FILTERS: &[&str] = &["id", "label", "name", "names"];
+    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError> = read::secret;
+    const JSON: fn(&Self) -> Value = json::secret;
+}
+
+impl Resource for Config {
+    const FILTERS: &[&str] = &["id", "label", "name"];
+    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError> = read::config;
+    const JSON: fn(&Self) -> Value = json::config;
+}
+
+pub(crate) async fn list<P: Resource>(State(api): Shared, query: Query) -> Outcome {
+    let filters = query.filters(P::FILTERS)?;
+    let mut all = P::list(&api.client, Consistency::Linearizable).await?.value;
+    all.retain(|it| {
+        !it.is_internal() && annotated(&it.id().to_string(), it.spec().annotations(), &filters)
+    });
+    list_of(all.iter().map(P::JSON))
+}
+
+pub(crate) async fn create<P: Resource>(State(api): Shared, body: Json) -> Outcome {
+    let spec = P::READ(&body.object()?)?;
+    let created = P::create(&api.client, &spec).await?;
+    reply::created(&object!({ "ID": created.id().to_string() }))
+}
+
+pub(crate) async fn inspect<P: Resource>(State(api): Shared, Path(name): Path<String>) -> Outcome {
+    reply::json(&P::JSON(&api.client.payload(&name).await?))
+}
+
+pub(crate) async fn update<P: Resource>(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    body: Json,
+) -> Outcome {
+    let version = query.version()?;
+    let present: P = api.client.payload(&name).await?;
+    let spec = P::READ(&body.object()?)?;
+    // An update changes only the labels. New data needs a rotation.
+    let mut labels = spec.clone();
+    labels.copy_data(present.spec());
+    let updated = P::update(&api.client, present.id(), version, &labels).await?;
+    if spec.has_data() {
+        api.client.roll_out(&updated, &spec).await?;
+    }
+    reply::done()
+}
+
+pub(crate) async fn remove<P: Resource>(State(api): Shared, Path(name): Path<String>) -> Outcome {
+    let present: P = api.client.payload(&name).await?;
+    P::remove(&api.client, present.id()).await?;
+    reply::no_content()
+}
