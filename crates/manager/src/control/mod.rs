@@ -4,6 +4,7 @@
 //! Reads are answered from a snapshot. Names, references and versions are checked when the change
 //! is applied, because all replicas must agree on them.
 
+mod audited_call;
 mod authorize;
 mod backup;
 mod cluster;
@@ -31,19 +32,17 @@ mod volume;
 mod volume_operation;
 mod watch;
 
-use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use swarm_proto::field;
 use swarm_raft::{Lane, ProposeError};
-use swarm_types::{Change, Expect, FreshId, Group, IdSource, RequestId};
-use tonic::{Request, Response, Status};
+use swarm_types::{Change, Expect, Group, RequestId};
+use tonic::{Request, Status};
 
 use crate::Core;
 use crate::access::{self, Access, Caller};
-use crate::audit::Audit;
 use crate::errors::{self, invalid};
 use crate::origin;
 
@@ -73,36 +72,6 @@ impl Control {
 
     fn caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         access::user(self.access, request, &self.core.raft.snapshot())
-    }
-
-    /// Carries out a change, and records caller and outcome in the audit log.
-    ///
-    /// `asked` returns the id of the request and the object. `make` receives both after the access
-    /// check.
-    async fn audited<R, O, T, F>(
-        &self,
-        call: &'static str,
-        request: Request<R>,
-        target_of: fn(&R) -> RequestTarget<O>,
-        make: impl FnOnce(RequestId, O, R) -> F + Send,
-    ) -> Answer<T>
-    where
-        R: Send,
-        O: Display + Send,
-        F: Future<Output = Result<T, Status>> + Send,
-    {
-        let caller = self.caller(&request);
-        let from = caller.as_ref().ok();
-        let from =
-            from.map(|it| origin::of(*it, &request, &self.core.raft.snapshot(), self.core.node));
-        let request = request.into_inner();
-        let (id, object) = target_of(&request);
-        let audit = Audit::new(call, &caller, &id, &object);
-        let done = async {
-            caller?;
-            make(id?, object?, request).await
-        };
-        audit.end(origin::within(from.unwrap_or_default(), done)).await
     }
 
     /// Proposes one change.
@@ -158,31 +127,10 @@ impl Control {
     }
 }
 
-/// The caller's request id. A caller that will not repeat the request may omit it, and gets a new
-/// one.
-fn request_id(bytes: &[u8]) -> Result<RequestId, Status> {
-    if bytes.is_empty() {
-        return Ok(IdSource::system().draw());
-    }
-    field::id(bytes, "request_id").map_err(invalid)
-}
-
-/// The id of a request, and the object that it concerns.
-type RequestTarget<O> = (Result<RequestId, Status>, Result<O, Status>);
-
-/// The id of a request, which is also the id of the created object.
-fn created<T: FreshId>(request: &[u8]) -> RequestTarget<T> {
-    let request = request_id(request);
-    let object = request.clone().map(RequestId::created);
-    (request, object)
-}
-
 /// The object id in a request.
 fn object_id<T: FromStr>(bytes: &[u8]) -> Result<T, Status> {
     field::id(bytes, "id").map_err(invalid)
 }
-
-type Answer<T> = Result<Response<T>, Status>;
 
 #[cfg(test)]
 mod tests;

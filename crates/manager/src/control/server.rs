@@ -1,14 +1,14 @@
 //! The calls of the control API, with their access checks and audit log.
 
-use futures::TryFutureExt;
 use swarm_proto::v1;
-use swarm_types::{
-    Config, ConfigId, NetworkId, NodeId, Secret, SecretId, ServiceId, TaskId, UserId, VolumeId,
-};
-use tonic::{Request, Response};
+use swarm_types::{Config, ConfigId, NetworkId, Secret, SecretId, ServiceId, UserId};
+use tonic::{Request, Response, Status};
 
-use super::{Answer, Control, created, object_id, request_id, token, watch};
+use super::audited_call::{by_id, created, named, request_id};
+use super::{Control, object_id, token, watch};
 use crate::audit::Audit;
+
+type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::control_server::Control for Control {
@@ -16,70 +16,43 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateServiceRequest>,
     ) -> Answer<v1::CreateServiceResponse> {
-        self.audited(
-            "CreateService",
-            request,
-            |it| created::<ServiceId>(&it.request_id),
-            |id, _, request| self.create(id, request),
-        )
-        .await
+        let call = self.audit("CreateService", request, |it| created::<ServiceId>(&it.request_id));
+        call.run(|id, _, request| self.create(id, request)).await
     }
 
     async fn update_service(
         &self,
         request: Request<v1::UpdateServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
-        self.audited(
-            "UpdateService",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ServiceId>(&it.id)),
-            |id, service, request| self.update(id, service, request),
-        )
-        .await
+        let call = self.audit("UpdateService", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, service, request| self.update(id, service, request)).await
     }
 
     async fn rollback_service(
         &self,
         request: Request<v1::RollbackServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
-        self.audited(
-            "RollbackService",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ServiceId>(&it.id)),
-            |id, service, request| self.roll_back(id, service, request.spec_version),
-        )
-        .await
+        let call = self.audit("RollbackService", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, service, request| self.roll_back(id, service, request.spec_version)).await
     }
 
     async fn deploy_stack(
         &self,
         request: Request<v1::DeployStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
-        self.audited(
-            "DeployStack",
-            request,
-            |it| {
-                (
-                    request_id(&it.request_id),
-                    Ok(it.stack.as_ref().map(|it| it.name.clone()).unwrap_or_default()),
-                )
-            },
-            |id, _, request| self.deploy(id, request),
-        )
-        .await
+        let call = self.audit("DeployStack", request, |it| {
+            named(&it.request_id, it.stack.as_ref().map(|it| it.name.clone()).unwrap_or_default())
+        });
+        call.run(|id, _, request| self.deploy(id, request)).await
     }
 
     async fn rollback_stack(
         &self,
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
-        self.audited(
-            "RollbackStack",
-            request,
-            |it| (request_id(&it.request_id), Ok(it.stack.clone())),
-            |id, _, request| self.roll_back_stack(id, request),
-        )
-        .await
+        let call =
+            self.audit("RollbackStack", request, |it| named(&it.request_id, it.stack.clone()));
+        call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }
 
     async fn list_deployments(
@@ -94,26 +67,17 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::ForgetDeploymentsRequest>,
     ) -> Answer<v1::ForgetDeploymentsResponse> {
-        self.audited(
-            "ForgetDeployments",
-            request,
-            |it| (request_id(&it.request_id), Ok(it.stack.clone())),
-            |id, stack, _| self.forget(id, stack),
-        )
-        .await
+        let call =
+            self.audit("ForgetDeployments", request, |it| named(&it.request_id, it.stack.clone()));
+        call.run(|id, stack, _| self.forget(id, stack)).await
     }
 
     async fn create_user(
         &self,
         request: Request<v1::CreateUserRequest>,
     ) -> Answer<v1::UserResponse> {
-        self.audited(
-            "CreateUser",
-            request,
-            |it| created::<UserId>(&it.request_id),
-            |id, user, request| self.create_user(id, user, request),
-        )
-        .await
+        let call = self.audit("CreateUser", request, |it| created::<UserId>(&it.request_id));
+        call.run(|id, user, request| self.create_user(id, user, request)).await
     }
 
     async fn list_users(
@@ -128,52 +92,32 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateUserRequest>,
     ) -> Answer<v1::UserResponse> {
-        self.audited(
-            "UpdateUser",
-            request,
-            |it| (request_id(&it.request_id), object_id::<UserId>(&it.id)),
-            |id, user, request| self.update_user(id, user, request),
-        )
-        .await
+        let call = self.audit("UpdateUser", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, user, request| self.update_user(id, user, request)).await
     }
 
     async fn remove_user(
         &self,
         request: Request<v1::RemoveUserRequest>,
     ) -> Answer<v1::RemoveUserResponse> {
-        self.audited(
-            "RemoveUser",
-            request,
-            |it| (request_id(&it.request_id), object_id::<UserId>(&it.id)),
-            |id, user, _| self.remove_user(id, user),
-        )
-        .await
+        let call = self.audit("RemoveUser", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, user, _| self.remove_user(id, user)).await
     }
 
     async fn restart_task(
         &self,
         request: Request<v1::RestartTaskRequest>,
     ) -> Answer<v1::RestartTaskResponse> {
-        self.audited(
-            "RestartTask",
-            request,
-            |it| (request_id(&it.request_id), object_id::<TaskId>(&it.id)),
-            |id, task, _| self.restart_task(id, task),
-        )
-        .await
+        let call = self.audit("RestartTask", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, task, _| self.restart_task(id, task)).await
     }
 
     async fn remove_service(
         &self,
         request: Request<v1::RemoveServiceRequest>,
     ) -> Answer<v1::RemoveServiceResponse> {
-        self.audited(
-            "RemoveService",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ServiceId>(&it.id)),
-            |id, service, _| self.remove(id, service),
-        )
-        .await
+        let call = self.audit("RemoveService", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, service, _| self.remove(id, service)).await
     }
 
     async fn get_service(
@@ -222,39 +166,24 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateNodeRequest>,
     ) -> Answer<v1::UpdateNodeResponse> {
-        self.audited(
-            "UpdateNode",
-            request,
-            |it| (request_id(&it.request_id), object_id::<NodeId>(&it.id)),
-            |id, node, request| self.update_node(id, node, request),
-        )
-        .await
+        let call = self.audit("UpdateNode", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, node, request| self.update_node(id, node, request)).await
     }
 
     async fn remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Answer<v1::RemoveNodeResponse> {
-        self.audited(
-            "RemoveNode",
-            request,
-            |it| (request_id(&it.request_id), object_id::<NodeId>(&it.id)),
-            |id, node, request| self.remove_node(id, node, request.force),
-        )
-        .await
+        let call = self.audit("RemoveNode", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, node, request| self.remove_node(id, node, request.force)).await
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Answer<v1::TransferLeadershipResponse> {
-        self.audited(
-            "TransferLeadership",
-            request,
-            |it| (request_id(&it.request_id), object_id::<NodeId>(&it.id)),
-            |_, node, _| self.transfer_leadership(node),
-        )
-        .await
+        let call = self.audit("TransferLeadership", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|_, node, _| self.transfer_leadership(node)).await
     }
 
     async fn explain_task(
@@ -300,13 +229,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateClusterRequest>,
     ) -> Answer<v1::UpdateClusterResponse> {
-        self.audited(
-            "UpdateCluster",
-            request,
-            |it| (request_id(&it.request_id), Ok("cluster")),
-            |id, _, request| self.update_cluster(id, request),
-        )
-        .await
+        let call = self.audit("UpdateCluster", request, |it| named(&it.request_id, "cluster"));
+        call.run(|id, _, request| self.update_cluster(id, request)).await
     }
 
     async fn get_unlock_key(
@@ -327,13 +251,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
-        self.audited(
-            "RotateUnlockKey",
-            request,
-            |it| (request_id(&it.request_id), Ok("unlock key")),
-            |id, _, _| self.rotate_unlock_key(id),
-        )
-        .await
+        let call = self.audit("RotateUnlockKey", request, |it| named(&it.request_id, "unlock key"));
+        call.run(|id, _, _| self.rotate_unlock_key(id)).await
     }
 
     async fn get_backup_key(
@@ -354,13 +273,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateBackupKeyRequest>,
     ) -> Answer<v1::BackupKeyResponse> {
-        self.audited(
-            "RotateBackupKey",
-            request,
-            |it| (request_id(&it.request_id), Ok("backup key")),
-            |id, _, _| self.rotate_backup_key(id),
-        )
-        .await
+        let call = self.audit("RotateBackupKey", request, |it| named(&it.request_id, "backup key"));
+        call.run(|id, _, _| self.rotate_backup_key(id)).await
     }
 
     async fn get_join_token(
@@ -381,29 +295,19 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateJoinTokenRequest>,
     ) -> Answer<v1::JoinTokenResponse> {
-        self.audited(
-            "RotateJoinToken",
-            request,
-            |it| (request_id(&it.request_id), token::role(it.role)),
-            |id, _, request| self.rotate_join_token(id, request.role),
-        )
-        .await
+        let call = self.audit("RotateJoinToken", request, |it| {
+            (request_id(&it.request_id), token::role(it.role))
+        });
+        call.run(|id, _, request| self.rotate_join_token(id, request.role)).await
     }
 
     async fn create_config(
         &self,
         request: Request<v1::CreateConfigRequest>,
     ) -> Answer<v1::CreateConfigResponse> {
-        self.audited(
-            "CreateConfig",
-            request,
-            |it| created::<ConfigId>(&it.request_id),
-            |id, _, request| {
-                self.create_payload::<Config>(id, request.spec)
-                    .map_ok(|it| v1::CreateConfigResponse { config: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("CreateConfig", request, |it| created::<ConfigId>(&it.request_id));
+        let done = call.run(|id, _, request| self.create_payload::<Config>(id, request.spec));
+        Ok(done.await?.map(|it| v1::CreateConfigResponse { config: Some(it) }))
     }
 
     async fn list_configs(
@@ -432,64 +336,39 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateConfigRequest>,
     ) -> Answer<v1::UpdateConfigResponse> {
-        self.audited(
-            "UpdateConfig",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, it| {
-                self.update_payload::<Config>(id, config, it.spec_version, it.spec)
-                    .map_ok(|it| v1::UpdateConfigResponse { config: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("UpdateConfig", request, |it| by_id(&it.request_id, &it.id));
+        let done = call.run(|id, config, it| {
+            self.update_payload::<Config>(id, config, it.spec_version, it.spec)
+        });
+        Ok(done.await?.map(|it| v1::UpdateConfigResponse { config: Some(it) }))
     }
 
     async fn rotate_config(
         &self,
         request: Request<v1::RotateConfigRequest>,
     ) -> Answer<v1::RotateConfigResponse> {
-        self.audited(
-            "RotateConfig",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, request| {
-                self.rotate_payload::<Config>(id, config, request.spec)
-                    .map_ok(|it| v1::RotateConfigResponse { config: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("RotateConfig", request, |it| by_id(&it.request_id, &it.id));
+        let done =
+            call.run(|id, config, request| self.rotate_payload::<Config>(id, config, request.spec));
+        Ok(done.await?.map(|it| v1::RotateConfigResponse { config: Some(it) }))
     }
 
     async fn remove_config(
         &self,
         request: Request<v1::RemoveConfigRequest>,
     ) -> Answer<v1::RemoveConfigResponse> {
-        self.audited(
-            "RemoveConfig",
-            request,
-            |it| (request_id(&it.request_id), object_id::<ConfigId>(&it.id)),
-            |id, config, _| {
-                self.remove_payload::<Config>(id, config)
-                    .map_ok(|warnings| v1::RemoveConfigResponse { warnings })
-            },
-        )
-        .await
+        let call = self.audit("RemoveConfig", request, |it| by_id(&it.request_id, &it.id));
+        let done = call.run(|id, config, _| self.remove_payload::<Config>(id, config));
+        Ok(done.await?.map(|warnings| v1::RemoveConfigResponse { warnings }))
     }
 
     async fn create_secret(
         &self,
         request: Request<v1::CreateSecretRequest>,
     ) -> Answer<v1::CreateSecretResponse> {
-        self.audited(
-            "CreateSecret",
-            request,
-            |it| created::<SecretId>(&it.request_id),
-            |id, _, request| {
-                self.create_payload::<Secret>(id, request.spec)
-                    .map_ok(|it| v1::CreateSecretResponse { secret: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("CreateSecret", request, |it| created::<SecretId>(&it.request_id));
+        let done = call.run(|id, _, request| self.create_payload::<Secret>(id, request.spec));
+        Ok(done.await?.map(|it| v1::CreateSecretResponse { secret: Some(it) }))
     }
 
     async fn list_secrets(
@@ -518,48 +397,30 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateSecretRequest>,
     ) -> Answer<v1::UpdateSecretResponse> {
-        self.audited(
-            "UpdateSecret",
-            request,
-            |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, it| {
-                self.update_payload::<Secret>(id, secret, it.spec_version, it.spec)
-                    .map_ok(|it| v1::UpdateSecretResponse { secret: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("UpdateSecret", request, |it| by_id(&it.request_id, &it.id));
+        let done = call.run(|id, secret, it| {
+            self.update_payload::<Secret>(id, secret, it.spec_version, it.spec)
+        });
+        Ok(done.await?.map(|it| v1::UpdateSecretResponse { secret: Some(it) }))
     }
 
     async fn rotate_secret(
         &self,
         request: Request<v1::RotateSecretRequest>,
     ) -> Answer<v1::RotateSecretResponse> {
-        self.audited(
-            "RotateSecret",
-            request,
-            |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, request| {
-                self.rotate_payload::<Secret>(id, secret, request.spec)
-                    .map_ok(|it| v1::RotateSecretResponse { secret: Some(it) })
-            },
-        )
-        .await
+        let call = self.audit("RotateSecret", request, |it| by_id(&it.request_id, &it.id));
+        let done =
+            call.run(|id, secret, request| self.rotate_payload::<Secret>(id, secret, request.spec));
+        Ok(done.await?.map(|it| v1::RotateSecretResponse { secret: Some(it) }))
     }
 
     async fn remove_secret(
         &self,
         request: Request<v1::RemoveSecretRequest>,
     ) -> Answer<v1::RemoveSecretResponse> {
-        self.audited(
-            "RemoveSecret",
-            request,
-            |it| (request_id(&it.request_id), object_id::<SecretId>(&it.id)),
-            |id, secret, _| {
-                self.remove_payload::<Secret>(id, secret)
-                    .map_ok(|warnings| v1::RemoveSecretResponse { warnings })
-            },
-        )
-        .await
+        let call = self.audit("RemoveSecret", request, |it| by_id(&it.request_id, &it.id));
+        let done = call.run(|id, secret, _| self.remove_payload::<Secret>(id, secret));
+        Ok(done.await?.map(|warnings| v1::RemoveSecretResponse { warnings }))
     }
 
     async fn list_volumes(
@@ -574,104 +435,66 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::SetVolumeScopeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "SetVolumeScope",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, request| self.change_scope(id, volume, request.scope),
-        )
-        .await
+        let call = self.audit("SetVolumeScope", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, request| self.change_scope(id, volume, request.scope)).await
     }
 
     async fn adopt_volume(
         &self,
         request: Request<v1::AdoptVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "AdoptVolume",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, request| self.adopt(id, volume, request),
-        )
-        .await
+        let call = self.audit("AdoptVolume", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, request| self.adopt(id, volume, request)).await
     }
 
     async fn reset_volume(
         &self,
         request: Request<v1::ResetVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "ResetVolume",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, request| self.reset(id, volume, request.force),
-        )
-        .await
+        let call = self.audit("ResetVolume", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, request| self.reset(id, volume, request.force)).await
     }
 
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "RemoveVolume",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, _| self.forget_volume(id, volume),
-        )
-        .await
+        let call = self.audit("RemoveVolume", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, _| self.forget_volume(id, volume)).await
     }
 
     async fn update_volume_labels(
         &self,
         request: Request<v1::UpdateVolumeLabelsRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "UpdateVolumeLabels",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, request| self.update_labels(id, volume, request),
-        )
-        .await
+        let call = self.audit("UpdateVolumeLabels", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, request| self.update_labels(id, volume, request)).await
     }
 
     async fn start_volume_operation(
         &self,
         request: Request<v1::StartVolumeOperationRequest>,
     ) -> Answer<v1::StartVolumeOperationResponse> {
-        self.audited(
-            "StartVolumeOperation",
-            request,
-            |it| (request_id(&it.request_id), Ok(it.volume.escape_debug().to_string())),
-            |id, _, request| self.start_operation(id, request),
-        )
-        .await
+        let call = self.audit("StartVolumeOperation", request, |it| {
+            named(&it.request_id, it.volume.escape_debug().to_string())
+        });
+        call.run(|id, _, request| self.start_operation(id, request)).await
     }
 
     async fn cancel_volume_operation(
         &self,
         request: Request<v1::CancelVolumeOperationRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        self.audited(
-            "CancelVolumeOperation",
-            request,
-            |it| (request_id(&it.request_id), object_id::<VolumeId>(&it.id)),
-            |id, volume, _| self.cancel_operation(id, volume),
-        )
-        .await
+        let call = self.audit("CancelVolumeOperation", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, volume, _| self.cancel_operation(id, volume)).await
     }
 
     async fn create_network(
         &self,
         request: Request<v1::CreateNetworkRequest>,
     ) -> Answer<v1::CreateNetworkResponse> {
-        self.audited(
-            "CreateNetwork",
-            request,
-            |it| created::<NetworkId>(&it.request_id),
-            |id, _, request| self.create_network(id, request.spec),
-        )
-        .await
+        let call = self.audit("CreateNetwork", request, |it| created::<NetworkId>(&it.request_id));
+        call.run(|id, _, request| self.create_network(id, request.spec)).await
     }
 
     async fn list_networks(
@@ -694,12 +517,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveNetworkRequest>,
     ) -> Answer<v1::RemoveNetworkResponse> {
-        self.audited(
-            "RemoveNetwork",
-            request,
-            |it| (request_id(&it.request_id), object_id::<NetworkId>(&it.id)),
-            |id, network, _| self.remove_network(id, network),
-        )
-        .await
+        let call = self.audit("RemoveNetwork", request, |it| by_id(&it.request_id, &it.id));
+        call.run(|id, network, _| self.remove_network(id, network)).await
     }
 }

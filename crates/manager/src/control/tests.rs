@@ -3,8 +3,8 @@ mod rollback_target;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{
-    AssignTask, CreateTask, NewTemplate, ObserveTask, Reason, ServiceId, TaskId, TaskState,
-    TaskStatus, Timestamp,
+    AssignTask, CreateTask, IdSource, NewTemplate, ObserveTask, Reason, ServiceId, TaskId,
+    TaskState, TaskStatus, Timestamp,
 };
 use tonic::Code;
 

@@ -1,0 +1,86 @@
+//! A call that changes something: its access check, its origin in the history, and its line in the
+//! audit log.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use swarm_proto::field;
+use swarm_types::{FreshId, IdSource, Origin, RequestId};
+use tonic::{Request, Response, Status};
+
+use super::{Control, invalid, object_id};
+use crate::audit::Audit;
+use crate::origin;
+
+/// The id of a request, and the object that it concerns.
+type RequestTarget<O> = (Result<RequestId, Status>, Result<O, Status>);
+
+/// A call with the request `R` for the object `O`.
+pub(super) struct AuditedCall<R, O> {
+    audit: Audit,
+    /// An error if the access check failed.
+    origin: Result<Origin, Status>,
+    target: RequestTarget<O>,
+    request: R,
+}
+
+impl Control {
+    /// Checks the caller, and begins the line in the audit log.
+    pub(super) fn audit<R, O: Display>(
+        &self,
+        call: &'static str,
+        request: Request<R>,
+        target_of: fn(&R) -> RequestTarget<O>,
+    ) -> AuditedCall<R, O> {
+        let caller = self.caller(&request);
+        let target = target_of(request.get_ref());
+        let audit = Audit::new(call, &caller, &target.0, &target.1);
+        let origin =
+            caller.map(|it| origin::of(it, &request, &self.core.raft.snapshot(), self.core.node));
+        AuditedCall { audit, origin, target, request: request.into_inner() }
+    }
+}
+
+impl<R: Send, O: Send> AuditedCall<R, O> {
+    /// Makes the change unless caller or target were refused, and logs the outcome.
+    pub(super) async fn run<T, F>(
+        self,
+        change: impl FnOnce(RequestId, O, R) -> F + Send,
+    ) -> Result<Response<T>, Status>
+    where
+        F: Future<Output = Result<T, Status>> + Send,
+    {
+        let Self { audit, origin, target: (id, object), request } = self;
+        let done = async move {
+            let (origin, id, object) = (origin?, id?, object?);
+            origin::within(origin, async move { change(id, object, request).await }).await
+        };
+        audit.end(done).await
+    }
+}
+
+/// The target of a request that creates an object. The object gets the id of the request.
+pub(super) fn created<T: FreshId>(request: &[u8]) -> RequestTarget<T> {
+    let request = request_id(request);
+    let object = request.clone().map(RequestId::created);
+    (request, object)
+}
+
+/// The target of a request with the id of an object.
+pub(super) fn by_id<T: FromStr>(request: &[u8], object: &[u8]) -> RequestTarget<T> {
+    (request_id(request), object_id(object))
+}
+
+/// The target of a request whose object has no id.
+pub(super) fn named<T>(request: &[u8], name: T) -> RequestTarget<T> {
+    (request_id(request), Ok(name))
+}
+
+/// The caller's request id. A caller that will not repeat the request may omit it, and gets a new
+/// one.
+pub(super) fn request_id(bytes: &[u8]) -> Result<RequestId, Status> {
+    if bytes.is_empty() {
+        return Ok(IdSource::system().draw());
+    }
+    field::id(bytes, "request_id").map_err(invalid)
+}
