@@ -17,7 +17,7 @@ use swarm_types::volume_names::{derived_prefix, original};
 use swarm_types::{Object, ObjectId, Role};
 
 use crate::denied::{ADMIN, Grant};
-use crate::{Caller, Denied, service};
+use crate::{Caller, Denied};
 
 /// Begins a placeholder in the name of a volume.
 const PLACEHOLDER: &str = "{{";
@@ -49,7 +49,7 @@ pub(crate) fn has_prefix(name: &str, stack: &str) -> bool {
 }
 
 /// The sources of the named volumes of a task.
-pub(crate) fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
+fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
     let mounts = task.container().into_iter().flat_map(|it| &it.mounts);
     let volumes = mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty());
     volumes.map(|it| it.source.as_str())
@@ -94,8 +94,7 @@ impl<'a> Ownership<'a> {
         let mut own = Self { caller, state, powerful, locked };
         // A locked service reserves its volumes, which can lock further services.
         loop {
-            let locked =
-                open.extract_if(.., |spec| service::check_present_data(&own, spec).is_err());
+            let locked = open.extract_if(.., |spec| own.check_present_data(spec).is_err());
             let locked: Vec<_> = locked.collect();
             if locked.is_empty() {
                 return own;
@@ -117,6 +116,41 @@ impl<'a> Ownership<'a> {
             check_stack(self.caller, &format!("the name {name}"), other)?;
         }
         Ok(())
+    }
+
+    /// Checks the volumes, secrets and configs of a stored spec.
+    pub(crate) fn check_present_data(&self, spec: &ServiceSpec) -> Result<(), Denied> {
+        self.check_data(self.state, Some(spec), spec)
+    }
+
+    /// Checks the volumes, secrets and configs of a spec. `state` has the latter two.
+    pub(crate) fn check_data(
+        &self,
+        state: &Snapshot,
+        old: Option<&ServiceSpec>,
+        new: &ServiceSpec,
+    ) -> Result<(), Denied> {
+        for source in volume_sources(&new.task) {
+            let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
+            self.check_mount(source, new.annotations.stack(), is_new)?;
+        }
+        for volume in self.state.volumes_with_prefix(&derived_prefix(&new.annotations.name)) {
+            self.check_volume_data(volume.name())?;
+        }
+        let by_id = new.task.payloads().filter_map(|id| match id {
+            ObjectId::Secret(id) => state.secret(&id).cloned().map(Object::Secret),
+            ObjectId::Config(id) => state.config(&id).cloned().map(Object::Config),
+            _ => None,
+        });
+        // A rotation gives the service the object that has the name.
+        let container = new.task.container().into_iter();
+        let secrets = container.clone().flat_map(|it| &it.secrets);
+        let secrets =
+            secrets.filter_map(|it| state.secret_by_name(&it.name).cloned().map(Object::Secret));
+        let configs = container.flat_map(|it| &it.configs);
+        let configs =
+            configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
+        by_id.chain(secrets).chain(configs).try_for_each(|payload| self.check_payload(&payload))
     }
 
     /// Checks a secret or config that a spec names, or that a write changes.

@@ -7,12 +7,11 @@ use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_powers::service_host_powers;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
-use swarm_types::volume_names::derived_prefix;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
-use swarm_types::{Object, ObjectId, Principal, Template};
+use swarm_types::{Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_stack, deploys, volume_sources};
+use crate::ownership::{Ownership, check_stack, deploys};
 use crate::{Denied, registry};
 
 /// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
@@ -38,7 +37,7 @@ pub(crate) fn check_write(
         let action = format!("give {object} host access ({})", power.setting);
         return Err(own.caller.deny(action, ADMIN));
     }
-    check_data(own, after, old, new)?;
+    own.check_data(after, old, new)?;
     let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
     if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
         return Err(hook_refusal(own, volume));
@@ -93,12 +92,7 @@ fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Resu
         let action = format!("{verb} service {name}, which has host access ({setting})");
         return Err(own.caller.deny(action, ADMIN));
     }
-    check_present_data(own, spec)
-}
-
-/// Checks the volumes, secrets and configs of a stored spec.
-pub(crate) fn check_present_data(own: &Ownership<'_>, spec: &ServiceSpec) -> Result<(), Denied> {
-    check_data(own, own.state, Some(spec), spec)
+    own.check_present_data(spec)
 }
 
 /// The volumes of a spec that have a command before backups, each with that command.
@@ -110,36 +104,6 @@ fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> 
 /// The command stays with the volume. It would run in each service that an admin later gives the volume.
 pub(crate) fn hook_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
     own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), ADMIN)
-}
-
-/// Checks the volumes, secrets and configs of a spec. `state` has the latter two.
-fn check_data(
-    own: &Ownership<'_>,
-    state: &Snapshot,
-    old: Option<&ServiceSpec>,
-    new: &ServiceSpec,
-) -> Result<(), Denied> {
-    for source in volume_sources(&new.task) {
-        let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
-        own.check_mount(source, new.annotations.stack(), is_new)?;
-    }
-    for volume in own.state.volumes_with_prefix(&derived_prefix(&new.annotations.name)) {
-        own.check_volume_data(volume.name())?;
-    }
-    let by_id = new.task.payloads().filter_map(|id| match id {
-        ObjectId::Secret(id) => state.secret(&id).cloned().map(Object::Secret),
-        ObjectId::Config(id) => state.config(&id).cloned().map(Object::Config),
-        _ => None,
-    });
-    // A rotation gives the service the object that has the name.
-    let container = new.task.container().into_iter();
-    let secrets = container.clone().flat_map(|it| &it.secrets);
-    let secrets =
-        secrets.filter_map(|it| state.secret_by_name(&it.name).cloned().map(Object::Secret));
-    let configs = container.flat_map(|it| &it.configs);
-    let configs =
-        configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
-    by_id.chain(secrets).chain(configs).try_for_each(|payload| own.check_payload(&payload))
 }
 
 /// The networks of `granted` count as granted.

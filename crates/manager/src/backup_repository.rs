@@ -9,7 +9,7 @@ use swarm_planner::NO_REPOSITORY;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
 use swarm_types::Sensitive;
-use swarm_types::object::volume_operation::BackupRepository;
+use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::spec::cluster::BackupConfig;
 
 /// Shorter than the 30 s that a client waits for an answer.

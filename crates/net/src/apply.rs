@@ -20,7 +20,7 @@ use crate::netlink::nft::{self, Family};
 use crate::netlink::route::{self, Pair, RouteSocket};
 use crate::netlink::{Message, conntrack};
 use crate::observe::{Inside, Kernel};
-use crate::{names, netns, ruleset, sysctl};
+use crate::{mac, netns, ruleset, sysctl};
 
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_micros(500);
@@ -93,7 +93,7 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             return kernel.route.send(messages);
         }
         Op::Unpin(address) => {
-            let (link, mac) = (bridge(kernel, scope)?, names::mac(*address));
+            let (link, mac) = (bridge(kernel, scope)?, mac::of(*address));
             let neighbour = Neighbour { address: *address, link, mac };
             return absent(kernel.route.send([delete_neighbour(&neighbour)]));
         }

@@ -10,22 +10,13 @@ use std::path::Path;
 use nix::sched::{CloneFlags, unshare};
 
 use crate::attach::Options;
-use crate::error::NetError;
+use crate::error::{Lack, NetError};
 use crate::names::TABLE;
 use crate::netlink::Socket;
 use crate::netlink::nft::{self, Family};
 use crate::netlink::route::{self, Pair, RouteSocket, Vxlan};
 use crate::netns::{self, Propagation, on_thread};
 use crate::{data_port, firewall, mesh, overlay, ruleset, virtual_ip};
-
-/// A feature that this host lacks, and how to get it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lack {
-    /// The missing feature, and the error that revealed it.
-    pub what: String,
-    /// Advice for the operator, such as a `modprobe` command.
-    pub fix: String,
-}
 
 /// Lists missing features without which tasks cannot have networks. Changes nothing on the host.
 pub async fn check(options: &Options) -> Vec<Lack> {

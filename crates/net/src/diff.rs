@@ -16,13 +16,13 @@ use swarm_types::spec::service::Protocol;
 pub(crate) use self::tables::guests;
 use self::tables::{added, tables};
 use crate::lease::Lease;
-use crate::links::LINK_DEFAULTS;
 use crate::names::{self, link as link_of};
 use crate::netlink::neighbour::{Forwarding, Neighbour};
 use crate::netlink::nft::{Chain, Element, Family, Map, Rule};
 use crate::netlink::route::{Link, Mac};
 use crate::observe::{ObservedHost, Task};
-use crate::ruleset;
+use crate::sysctl::LINK_DEFAULTS;
+use crate::{mac, ruleset};
 
 /// One step. Steps inside a task's namespace follow [`Op::MakeNetns`], or an observation of the
 /// namespace.
@@ -148,7 +148,7 @@ pub(crate) fn host(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
 fn bridge(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
     let mut ops = Vec::new();
     match &seen.bridge {
-        None => ops.push(Op::CreateBridge(names::mac(desired.gateway.ip()))),
+        None => ops.push(Op::CreateBridge(mac::of(desired.gateway.ip()))),
         Some(link) if !link.up => ops.push(Op::BridgeUp),
         Some(_) => {}
     }

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::mac;
 use crate::netlink::nft::{FoundChain, FoundRule, Hook};
 
 fn lease() -> Lease {
@@ -13,7 +14,7 @@ fn gateway() -> Ipv4Network {
 
 fn whole() -> Task {
     let address = Ipv4Addr::new(172, 29, 0, 2);
-    let link = Link { index: 2, up: true, mac: Some(names::mac(address)), ..Link::default() };
+    let link = Link { index: 2, up: true, mac: Some(mac::of(address)), ..Link::default() };
     let port =
         Link { name: link_of("a"), master: 7, isolated: true, forwarding: true, ..link.clone() };
     Task {
@@ -45,10 +46,7 @@ fn a_pair_without_its_inside_is_made_again() {
     let ops = ops(&seen);
 
     assert_eq!(ops.first(), Some(&Op::DeleteLink(link_of("a"))));
-    assert!(
-        ops.contains(&Op::CreatePair(names::mac(Ipv4Addr::new(172, 29, 0, 2)), None)),
-        "{ops:?}"
-    );
+    assert!(ops.contains(&Op::CreatePair(mac::of(Ipv4Addr::new(172, 29, 0, 2)), None)), "{ops:?}");
 }
 
 #[test]
@@ -61,7 +59,7 @@ fn a_port_of_a_new_bridge_is_isolated_again() {
     let address = Ipv4Addr::new(172, 29, 0, 2);
     assert_eq!(
         ops[1..],
-        [Op::Isolate(link_of("a")), Op::Pin(link_of("a"), address, names::mac(address))]
+        [Op::Isolate(link_of("a")), Op::Pin(link_of("a"), address, mac::of(address))]
     );
 }
 

@@ -144,3 +144,12 @@ impl Outcome {
         }
     }
 }
+
+/// A feature that this host lacks, and how to get it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lack {
+    /// The missing feature, and the error that revealed it.
+    pub what: String,
+    /// Advice for the operator, such as a `modprobe` command.
+    pub fix: String,
+}

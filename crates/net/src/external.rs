@@ -17,7 +17,7 @@ use crate::host::HostNetwork;
 use crate::lease::External;
 use crate::netlink::Socket;
 use crate::netlink::route::{self, Mac, RouteSocket};
-use crate::{dns, names, netns, virtual_ip};
+use crate::{dns, mac, names, netns, virtual_ip};
 
 /// Longest name of a link, in bytes.
 const NAME: usize = 15;
@@ -112,7 +112,7 @@ impl HostNetwork {
         };
         let Ok(networks) = self.networks.resolve(&lease.networks) else { return Vec::new() };
         let link = |place, address, prefix, gateway| {
-            let mac: Mac = names::mac(address);
+            let mac: Mac = mac::of(address);
             let address = Ipv4Network::new(address, prefix).ok()?;
             Some(ExternalLink { name: lease.link(place), mac, address, gateway })
         };

@@ -6,7 +6,7 @@
 
 use std::{fs, io};
 
-use crate::check::Lack;
+use crate::error::Lack;
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
 use crate::netlink::nft::{self, Family, FoundChain, Hook};

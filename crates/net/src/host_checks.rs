@@ -10,9 +10,8 @@ use swarm_types::spec::network::underlay_mtu;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::check::Lack;
 use crate::cluster::ClusterNetwork;
-use crate::error::NetError;
+use crate::error::{Lack, NetError};
 use crate::host::HostNetwork;
 use crate::netns::on_thread;
 use crate::shared::{Seen, Shared};

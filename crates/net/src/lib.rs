@@ -70,11 +70,11 @@ mod virtual_ip;
 mod watch;
 
 pub use attach::{AttachRequest, Attached, Mode, Options};
-pub use check::{Lack, check, check_firewall};
+pub use check::{check, check_firewall};
 pub use cluster::{
     ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MeshPort, NetworkAttachment, NetworkService,
 };
-pub use error::NetError;
+pub use error::{Lack, NetError};
 pub use external::ExternalLink;
 pub use host_port::HostPort;
 pub use mac::{InvalidMac, MacAddress};

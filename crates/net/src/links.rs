@@ -8,6 +8,7 @@ use ipnetwork::Ipv4Network;
 use crate::error::NetError;
 use crate::netlink::route::{self, Address, Link, Mac, Pair, RouteSocket};
 use crate::overlay::BRIDGE;
+use crate::sysctl::LINK_DEFAULTS;
 use crate::{apply, names, sysctl};
 
 /// Desired state of one link.
@@ -109,13 +110,6 @@ fn create(
     };
     overlay.send(route::create_pair(&pair))
 }
-
-/// Sysctls of a task's namespace that apply to its new links.
-pub(crate) const LINK_DEFAULTS: [(&str, &str); 3] = [
-    ("net/ipv4/conf/all/rp_filter", "0"),
-    ("net/ipv4/conf/default/rp_filter", "0"),
-    ("net/ipv6/conf/default/disable_ipv6", "1"),
-];
 
 /// Waits until the overlay's bridge forwards frames of the task's link.
 pub(crate) fn await_port(overlay: &mut RouteSocket, id: &str) -> Result<(), NetError> {

@@ -21,7 +21,7 @@ use crate::netlink::route::{self, Address, Pair, RouteSocket};
 use crate::observe::Kernel;
 use crate::overlay::{self, OverlayNetns};
 use crate::scope::Named;
-use crate::{apply, names, netns, sysctl};
+use crate::{apply, mac, names, netns, sysctl};
 
 const TABLE: &str = "swarm-local";
 
@@ -77,7 +77,7 @@ fn sync_link(
     network: &ClusterNetwork,
 ) -> io::Result<bool> {
     let (name, port) = (names::local_link(network.vni), names::link(names::HOST));
-    let mac = names::mac(network.gateway);
+    let mac = mac::of(network.gateway);
     // A network that was removed may have had the same number.
     let is_whole = route::link(&mut place.route, &port)?.is_some()
         && route::link(host, &name)?.is_some_and(|it| (it.mac, it.mtu) == (Some(mac), network.mtu));

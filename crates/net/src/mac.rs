@@ -1,4 +1,4 @@
-//! Hardware addresses as users write them.
+//! Hardware addresses: those that Swarm computes, and those that users write.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::names;
+use crate::netlink::route::Mac;
 
 /// The hardware address of one link of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,13 +21,13 @@ impl MacAddress {
     /// The hardware address of a link with this IP address, unless a user chose another one.
     #[must_use]
     pub fn of(address: Ipv4Addr) -> Self {
-        Self(names::mac(address))
+        Self(of(address))
     }
 
     /// The IP address from which [`MacAddress::of`] computes this one.
     #[must_use]
     pub fn address(self) -> Option<Ipv4Addr> {
-        names::address(self.0)
+        address(self.0)
     }
 }
 
@@ -50,6 +50,21 @@ impl FromStr for MacAddress {
 impl fmt::Display for MacAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
+    }
+}
+
+/// A hardware address that is computed from the IP address. So entries in the neighbours' ARP
+/// tables stay valid when an address is reused.
+pub(crate) fn of(address: Ipv4Addr) -> Mac {
+    let [a, b, c, d] = address.octets();
+    [0x02, 0x42, a, b, c, d]
+}
+
+/// The IP address in a hardware address that [`of`] made.
+pub(crate) fn address(mac: Mac) -> Option<Ipv4Addr> {
+    match mac {
+        [0x02, 0x42, a, b, c, d] => Some(Ipv4Addr::new(a, b, c, d)),
+        _ => None,
     }
 }
 

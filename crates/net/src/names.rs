@@ -1,10 +1,7 @@
 //! Names of kernel objects and files of Swarm, and functions that recognise them.
 
-use std::net::Ipv4Addr;
-
 use crate::cluster::FIRST_LOCAL;
 use crate::error::NetError;
-use crate::netlink::route::Mac;
 
 /// The nftables table of family inet.
 pub(crate) const TABLE: &str = "swarm";
@@ -91,21 +88,6 @@ pub(crate) fn checked(id: &str) -> Result<&str, NetError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     let good = (1..=64).contains(&id.len()) && id.bytes().all(plain);
     if good && id != INGRESS { Ok(id) } else { Err(NetError::BadId(id.to_owned())) }
-}
-
-/// A hardware address that is computed from the IP address. So entries in the neighbours' ARP
-/// tables stay valid when an address is reused.
-pub(crate) fn mac(address: Ipv4Addr) -> Mac {
-    let [a, b, c, d] = address.octets();
-    [0x02, 0x42, a, b, c, d]
-}
-
-/// The IP address in a hardware address that [`mac`] made.
-pub(crate) fn address(mac: Mac) -> Option<Ipv4Addr> {
-    match mac {
-        [0x02, 0x42, a, b, c, d] => Some(Ipv4Addr::new(a, b, c, d)),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -16,3 +16,10 @@ pub(crate) fn write(name: &str, value: &str) -> io::Result<()> {
         other => other,
     }
 }
+
+/// Sysctls of a task's namespace that apply to its new links.
+pub(crate) const LINK_DEFAULTS: [(&str, &str); 3] = [
+    ("net/ipv4/conf/all/rp_filter", "0"),
+    ("net/ipv4/conf/default/rp_filter", "0"),
+    ("net/ipv6/conf/default/disable_ipv6", "1"),
+];

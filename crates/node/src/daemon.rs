@@ -3,6 +3,7 @@
 //!
 //! [`crate::parts`] has the parts that belong to a cluster.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -11,14 +12,15 @@ use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
 use swarm_manager::UserConnection;
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
-use swarm_runtime::sockets::Sockets;
+use swarm_runtime::sockets::{self, Protocol, Sockets};
+use swarm_types::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
 use swarm_types::spec_warnings::ENGINE_VOLUMES;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::api::mounted;
 use crate::node_config::NodeConfig;
+use crate::options::ENGINE_SOCKET;
 use crate::state_dir::{LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
 
@@ -143,11 +145,30 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         spool_dir: options.state_dir.join(SPOOL),
         log_dir: options.state_dir.join(LOGS),
         bind_aliases: engine_volumes.into_iter().collect(),
-        api_sources: mounted::api_sources(options),
-        control_sockets: mounted::control_sockets(options),
+        api_sources: api_sources(options),
+        control_sockets: control_sockets(options),
         volume_dir,
         log_writer: program()?,
         exec_dir: options.run_dir.join("exec"),
         ..swarm_runtime::Options::default()
     })
+}
+
+/// Sources of bind mounts for which a container gets a socket of its own. A tool in a container, such as
+/// Traefik, is about the node that runs it, also where a Docker Engine has the usual path.
+fn api_sources(options: &Options) -> BTreeMap<PathBuf, Protocol> {
+    let grpc = SWARM_SOCKETS.map(PathBuf::from).into_iter().chain([options.socket()]);
+    let mut sources: BTreeMap<_, _> = grpc.map(|path| (path, Protocol::Grpc)).collect();
+    if let Some(own) = &options.docker_socket {
+        let paths = DOCKER_SOCKETS.map(PathBuf::from).into_iter().chain([own.clone()]);
+        sources.extend(paths.map(|path| (path, Protocol::Docker)));
+    }
+    sources
+}
+
+/// Sockets through which a container would control this host.
+fn control_sockets(options: &Options) -> Vec<PathBuf> {
+    let held = [sockets::DIR, sockets::HOLDER].map(|name| options.run_dir.join(name));
+    let own = [options.socket(), options.containerd.clone(), ENGINE_SOCKET.into()];
+    own.into_iter().chain(held).chain(options.docker_socket.clone()).collect()
 }

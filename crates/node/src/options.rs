@@ -7,10 +7,12 @@ use std::path::PathBuf;
 use ipnetwork::Ipv4Network;
 use swarm_net::Balancer;
 
-use crate::api::ContainerPolicy;
-
 /// Default port for other nodes.
 pub(crate) const PORT: u16 = 2377;
+/// Name of the node's own socket in the run directory.
+pub(crate) const SOCKET: &str = "swarm.sock";
+/// Where clients and most stack files look for a Docker Engine.
+pub(crate) const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// Default path of the socket of Docker's API.
 pub const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";
 /// Subnet of the gateway bridge, unless a route of the host is in the way.
@@ -80,4 +82,21 @@ impl Options {
             mesh: self.mesh,
         }
     }
+}
+
+impl Options {
+    /// Path of the node's own socket.
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.run_dir.join(SOCKET)
+    }
+}
+
+/// Whether a node runs containers without a service.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ContainerPolicy {
+    /// Admins get all that `docker run` can ask for.
+    #[default]
+    Full,
+    /// They can be neither created nor started, and no command gets all capabilities.
+    Off,
 }

@@ -7,7 +7,7 @@ use swarm_proto::{field, v1};
 use swarm_transfer::restic::{self, Repository};
 use swarm_types::NodeId;
 use swarm_types::object::volume::is_volume_name;
-use swarm_types::object::volume_operation::BackupRepository;
+use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::timeout;

@@ -12,7 +12,7 @@ use swarm_types::spec::secret::SecretSpec;
 use swarm_types::{Change, Cluster, Expect, Expected, ObjectId, RequestId, Sensitive};
 use tonic::Status;
 
-use super::cluster::cluster;
+use super::read::cluster;
 use super::{Control, invalid};
 use crate::backup_repository::{probe, root_of};
 

@@ -13,6 +13,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
+use super::read::cluster;
 use super::{Control, backup, invalid, root_rotation};
 use crate::leader::cluster_backup::schedule;
 
@@ -117,11 +118,6 @@ impl Control {
         let snapshot = self.core.raft.snapshot();
         Ok(v1::UnlockKeyResponse { key: Some((&cluster(&snapshot)?.unlock_key).into()) })
     }
-}
-
-pub(super) fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
-    let cluster = snapshot.cluster().ok_or_else(|| Status::not_found("there is no cluster yet"))?;
-    Ok(cluster)
 }
 
 /// The cluster without its secrets.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use swarm_state::Snapshot;
+use swarm_types::Cluster;
 use tonic::Status;
 
 use super::Control;
@@ -40,4 +41,9 @@ impl Control {
             .map_err(|error| self.core.with_hostnames(&errors::not_read(&error)))?;
         Ok(View { snapshot, age_ms: None })
     }
+}
+
+pub(super) fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
+    let cluster = snapshot.cluster().ok_or_else(|| Status::not_found("there is no cluster yet"))?;
+    Ok(cluster)
 }

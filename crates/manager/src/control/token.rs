@@ -11,7 +11,7 @@ use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, Expect, Expected, ObjectId, RequestId};
 use tonic::Status;
 
-use super::cluster::cluster;
+use super::read::cluster;
 use super::{Control, invalid};
 
 impl Control {

@@ -9,7 +9,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
-use super::cluster::cluster;
+use super::read::cluster;
 use super::{Control, invalid};
 use crate::ca::oidc;
 

@@ -4,7 +4,8 @@ use swarm_planner::{JobReport, adopted_copies, moved_copies, report_job, volume_
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_types::object::volume_operation::{OperationKind, PhaseResult, VolumeJob};
+use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_operation::{OperationKind, PhaseResult};
 use swarm_types::{IdSource, NodeId, OperationId, Volume};
 use tonic::Status;
 

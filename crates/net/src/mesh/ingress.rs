@@ -12,7 +12,7 @@ use ipnetwork::Ipv4Network;
 
 use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipv6, ipvs, rules};
 use crate::error::NetError;
-use crate::links::{self, LINK_DEFAULTS, TaskLink};
+use crate::links::{self, TaskLink};
 use crate::names::{self, INGRESS, INGRESS_LINK};
 use crate::netlink::conntrack::{Connection, Filter, UDP};
 use crate::netlink::ipv6::counterpart;
@@ -22,7 +22,8 @@ use crate::netlink::route::{self, Address, Link, Pair, RouteSocket};
 use crate::netlink::{Socket, conntrack};
 use crate::observe::Kernel;
 use crate::overlay::OverlayNetns;
-use crate::{apply, netns, sysctl};
+use crate::sysctl::LINK_DEFAULTS;
+use crate::{apply, mac, netns, sysctl};
 
 /// Its link to the host.
 const TO_HOST: &str = "eth0";
@@ -62,7 +63,7 @@ pub(crate) fn sync(
         // The link may lead to an earlier ingress network with the same subnet.
         apply::absent(inside.send([route::delete_link(TO_TASKS)])).map_err(failed)?;
     }
-    let (address, mac) = (mesh.own, names::mac(mesh.own.ip()));
+    let (address, mac) = (mesh.own, mac::of(mesh.own.ip()));
     let link = TaskLink { id: INGRESS, name: TO_TASKS.to_owned(), address, mac, mtu };
     let is_linked_anew = netns::visit(&netns, || {
         Ok(links::sync(&mut inside, netns.as_fd(), &mut overlay.route, &link))
@@ -210,7 +211,7 @@ fn host_link(host: &mut RouteSocket, inside: &mut RouteSocket, netns: &File) -> 
             master: 0,
             netns: netns.as_fd(),
             inside: TO_HOST,
-            mac: names::mac(INNER),
+            mac: mac::of(INNER),
             mtu: None,
         };
         host.send(route::create_pair(&pair))?;

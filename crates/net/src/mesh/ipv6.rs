@@ -7,12 +7,12 @@ use std::{fs, io};
 use swarm_types::defaults::IPV6_MTU;
 
 use crate::cluster::ClusterNetwork;
-use crate::names::{self, INGRESS_LINK};
+use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
 use crate::netlink::neighbour::{self, Neighbour};
 use crate::netlink::nft::{self, Family};
 use crate::netlink::route::RouteSocket;
-use crate::{apply, diff, observe, ruleset, sysctl};
+use crate::{apply, diff, mac, observe, ruleset, sysctl};
 
 /// Whether the kernel forwards IPv6 packets.
 pub(crate) const FORWARD: &str = "net/ipv6/conf/all/forwarding";
@@ -80,7 +80,7 @@ pub(super) fn sync_neighbours(
     link: u32,
     addresses: impl Iterator<Item = Ipv4Addr>,
 ) -> io::Result<()> {
-    let entry = |address| Neighbour { address, link, mac: names::mac(address) };
+    let entry = |address| Neighbour { address, link, mac: mac::of(address) };
     let wanted: BTreeSet<_> = addresses.map(entry).collect();
     let found: BTreeSet<_> = neighbour::neighbours(route)?.into_iter().collect();
     for surplus in found.difference(&wanted) {

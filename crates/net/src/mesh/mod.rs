@@ -30,7 +30,7 @@ use swarm_types::spec::service::Protocol;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
 use crate::lease::Lease;
-use crate::names;
+use crate::mac;
 use crate::netlink::nft::expr::Port;
 use crate::netlink::route::Mac;
 
@@ -167,7 +167,7 @@ pub(crate) fn number(protocol: Protocol) -> u8 {
 fn nodes(network: &ClusterNetwork) -> Vec<(Mac, u32, Ipv4Addr)> {
     let first = network.subnet.network().to_bits();
     let nodes = network.endpoints.iter().filter(|(_, endpoint)| endpoint.task.is_none());
-    nodes.map(|(ip, _)| (names::mac(*ip), ip.to_bits().wrapping_sub(first), *ip)).collect()
+    nodes.map(|(ip, _)| (mac::of(*ip), ip.to_bits().wrapping_sub(first), *ip)).collect()
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use ipnetwork::Ipv4Network;
 
 use super::task_side::TaskSide;
 use super::{Backend, Balancer, INNER, MARK, Mesh, nodes};
-use crate::balance;
-use crate::names::{self, INGRESS_LINK};
+use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
 use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
 use crate::paths::{ECHO_REPLY, ECHO_REQUEST};
 use crate::ruleset::LOOPBACK;
+use crate::{balance, mac};
 
 const TABLE: &str = "swarm-mesh";
 /// The chain of the ingress namespace that distributes connections to tasks.
@@ -279,7 +279,7 @@ fn translate(side: &TaskSide<'_>, ports: &[(Port, u16)]) -> Vec<Rule> {
             Expr::From(gateway.link.clone()),
             Expr::Ipv4,
             Expr::Source(*subnet),
-            Expr::MarkBySender(vec![(names::mac(gateway.router), MARK)]),
+            Expr::MarkBySender(vec![(mac::of(gateway.router), MARK)]),
             Expr::TranslateTo((*address).into()),
         ]));
     }

@@ -10,7 +10,7 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use super::route::{Mac, Message, RouteSocket, question};
-use crate::names;
+use crate::mac;
 
 /// State of a static entry. `Permanent` would make it an address of the bridge itself.
 const FIXED: NeighbourState = NeighbourState::Other(0x42);
@@ -123,7 +123,7 @@ pub(crate) fn neighbours(route: &mut RouteSocket) -> io::Result<Vec<Neighbour>> 
 pub(crate) fn subject(entry: &NeighbourMessage) -> Option<Ipv4Addr> {
     let (mac, address) = addresses(&entry.attributes);
     match entry.header.family {
-        AddressFamily::Bridge => names::address(mac?),
+        AddressFamily::Bridge => mac::address(mac?),
         _ => address,
     }
 }

@@ -3,6 +3,7 @@ use std::net::Ipv4Addr;
 
 use super::*;
 use crate::cluster::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL};
+use crate::mac;
 use crate::netlink::route::Vxlan;
 
 const VX: Vxlan = Vxlan { vni: 70_000, local: Ipv4Addr::new(192, 0, 2, 1), port: 4789 };
@@ -90,7 +91,7 @@ fn a_device_of_another_data_path_address_is_made_anew() {
 #[test]
 fn an_address_that_moved_is_led_away_before_the_old_entry_goes() {
     let network = network();
-    let mac = names::mac(AWAY);
+    let mac = mac::of(AWAY);
     let old = Forwarding { mac, link: 3, remote: None };
     let seen = Entries { links: whole(), forwardings: vec![old], neighbours: Vec::new() };
 
@@ -114,7 +115,7 @@ fn a_local_network_has_a_bridge_and_no_vxlan_device() {
     );
     let seen =
         Entries { links: vec![link(1, BRIDGE), link(3, &names::link("a"))], ..Entries::default() };
-    let mac = names::mac(HERE);
+    let mac = mac::of(HERE);
     let own = Op::Forward(Forwarding { mac, link: 3, remote: None });
     assert_eq!(
         entries(&local, &seen),

@@ -15,7 +15,7 @@ use super::world::{balancer, within};
 use crate::netlink::route::{self, Pair, RouteSocket};
 use crate::{
     AttachRequest, Attached, ClusterNetwork, DataPath, Endpoint, Mode, Net, NetError,
-    NetworkAttachment, NetworkService, Options, names, netns, sysctl,
+    NetworkAttachment, NetworkService, Options, mac, netns, sysctl,
 };
 
 /// A switch for nodes and clients.
@@ -72,7 +72,7 @@ impl Lan {
         self.within(|| {
             let mut lan = RouteSocket::open().unwrap();
             let master = route::link(&mut lan, "lan0").unwrap().unwrap().index;
-            let (name, mac) = (format!("port{number}"), names::mac(address.ip()));
+            let (name, mac) = (format!("port{number}"), mac::of(address.ip()));
             let netns = netns.as_fd();
             let pair =
                 Pair { name: &name, alias: "", master, netns, inside: "lan0", mac, mtu: None };

@@ -9,7 +9,7 @@ use swarm_types::spec::service::Protocol::Tcp;
 use super::cluster::{Lan, Node, endpoint, network};
 use super::world::{CLIENT, HOST, TIMEOUT, ask, gateway, host, nft_command, serve, within};
 use crate::netlink::route::{self, RouteSocket};
-use crate::{ClusterNetwork, names};
+use crate::{ClusterNetwork, mac};
 
 const A: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
@@ -28,8 +28,8 @@ pub(super) fn inject(from: &Path, to: Ipv4Addr, network: &ClusterNetwork, text: 
     let vni = network.vni.to_be_bytes();
     let packet: [&[u8]; 7] = [
         &[8, 0, 0, 0, vni[1], vni[2], vni[3], 0],
-        &names::mac(A),
-        &names::mac(B),
+        &mac::of(A),
+        &mac::of(B),
         &[8, 0],
         &ip,
         udp.as_flattened(),

@@ -5,7 +5,7 @@ use swarm_types::spec::service::Protocol::{self, Tcp, Udp};
 
 use super::world::{CLIENT, HOST, ask, ask_briefly, gateway, host, port, serve, within};
 use crate::netlink::route::{self, RouteSocket};
-use crate::{HostPort, names};
+use crate::{HostPort, mac};
 
 #[test]
 fn a_published_port_answers_from_everywhere() {
@@ -150,7 +150,7 @@ fn neighbours_neither_reach_each_other_nor_take_over_an_address() {
         let (theirs, own) = (ip(web.address), ip(thief.address));
 
         for _ in 0..3 {
-            within(Some(&thief.netns), || claim(theirs, names::mac(own)));
+            within(Some(&thief.netns), || claim(theirs, mac::of(own)));
             assert_eq!(ask(Some(&outside), Tcp, published).unwrap(), CLIENT.to_string());
         }
         within(Some(&thief.netns), || {

@@ -15,11 +15,8 @@ use swarm_types::Principal;
 
 use super::Api;
 use crate::daemon::Daemon;
-use crate::options::DOCKER_SOCKET;
+use crate::options::{DOCKER_SOCKET, ENGINE_SOCKET};
 use crate::{NodeError, Options};
-
-/// Where clients and most stack files look for a Docker Engine.
-pub(super) const USUAL: &str = "/var/run/docker.sock";
 
 /// Opens the host's socket of the API. From now on, clients can connect.
 pub(super) async fn open(daemon: &Daemon) -> Result<(), NodeError> {
@@ -55,18 +52,20 @@ impl swarm_docker::Node for Api {
 }
 
 fn claim_usual(socket: &Path) {
-    match claim(socket, Path::new(USUAL)) {
+    match claim(socket, Path::new(ENGINE_SOCKET)) {
         Ok(true) => {}
-        Ok(false) => tracing::info!("{USUAL} belongs to a Docker Engine and stays as it is"),
-        Err(error) => tracing::warn!(%error, "cannot serve the Docker API at {USUAL}"),
+        Ok(false) => {
+            tracing::info!("{ENGINE_SOCKET} belongs to a Docker Engine and stays as it is")
+        }
+        Err(error) => tracing::warn!(%error, "cannot serve the Docker API at {ENGINE_SOCKET}"),
     }
 }
 
 /// Removes the socket, and its other name, permanently.
 pub(crate) fn remove(options: &Options) {
     let Some(path) = &options.docker_socket else { return };
-    if file(path).is_some() && file(path) == file(Path::new(USUAL)) {
-        let _ = fs::remove_file(USUAL);
+    if file(path).is_some() && file(path) == file(Path::new(ENGINE_SOCKET)) {
+        let _ = fs::remove_file(ENGINE_SOCKET);
     }
     let _ = fs::remove_file(path);
 }

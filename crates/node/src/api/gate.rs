@@ -36,7 +36,6 @@ use crate::daemon::Daemon;
 use crate::view::View;
 use filtered::Filtered;
 use first_message::Opened;
-pub use policy::ContainerPolicy;
 
 /// Maximum number of calls on one connection, including streams.
 const MAX_CALLS: u32 = 256;

@@ -24,7 +24,6 @@ use crate::command::Handle;
 use crate::daemon::Daemon;
 use control::ControlGate;
 pub(crate) use gate::Api;
-pub use gate::ContainerPolicy;
 use node_service::NodeService;
 
 /// Largest request that is taken; a backup comes in smaller pieces.
@@ -37,7 +36,7 @@ pub(crate) async fn serve(
     containers: &LocalNode,
     users: tokio::sync::mpsc::Receiver<swarm_manager::UserConnection>,
 ) -> Result<(), NodeError> {
-    let client = Client::unix(&socket::path(&daemon.options));
+    let client = Client::unix(&daemon.options.socket());
     let ui = Ui::new(client, daemon.tracker.clone(), daemon.stopping.clone());
     let node = NodeService { daemon: daemon.clone(), lifecycle: lifecycle.clone(), ui };
     let node = NodeLocalServer::new(node).max_decoding_message_size(MAX_REQUEST);

@@ -1,16 +1,14 @@
 //! Serves the sockets of [`swarm_runtime::sockets`]: those that containers mount, and the host's socket
 //! of Docker's API. The socket that a client connects to settles its principal.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_docker::Server;
-use swarm_runtime::sockets::{self, ApiAccess, Owner, Protocol, Socket, SocketTable, Sockets};
-use swarm_types::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
+use swarm_runtime::sockets::{ApiAccess, Owner, Protocol, Socket, SocketTable, Sockets};
 use swarm_types::{ContainerPrincipal, Principal, Rights, Role, Stacks};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
@@ -18,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
-use super::{Api, docker, socket};
+use super::{Api, socket};
 use crate::Options;
 
 /// Maximum number of connections to a container's socket. Further ones wait in its backlog.
@@ -29,25 +27,6 @@ const MAX_HOST_CONNECTIONS: usize = 4096;
 const ABANDONED_GRACE: Duration = Duration::from_secs(15);
 /// Interval at which a holder that was killed is replaced.
 const HOLDER_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Sources of bind mounts for which a container gets a socket of its own. A tool in a container, such as
-/// Traefik, is about the node that runs it, also where a Docker Engine has the usual path.
-pub(crate) fn api_sources(options: &Options) -> BTreeMap<PathBuf, Protocol> {
-    let grpc = SWARM_SOCKETS.map(PathBuf::from).into_iter().chain([socket::path(options)]);
-    let mut sources: BTreeMap<_, _> = grpc.map(|path| (path, Protocol::Grpc)).collect();
-    if let Some(own) = &options.docker_socket {
-        let paths = DOCKER_SOCKETS.map(PathBuf::from).into_iter().chain([own.clone()]);
-        sources.extend(paths.map(|path| (path, Protocol::Docker)));
-    }
-    sources
-}
-
-/// Sockets through which a container would control this host.
-pub(crate) fn control_sockets(options: &Options) -> Vec<PathBuf> {
-    let held = [sockets::DIR, sockets::HOLDER].map(|name| options.run_dir.join(name));
-    let own = [socket::path(options), options.containerd.clone(), docker::USUAL.into()];
-    own.into_iter().chain(held).chain(options.docker_socket.clone()).collect()
-}
 
 /// Serves each socket from its creation to its removal, until the daemon stops.
 pub(super) fn serve(api: Api, docker: Option<Server>) {

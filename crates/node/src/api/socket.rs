@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_runtime::sockets;
@@ -17,7 +16,6 @@ use tonic::transport::Server;
 use super::Api;
 use crate::{NodeError, Options};
 
-pub(crate) const SOCKET: &str = "swarm.sock";
 /// Pause after the system had no file left for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -28,7 +26,7 @@ pub(super) fn serve(
     tracker: &TaskTracker,
     stopping: &CancellationToken,
 ) -> Result<(), NodeError> {
-    let path = path(options);
+    let path = options.socket();
     // Only one daemon runs on this host, so a file at this path is left from a crash.
     let listener = sockets::listen(&path).and_then(UnixListener::from_std);
     let listener = listener.map_err(NodeError::io("open", &path))?;
@@ -63,9 +61,5 @@ pub(super) async fn accept(listener: &UnixListener) -> UnixStream {
 
 /// Removes the socket after the node has stopped.
 pub(crate) fn remove(options: &Options) {
-    let _ = fs::remove_file(path(options));
-}
-
-pub(crate) fn path(options: &Options) -> PathBuf {
-    options.run_dir.join(SOCKET)
+    let _ = fs::remove_file(options.socket());
 }

@@ -15,8 +15,9 @@ use swarm_net::Net;
 use swarm_runtime::{Purged, Runtime, sockets};
 
 use super::instance_lock::InstanceLock;
-use crate::api::{docker, socket};
+use crate::api::docker;
 use crate::daemon::runtime_options;
+use crate::options::SOCKET;
 use crate::state_dir::{LOGS, OF_CLUSTER, SPOOL, VOLUMES};
 use crate::{NodeError, Options, node_config};
 
@@ -44,7 +45,7 @@ pub enum Purge {
 /// for the containers; otherwise the error of the removal that failed.
 pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(), NodeError> {
     let _only = InstanceLock::claim()?;
-    let path = socket::path(options);
+    let path = options.socket();
     if UnixStream::connect(&path).is_ok() {
         return Err(NodeError::Taken { first: format!("a daemon answers at {}", path.display()) });
     }
@@ -71,7 +72,7 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     let payloads = options.run_dir.join("payloads");
     release_payloads(&options.run_dir).map_err(NodeError::io("unmount", &payloads))?;
     let mut run = RUN.to_vec();
-    run.extend([socket::SOCKET, sockets::DIR, sockets::HOLDER, swarm_agent::LEASE_FILE]);
+    run.extend([SOCKET, sockets::DIR, sockets::HOLDER, swarm_agent::LEASE_FILE]);
     clear(&options.run_dir, &run, &mut report)?;
     cgroups(&options.cgroup_parent, &mut report);
     Ok(())

@@ -10,6 +10,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Node, NodeId, Service, Volume};
 
+use super::hostname;
 use super::mounts::services_by_volume;
 use super::standby::standby_problem;
 use crate::schedule::constraint;
@@ -294,18 +295,6 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
 /// The nodes that report a volume with that name.
 pub(crate) fn holders<'v>(view: &'v Snapshot, name: &str) -> impl Iterator<Item = &'v Node> {
     view.nodes().map(Arc::as_ref).filter(|node| node.volume(name).is_some())
-}
-
-/// The name by which commands find the node.
-pub(crate) fn hostname(node: &Node) -> &str {
-    let is_taken = node.status.hostname_taken && node.status.state == NodeState::Ready;
-    let is_usable = !node.description.hostname.is_empty() && !is_taken;
-    if is_usable { &node.description.hostname } else { node.id.as_str() }
-}
-
-/// As [`hostname`]; the id of a removed node.
-pub(crate) fn node_name(view: &Snapshot, id: NodeId) -> String {
-    view.node(&id).map_or(id.as_str(), |node| hostname(node)).to_owned()
 }
 
 fn hostnames(nodes: Vec<&Node>) -> String {

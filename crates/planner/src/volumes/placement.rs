@@ -15,8 +15,9 @@ use swarm_types::{
     Change, IdSource, Meta, Node, NodeId, Service, Task, Template, Timestamp, Volume, VolumeId,
 };
 
+use super::hostname;
 use super::labels::options;
-use super::locate::{discover, holders, hostname, locate, unavailable};
+use super::locate::{discover, holders, locate, unavailable};
 use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, services_by_volume};
 use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::filter;

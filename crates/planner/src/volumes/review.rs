@@ -8,8 +8,9 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
+use super::hostname;
 use super::labels::{check_scope, follow_spec, missing_repository};
-use super::locate::{discover, hostname, locate};
+use super::locate::{discover, locate};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, services_by_volume,
 };

@@ -1,9 +1,9 @@
 //! Operations on volumes, and the jobs of nodes.
 
+use swarm_types::object::volume_job::{BackupRepository, ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
-    BackupRecord, BackupRepository, ImagePull, MovedCopy, Operation, OperationKind,
-    OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter, PhaseResult, StandbyCopy,
-    VolumeActivity, VolumeJob,
+    BackupRecord, MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase,
+    OperationProgress, OrphanedWriter, PhaseResult, StandbyCopy, VolumeActivity,
 };
 
 use crate::codec::{mirror, words};

@@ -3,13 +3,15 @@
 //! Every append carries the lease of its leader. Followers vote for no other member within it, so
 //! managers with different timeouts are as safe as managers with the same one.
 
+pub(super) mod backoff;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::backoff::{Backoff, Tenure};
+use self::backoff::{Backoff, Tenure};
 use crate::state_machine::publisher::Publisher;
 
 /// The default, and the minimum: time without a leader after which managers elect another.

@@ -7,10 +7,9 @@
 //! A leader that can send but not receive would block elections. So while a leader has no quorum,
 //! it pauses its heartbeats most of the time.
 
-mod backoff;
 pub(crate) mod granted_lease;
 pub(crate) mod lease;
-mod state;
+pub(crate) mod state;
 mod transfer;
 
 use std::time::Duration;
@@ -19,8 +18,8 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::backoff::Tenure;
 use self::lease::Lease;
+use self::lease::backoff::Tenure;
 pub use self::state::Leadership;
 pub(crate) use self::transfer::leave_full_disk;
 use crate::error::StopReason;

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
-use crate::leadership::Leadership;
+use crate::leadership::state::Leadership;
 use crate::options::Limits;
 
 /// Maximum size of the groups in an entry, unless a single group is larger.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::queue::{PendingProposal, ProposalQueue};
 use crate::error::ProposeError;
 use crate::fault::Fault;
-use crate::leadership::Leadership;
+use crate::leadership::state::Leadership;
 use crate::log::Log;
 use crate::state_machine::publisher::Publisher;
 use crate::types::{LogId, Member, MemberId, Types};

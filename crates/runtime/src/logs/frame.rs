@@ -4,6 +4,8 @@
 //! data. Records are only ever found by walking from a place known to begin one, so data that
 //! looks like a record is never taken for one.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 /// First bytes of a segment; the last one is the version of the format.
 pub(super) const MAGIC: [u8; 8] = *b"SWMLOG\0\x01";
 /// Offset of a segment's first record.
@@ -148,6 +150,12 @@ impl Entry {
         latest.copy_from_slice(&bytes[12..]);
         Some(Self { offset: u64::from_le_bytes(offset), latest: i64::from_le_bytes(latest) })
     }
+}
+
+/// The time of a record that is written now, in nanoseconds since the Unix epoch.
+pub(super) fn now() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -12,10 +12,9 @@ use tokio::time::sleep;
 
 use super::dir::Bounds;
 use super::flush::{self, Writer};
-use super::frame::Kind;
+use super::frame::{Kind, now};
 use super::lines::Lines;
 use super::store::Store;
-use super::writer::now;
 use crate::{Error, Runtime, Signal, Status};
 
 /// The writer's file: the shim's process id, and the link targets of both pipes in `/proc`.

@@ -12,7 +12,7 @@ use swarm_client::{Client, ClientError, LocalState};
 use swarm_types::Timestamp;
 
 use crate::output::{Exit, Printer};
-use findings::{Facts, Finding, NodeFacts, findings};
+use findings::{Facts, NodeFacts, findings};
 
 /// Number of nodes that are checked at the same time.
 const MAX_CONCURRENT_CHECKS: usize = 16;
@@ -105,6 +105,18 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
         schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
     let deployments = client.deployments("", Stale).await?.value;
     Ok(Facts { nodes, managers, cluster_backup: cluster.backup, volumes, schedules, deployments })
+}
+
+/// A fault or warning.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Finding {
+    /// Whether something does not work. Otherwise it may not work later, or only some services need it.
+    is_fault: bool,
+    /// Host names.
+    nodes: Vec<String>,
+    problem: String,
+    /// What to do about it.
+    fix: String,
 }
 
 #[cfg(test)]

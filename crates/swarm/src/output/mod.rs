@@ -9,6 +9,7 @@ mod list;
 mod progress;
 mod stdout;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
@@ -134,6 +135,12 @@ impl Printer {
         let line = format!("{line}\n");
         // A closed stderr must not fail a command that succeeded.
         let _ = self.err().write_all(line.as_bytes());
+    }
+
+    /// Prints each distinct warning once: services with the same image or volume get the same ones.
+    pub(crate) fn warn_once(&mut self, warnings: &[String]) {
+        let mut printed = BTreeSet::new();
+        warnings.iter().filter(|it| printed.insert(*it)).for_each(|warning| self.warn(warning));
     }
 
     /// Prints a question without a line break, so that the answer follows on the same line.

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Node, Task, TaskId, TaskState};
 
-use super::task_table::host;
-
-/// Begins the reason of such a task.
-pub(crate) const WAITS: &str = "the drain waits for a replacement";
+use super::task_table::{DRAIN_WAITS, host};
 
 /// The tasks that serve on a drained node although a replacement has failed, each with that failure.
 /// `tasks` must contain the history.
@@ -27,7 +24,7 @@ pub(crate) fn blocked(tasks: &[Task], nodes: &[Node]) -> BTreeMap<TaskId, String
         let last = failed.max_by_key(|new| new.meta.spec_version)?;
         let place = node_of(last).map_or("a removed node", host);
         let error = last.status.err.replace(char::is_control, " ");
-        Some((old.id, format!("{WAITS}: the last one failed on {place}: {error}")))
+        Some((old.id, format!("{DRAIN_WAITS}: the last one failed on {place}: {error}")))
     };
     tasks.iter().filter_map(reason).collect()
 }
@@ -57,7 +54,7 @@ mod tests {
             (new.status.state, new.status.err) = (TaskState::Rejected, "no such image".into());
             edit(&mut w1, &mut old, &mut new);
 
-            let reason = format!("{WAITS}: the last one failed on w2: no such image");
+            let reason = format!("{DRAIN_WAITS}: the last one failed on w2: no such image");
             let expected = BTreeMap::from_iter(is_blocked.then_some((old.id, reason)));
             assert_eq!(blocked(&[old, new], &[w1, w2]), expected, "{number}");
         }

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
 use swarm_types::{Node, NodeId, Reason, Task, Timestamp};
 
-use super::{ago, capitalized, drain, familiar, ports};
+use super::{ago, capitalized, familiar, ports};
 use crate::output::{List, ListKind, Row};
+
+/// Begins the error of a task that holds up the drain of its node.
+pub(crate) const DRAIN_WAITS: &str = "the drain waits for a replacement";
 
 /// Maximum width of the error column.
 const ERROR_WIDTH: usize = 30;
@@ -150,7 +153,7 @@ fn format_error(text: &str, width: Width) -> String {
 
 /// An error about a volume or a drain keeps its cause, which ends at the first colon.
 fn error_width(error: &str) -> usize {
-    let keeps_cause = error.starts_with("volume ") || error.starts_with(drain::WAITS);
+    let keeps_cause = error.starts_with("volume ") || error.starts_with(DRAIN_WAITS);
     let cause = error.find(": ").filter(|_| keeps_cause);
     cause.map_or(ERROR_WIDTH, |length| (length + 1).clamp(ERROR_WIDTH, VOLUME_ERROR_WIDTH))
 }

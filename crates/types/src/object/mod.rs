@@ -12,6 +12,7 @@ pub mod service;
 pub mod task;
 pub mod user;
 pub mod volume;
+pub mod volume_job;
 pub mod volume_operation;
 
 use crate::Timestamp;

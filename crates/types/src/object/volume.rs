@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Meta;
-use super::volume_operation::VolumeActivity;
+use super::volume_operation::{Operation, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
 use crate::{CopyId, NodeId, VolumeId};
 
@@ -83,6 +83,30 @@ impl Volume {
         };
         matches!(&self.copy, CurrentCopy::Adopted(source) if source == name)
             || (name == self.name() && mark.is_some_and(|mark| required.accepts(&mark)))
+    }
+
+    /// The running operation.
+    #[must_use]
+    pub const fn operation(&self) -> Option<&Operation> {
+        self.activity.operation.as_ref()
+    }
+
+    /// The operation during which no task may be assigned with this volume. A restore into a volume
+    /// without data blocks from its start, because a task would start empty.
+    #[must_use]
+    pub fn blocking_operation(&self) -> Option<&Operation> {
+        let blocks = |it: &&Operation| it.phase != OperationPhase::Copying || !self.copy.has_data();
+        self.operation().filter(|it| it.kind.switches_copy()).filter(blocks)
+    }
+
+    /// Why the volume accepts no other change now, for the user; `None` without an operation.
+    #[must_use]
+    pub fn busy_reason(&self) -> Option<String> {
+        let (name, kind) = (self.name(), self.operation()?.kind.as_str());
+        Some(format!(
+            "volume {name} is busy: its {kind} is in progress; wait for it, or run `swarm volume \
+             cancel {name}`"
+        ))
     }
 }
 

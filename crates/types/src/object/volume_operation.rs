@@ -1,13 +1,12 @@
 //! Work on a volume that takes time: moves, backups, restores and standby copies.
 //!
-//! The leader drives an [`Operation`] through its phases, and nodes carry out [`VolumeJob`]s. An
+//! The leader drives an [`Operation`] through its phases, and nodes carry out [jobs](super::volume_job). An
 //! operation on a group is stored in each volume of the group, under one id. See
 //! `docs/decisions/0028-volume-operations.md`.
 
 use std::time::Duration;
 
-use super::volume::Volume;
-use crate::{CopyId, NodeId, OperationId, Sensitive, Timestamp};
+use crate::{CopyId, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -201,47 +200,6 @@ pub struct MovedCopy {
     pub moved_at: Timestamp,
 }
 
-/// The part of an operation that one node carries out.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VolumeJob {
-    /// The operation.
-    pub id: OperationId,
-    /// Its volumes, sorted by name. Each has the operation.
-    pub volumes: Vec<Volume>,
-    /// For a transfer: the other node.
-    pub peer: Option<NodeId>,
-    /// SHA-256 of each public key that `peer` may show. A former manager can sign any node id.
-    pub peer_keys: Vec<Vec<u8>>,
-    /// For the sender of a transfer: `HOST:PORT` of the other node.
-    pub peer_addr: String,
-    /// The node only accepts the transfer from `peer`.
-    pub is_receiver: bool,
-    /// Images that the node needs before the tasks stop.
-    pub images: Vec<ImagePull>,
-    /// For operations with restic: the repository of each volume.
-    pub repositories: Vec<BackupRepository>,
-    /// Why the managers cannot name these repositories; empty if they can.
-    pub repository_error: String,
-}
-
-/// An image and the login for its registry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ImagePull {
-    /// Its reference.
-    pub image: String,
-    /// As `X-Registry-Auth`; empty for none.
-    pub registry_auth: Sensitive,
-}
-
-/// The restic repository of one volume.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct BackupRepository {
-    /// Its address.
-    pub address: String,
-    /// Lines `KEY=VALUE`, with the password that managers derive for this volume.
-    pub env_file: Sensitive,
-}
-
 /// The successful end of a phase, as the node reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PhaseResult {
@@ -251,34 +209,8 @@ pub struct PhaseResult {
     pub pause: Duration,
     /// Time since the moment that a backup or standby copy shows.
     pub age: Duration,
-    /// For a backup: the id of each volume's snapshot, in the order of [`VolumeJob::volumes`].
+    /// For a backup: the id of each volume's snapshot, in the order of the job's volumes.
     pub snapshots: Vec<String>,
     /// As [`OperationOutcome::warning`].
     pub warning: String,
-}
-
-impl Volume {
-    /// The running operation.
-    #[must_use]
-    pub const fn operation(&self) -> Option<&Operation> {
-        self.activity.operation.as_ref()
-    }
-
-    /// The operation during which no task may be assigned with this volume. A restore into a volume
-    /// without data blocks from its start, because a task would start empty.
-    #[must_use]
-    pub fn blocking_operation(&self) -> Option<&Operation> {
-        let blocks = |it: &&Operation| it.phase != OperationPhase::Copying || !self.copy.has_data();
-        self.operation().filter(|it| it.kind.switches_copy()).filter(blocks)
-    }
-
-    /// Why the volume accepts no other change now, for the user; `None` without an operation.
-    #[must_use]
-    pub fn busy_reason(&self) -> Option<String> {
-        let (name, kind) = (self.name(), self.operation()?.kind.as_str());
-        Some(format!(
-            "volume {name} is busy: its {kind} is in progress; wait for it, or run `swarm volume \
-             cancel {name}`"
-        ))
-    }
 }

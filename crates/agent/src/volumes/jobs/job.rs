@@ -1,28 +1,25 @@
-//! One job: runs it, and reports its progress and its end.
+//! A running job: its volumes, its progress, and its reports to the managers.
 
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, ready};
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_runtime::{Runtime, StagingDir};
 use swarm_transfer::{Progress, Usage};
 use swarm_types::object::volume::CopyMark;
+use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
-    ImagePull, Operation, OperationKind, OperationPhase, OperationProgress, PhaseResult, VolumeJob,
+    Operation, OperationPhase, OperationProgress, PhaseResult,
 };
 use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, VolumePolicy};
 use swarm_types::{OperationId, Volume};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
-use tracing::{debug, info, warn};
+use tracing::debug;
 
-use super::{backup, restore, sender};
 use crate::backoff::Backoff;
 use crate::executor::image::fetch_image;
 use crate::session::SessionStreams;
@@ -45,86 +42,9 @@ pub(super) struct Job {
     estimate: Mutex<OperationProgress>,
 }
 
-/// Runs a job, and returns when the managers know its end.
-pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
-    let Some(operation) = spec.volumes.first().and_then(Volume::operation).cloned() else { return };
-    let job =
-        Job { node, spec, operation, copied: Progress::default(), estimate: Mutex::default() };
-    let (id, kind, volumes) = (job.spec.id, job.operation.kind.as_str(), job.names().join(", "));
-    let jobs = &job.node.jobs;
-    let permit = match job.operation.is_scheduled {
-        true if job.operation.kind == OperationKind::Standby => {
-            jobs.standby_rounds.acquire().await.ok()
-        }
-        true => jobs.scheduled.acquire().await.ok(),
-        false => None,
-    };
-    debug!(%id, kind, volumes, "a volume job starts");
-    let work = async {
-        tokio::select! {
-            ended = job.work() => ended,
-            never = job.report_progress() => match never {},
-        }
-    };
-    let ended = fail_on_panic(work).await;
-    drop(permit);
-    match ended {
-        Ok(result) => {
-            info!(%id, kind, volumes, "a volume job has succeeded");
-            job.report(Report::Done((&result).into())).await;
-        }
-        Err(CopyFailure(error)) => {
-            warn!(%id, kind, volumes, error, "a volume job has failed");
-            job.report(Report::Failed(error)).await;
-        }
-    }
-}
-
-/// The managers wait for the end of a job without a limit, so a panic must be reported too.
-async fn fail_on_panic<T>(
-    work: impl Future<Output = Result<T, CopyFailure>>,
-) -> Result<T, CopyFailure> {
-    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Err(CopyFailure(format!(
-            "the job panicked: {text}; report this bug with the log of the node"
-        )))
-    })
-}
-
 impl Job {
-    fn work(&self) -> BoxFuture<'_, Result<PhaseResult, CopyFailure>> {
-        match self.operation.kind {
-            OperationKind::Move => Box::pin(sender::move_volumes(self)),
-            OperationKind::Standby => Box::pin(sender::update_standby(self)),
-            OperationKind::Backup => Box::pin(backup::back_up(self)),
-            OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
-            OperationKind::Check => Box::pin(backup::check(self)),
-            OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
-            OperationKind::Failover => Box::pin(self.prepare_failover()),
-            OperationKind::Import => {
-                Box::pin(ready(Err(CopyFailure("a node has no job in an import".to_owned()))))
-            }
-        }
-    }
-
-    /// A standby copy cannot take the name of an old copy that a plain container mounts.
-    async fn prepare_failover(&self) -> Result<PhaseResult, CopyFailure> {
-        pull_images(self.runtime(), &self.spec.images).await?;
-        self.node.task_mounters(self.names()).await?;
-        Ok(done(OperationPhase::Copying))
-    }
-
-    /// Deletes the source of a move.
-    async fn remove_moved_copy(&self) -> Result<PhaseResult, CopyFailure> {
-        for copy in self.runtime().reported_volumes().await? {
-            if let Some(mark) = copy.mark.filter(|mark| mark.id.as_str() == self.operation.copy) {
-                self.node.check_only_tasks(&copy.name).await?;
-                self.runtime().remove_stale_copy(&copy.name, mark.id).await?;
-            }
-        }
-        Ok(done(OperationPhase::Copying))
+    pub(super) fn new(node: NodeVolumes, spec: VolumeJob, operation: Operation) -> Self {
+        Self { node, spec, operation, copied: Progress::default(), estimate: Mutex::default() }
     }
 
     pub(super) const fn runtime(&self) -> &Runtime {
@@ -191,7 +111,7 @@ impl Job {
         }
     }
 
-    async fn report_progress(&self) -> Infallible {
+    pub(super) async fn report_progress(&self) -> Infallible {
         let interval = match self.operation.is_scheduled {
             true => SCHEDULED_PROGRESS_INTERVAL,
             false => PROGRESS_INTERVAL,
@@ -260,21 +180,4 @@ pub(super) async fn pull_images(
         fetch_image(runtime, image, registry_auth).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn panic_of_a_job_is_a_failure_with_its_message() {
-        type Work = fn(u8) -> Result<(), CopyFailure>;
-        let cases: [(Work, &str); 2] =
-            [(|_| panic!("fixed"), "fixed"), (|number| panic!("number {number}"), "number 1")];
-        for (work, message) in cases {
-            let failure = fail_on_panic(async { work(1) }).await.unwrap_err().0;
-
-            assert!(failure.starts_with(&format!("the job panicked: {message};")), "{failure}");
-        }
-    }
 }

@@ -2,12 +2,14 @@
 //!
 //! The managers list the jobs in the assignments. A job runs while it is listed, and starts again from
 //! its beginning after a restart of the daemon. [`sender`] and [`receiver`] are the two sides of a move
-//! or a standby copy, and [`backup`] and [`restore`] use restic. [`job`] reports progress and results.
+//! or a standby copy, and [`backup`] and [`restore`] use restic. [`run`] selects the work, and
+//! [`job`] reports progress and results.
 
 mod backup;
 mod job;
 mod receiver;
 mod restore;
+mod run;
 mod sender;
 
 use std::collections::BTreeMap;
@@ -19,7 +21,8 @@ use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
 use swarm_runtime::NewVolume;
-use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeJob};
+use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::{OperationId, Volume};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -155,10 +158,10 @@ impl NodeVolumes {
                     // A restore only reads the repository.
                     let needs_session =
                         !job.volumes.iter().filter_map(Volume::operation).all(is_restore);
-                    (tasks.spawn(job::run(self.clone(), job)), needs_session)
+                    (tasks.spawn(run::run(self.clone(), job)), needs_session)
                 });
             }
-            // `job::run` reports its own end, also after a panic of the work.
+            // `run::run` reports its own end, also after a panic of the work.
             while tasks.try_join_next().is_some() {}
             // `self` has the sender, so this returns only after a change.
             let _ = list.changed().await;

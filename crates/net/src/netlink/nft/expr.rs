@@ -82,7 +82,7 @@ pub(crate) enum Expr {
     /// Translates the source to this address.
     TranslateFrom(Ipv4Addr),
     /// Translates the source to the address that the sender's hardware address contains, see
-    /// [`crate::names::mac`].
+    /// [`crate::mac::of`].
     SourceOfSender,
     /// Translates the source. The map is indexed by the sender's hardware address.
     SourceBySender(&'static str),

@@ -8,18 +8,9 @@ use tonic::codegen::http::Request;
 
 use super::first_message::Opened;
 use crate::api::MAX_REQUEST;
+use crate::options::ContainerPolicy;
 
 const NO_CONTAINERS: &str = "this node runs no containers without a service";
-
-/// Whether a node runs containers without a service.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ContainerPolicy {
-    /// Admins get all that `docker run` can ask for.
-    #[default]
-    Full,
-    /// They can be neither created nor started, and no command gets all capabilities.
-    Off,
-}
 
 impl ContainerPolicy {
     /// Returns the request, unless the policy forbids it.

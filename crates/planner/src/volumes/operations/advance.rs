@@ -8,11 +8,12 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, Reason, Task, TaskState, Volume};
 
-use super::orphan::orphan_fenced_at;
+use super::orphan::{may_still_write, orphan_fenced_at};
 use super::{Running, Step, VolumeDecision};
 use crate::orchestrate::fenced_at;
 use crate::plan_builder::{PlanBuilder, decided_task};
-use crate::volumes::locate::{locate, node_name};
+use crate::volumes::locate::locate;
+use crate::volumes::node_name;
 
 /// How long tasks may take to end, in addition to their grace period. Running jobs get this time too.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -130,11 +131,4 @@ pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
 pub(super) fn needs_force(view: &Snapshot, task: &Task) -> String {
     let host = task.node.map(|node| node_name(view, node)).unwrap_or_default();
     may_still_write(&task.template.service_annotations.name, &host)
-}
-
-pub(super) fn may_still_write(service: &str, host: &str) -> String {
-    format!(
-        "service {service} may still write to the old copy on {host}, which does not answer: make sure \
-         that the host is off, then add --force"
-    )
 }

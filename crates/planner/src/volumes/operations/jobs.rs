@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
-use swarm_types::object::volume_operation::{
-    ImagePull, OperationKind, OperationPhase, OperationProgress, VolumeJob,
-};
+use swarm_types::object::volume_job::{ImagePull, VolumeJob};
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, OperationProgress};
 use swarm_types::{Meta, NodeId, Volume};
 
 use super::Running;

@@ -39,7 +39,7 @@ pub use orphan::check_orphaned_writer;
 pub use report::{JobReport, report_job};
 pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
 
-use super::locate::node_name;
+use super::node_name;
 use super::standby::affected_by;
 use crate::plan_builder::PlanBuilder;
 

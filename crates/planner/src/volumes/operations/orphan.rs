@@ -6,9 +6,9 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::OrphanedWriter;
 use swarm_types::{Node, Timestamp, Volume};
 
-use super::advance::may_still_write;
 use crate::orchestrate::FENCE_MARGIN;
-use crate::volumes::locate::{holders, hostname};
+use crate::volumes::hostname;
+use crate::volumes::locate::holders;
 
 /// The orphaned task on the current copy. `None` if the host of that copy has joined again, because its
 /// agent stops the task.
@@ -62,4 +62,11 @@ pub(super) fn orphan_needs_force(
 ) -> String {
     let node = volume.node.and_then(|node| view.node(&node));
     may_still_write(&writer.service, node.map_or(&volume.removed_hostname, |node| hostname(node)))
+}
+
+pub(super) fn may_still_write(service: &str, host: &str) -> String {
+    format!(
+        "service {service} may still write to the old copy on {host}, which does not answer: make sure \
+         that the host is off, then add --force"
+    )
 }

@@ -17,8 +17,9 @@ use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::{holders, hostname, locate, node_name};
+use crate::volumes::locate::{holders, locate};
 use crate::volumes::standby::standby_problem;
+use crate::volumes::{hostname, node_name};
 
 /// What a user asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{JobReport, adopted_copies, report_job, volume_jobs};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume, RequiredCopy};
-use swarm_types::object::volume_operation::{
-    OperationKind, OperationPhase, PhaseResult, VolumeJob,
-};
+use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::{CopyId, NodeId, OperationId, Task, TaskState, VolumeId};
 
 use super::{Rig, plain};

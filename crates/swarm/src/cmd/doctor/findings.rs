@@ -14,6 +14,8 @@ use swarm_types::text::{decimal_size, format_duration};
 
 use lost::{answer, leaderless};
 
+use super::Finding;
+
 /// Largest difference between clocks without a finding, in milliseconds.
 const CLOCK_MS: u64 = 1000;
 /// A disk is nearly full from this use on.
@@ -42,18 +44,6 @@ pub(super) struct NodeFacts {
     pub(super) node: Option<Node>,
     /// The result of the node's own checks, or why the node did not answer.
     pub(super) check: Result<NodeCheck, String>,
-}
-
-/// A fault or warning.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Finding {
-    /// Whether something does not work. Otherwise it may not work later, or only some services need it.
-    pub(super) is_fault: bool,
-    /// Host names.
-    pub(super) nodes: Vec<String>,
-    pub(super) problem: String,
-    /// What to do about it.
-    pub(super) fix: String,
 }
 
 /// Returns all findings, faults first.

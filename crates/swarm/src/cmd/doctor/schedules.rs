@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_types::text::format_duration;
 use swarm_types::{Service, Timestamp};
 
-use super::findings::Finding;
+use super::Finding;
 use crate::view::{ago, schedule};
 
 /// Largest lead of the cluster's clock without a finding.

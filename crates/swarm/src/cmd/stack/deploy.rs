@@ -2,7 +2,6 @@
 //!
 //! Prints a line for each object that it creates, changes or removes. Then follows the deployment.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_client::{Client, DeployOutcome, ResolveImage};
@@ -152,14 +151,14 @@ pub(crate) async fn dry_run(
 ) -> anyhow::Result<()> {
     let images = Images { with_registry_auth: true, resolve_image: ResolveImage::Always };
     let stack = prepare(stack, &images, client, out).await?;
-    warn_once(&client.deploy_stack(&stack, &DeployOptions::default(), true).await?.warnings, out);
+    out.warn_once(&client.deploy_stack(&stack, &DeployOptions::default(), true).await?.warnings);
     Ok(())
 }
 
 /// Prints the warnings, and a line for each object that changes. Ignores a closed stdout, which must not
 /// end the wait.
 pub(super) fn print_changes(outcome: &DeployOutcome, out: &mut Printer) {
-    warn_once(&outcome.warnings, out);
+    out.warn_once(&outcome.warnings);
     for object in &outcome.objects {
         let verb = match object.action {
             _ if out.quiet() => return,
@@ -170,10 +169,4 @@ pub(super) fn print_changes(outcome: &DeployOutcome, out: &mut Printer) {
         };
         let _ = out.line(format_args!("{verb} {} {}", object.kind, object.name));
     }
-}
-
-/// Services with the same image or volume get the same warnings.
-pub(super) fn warn_once(warnings: &[String], out: &mut Printer) {
-    let mut printed = BTreeSet::new();
-    warnings.iter().filter(|it| printed.insert(*it)).for_each(|warning| out.warn(warning));
 }

@@ -9,7 +9,6 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Object, Service, Task};
 
-use super::deploy::warn_once;
 use super::input::{Files, Images, prepare};
 use super::volumes;
 use crate::output::Printer;
@@ -42,7 +41,7 @@ pub(super) async fn preview(
     out: &mut Printer,
 ) -> anyhow::Result<bool> {
     let outcome = client.deploy_stack(stack, options, true).await?;
-    warn_once(&outcome.warnings, out);
+    out.warn_once(&outcome.warnings);
     let present: Vec<Service> =
         client.stack_services(&stack.name).await?.into_iter().map(|row| row.service).collect();
     let filter =

@@ -8,7 +8,6 @@ use swarm_compose::{Dialect, Stack};
 use swarm_types::Sensitive;
 use swarm_types::spec::stack::StackSpec;
 
-use super::deploy::warn_once;
 use super::files::{self, Environment};
 use super::name;
 use crate::credentials;
@@ -83,7 +82,7 @@ pub(crate) async fn prepare(
         with_registry_auth: images.with_registry_auth,
     };
     let (spec, warnings) = client.prepare_stack(stack, &lookup).await?;
-    warn_once(&warnings, out);
+    out.warn_once(&warnings);
     Ok(spec)
 }
 

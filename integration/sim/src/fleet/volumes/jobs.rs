@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use swarm_planner::{JobReport, report_job};
 use swarm_proto::v1;
-use swarm_types::object::volume_operation::{
-    OperationKind, OperationPhase, PhaseResult, VolumeJob,
-};
+use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::{Change, OperationId, Volume};
 
 use super::Writes;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::lease::lease;
+use super::lease;
 
 /// The longest election timeout that backoff chooses. The cluster's setting can be longer.
 const MAX_TIMEOUT: Duration = Duration::from_secs(12);

@@ -1,0 +1,45 @@
+//! The work that managers give a node for an operation on volumes.
+
+use super::volume::Volume;
+use crate::{NodeId, OperationId, Sensitive};
+
+/// The part of an operation that one node carries out.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VolumeJob {
+    /// The operation.
+    pub id: OperationId,
+    /// Its volumes, sorted by name. Each has the operation.
+    pub volumes: Vec<Volume>,
+    /// For a transfer: the other node.
+    pub peer: Option<NodeId>,
+    /// SHA-256 of each public key that `peer` may show. A former manager can sign any node id.
+    pub peer_keys: Vec<Vec<u8>>,
+    /// For the sender of a transfer: `HOST:PORT` of the other node.
+    pub peer_addr: String,
+    /// The node only accepts the transfer from `peer`.
+    pub is_receiver: bool,
+    /// Images that the node needs before the tasks stop.
+    pub images: Vec<ImagePull>,
+    /// For operations with restic: the repository of each volume.
+    pub repositories: Vec<BackupRepository>,
+    /// Why the managers cannot name these repositories; empty if they can.
+    pub repository_error: String,
+}
+
+/// An image and the login for its registry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ImagePull {
+    /// Its reference.
+    pub image: String,
+    /// As `X-Registry-Auth`; empty for none.
+    pub registry_auth: Sensitive,
+}
+
+/// The restic repository of one volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupRepository {
+    /// Its address.
+    pub address: String,
+    /// Lines `KEY=VALUE`, with the password that managers derive for this volume.
+    pub env_file: Sensitive,
+}
