@@ -145,14 +145,14 @@ mod tests {
         let second = first.next(parts(&[("a", "2"), ("b", "1")], &["x"])).unwrap();
         let third = second.next(parts(&[("b", "1")], &["y", "x"])).unwrap();
 
-        let told = |page: &Page, version| page.since(version).as_str().to_owned();
-        assert_eq!(told(&second, 5), "<ol id=n><li id=a>2<li id=\"b\" same></li></ol>");
-        assert_eq!(told(&second, second.version), "");
+        let html_since = |page: &Page, version| page.since(version).as_str().to_owned();
+        assert_eq!(html_since(&second, 5), "<ol id=n><li id=a>2<li id=\"b\" same></li></ol>");
+        assert_eq!(html_since(&second, second.version), "");
         assert_eq!(
-            told(&third, 5),
+            html_since(&third, 5),
             "<ol id=n><li id=\"b\" same></li></ol><ul id=e><li id=y>y<li id=\"x\" same></li></ul>"
         );
         let all = "<ol id=n><li id=b>1</ol><ul id=e><li id=y>y<li id=x>x</ul>";
-        assert_eq!([told(&third, 0), told(&third, 99)], [all, all]);
+        assert_eq!([html_since(&third, 0), html_since(&third, 99)], [all, all]);
     }
 }

@@ -136,12 +136,12 @@ impl Cluster {
         let tasks: HashMap<TaskId, Task> = tasks.into_iter().map(|task| (task.id, task)).collect();
         let rank = services.iter().map(|row| row.service.id).zip(0..);
         let rank: HashMap<ServiceId, usize> = rank.collect();
-        let mut shown = looks(&tasks, now);
-        shown.sort_by_key(|(task, _)| {
+        let mut visible = looks(&tasks, now);
+        visible.sort_by_key(|(task, _)| {
             (task.service().and_then(|id| rank.get(&id).copied()), task.slot, task.id)
         });
         let mut recovers = false;
-        for (task, look) in &shown {
+        for (task, look) in &visible {
             if *look == Look::Failing && task.status.state == TaskState::Running {
                 let before = task.replaces.and_then(|id| tasks.get(&id));
                 let error = before.map_or("", |before| short_error(&before.status.err));
@@ -150,12 +150,12 @@ impl Cluster {
             }
         }
         let (mut of_service, mut on_node) = (HashMap::new(), HashMap::new());
-        for (task, look) in shown {
-            let shown = (task.id, look);
+        for (task, look) in visible {
+            let entry = (task.id, look);
             if let Some(service) = task.service() {
-                of_service.entry(service).or_insert_with(Vec::new).push(shown);
+                of_service.entry(service).or_insert_with(Vec::new).push(entry);
             }
-            on_node.entry(task.node).or_insert_with(Vec::new).push(shown);
+            on_node.entry(task.node).or_insert_with(Vec::new).push(entry);
         }
         Self { services, nodes, managers, tasks, reasons, recovers, of_service, on_node }
     }
@@ -185,10 +185,10 @@ impl Cluster {
 
     fn listed<'a>(
         &'a self,
-        shown: Option<&'a Vec<(TaskId, Look)>>,
+        visible: Option<&'a Vec<(TaskId, Look)>>,
     ) -> impl Iterator<Item = (&'a Task, Look)> {
-        let shown = shown.into_iter().flatten();
-        shown.filter_map(|(id, look)| Some((self.tasks.get(id)?, *look)))
+        let visible = visible.into_iter().flatten();
+        visible.filter_map(|(id, look)| Some((self.tasks.get(id)?, *look)))
     }
 
     /// Number of shown tasks in each state.

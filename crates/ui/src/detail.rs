@@ -12,7 +12,7 @@ use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Look};
-use crate::follow::{Shown, Updates};
+use crate::follow::{Rendered, Updates};
 use crate::html::{Html, html};
 use crate::stream::event;
 use crate::view::chart;
@@ -31,7 +31,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) async fn send(
     subject: Subject,
     client: &Client,
-    first: Arc<Shown>,
+    first: Arc<Rendered>,
     updates: Updates,
     sender: &Sender,
 ) {
@@ -78,8 +78,8 @@ async fn details(
                 measured.set(usage(subject, client, cluster.clone(), PERIOD));
             }
         }
-        if let Some(shown) = &*updates.borrow_and_update() {
-            cluster = shown.cluster.clone();
+        if let Some(rendered) = &*updates.borrow_and_update() {
+            cluster = rendered.cluster.clone();
         }
     }
 }
@@ -124,8 +124,8 @@ async fn verdicts(subject: Subject, client: &Client, cluster: &Cluster) -> Vec<N
 /// Sends the log of a task, after that of the task before it if that one failed.
 async fn log(id: TaskId, client: &Client, mut updates: Updates, sender: &Sender) {
     loop {
-        let shown = updates.borrow_and_update().clone();
-        let cluster = shown.map(|shown| shown.cluster.clone()).unwrap_or_default();
+        let rendered = updates.borrow_and_update().clone();
+        let cluster = rendered.map(|rendered| rendered.cluster.clone()).unwrap_or_default();
         let Some(task) = cluster.tasks.get(&id) else { return };
         if task.status.state >= TaskState::Starting {
             break;
@@ -138,8 +138,8 @@ async fn log(id: TaskId, client: &Client, mut updates: Updates, sender: &Sender)
                 return;
             }
             let _ = lines(before.id, false, &mut None, client, sender).await;
-            let started = |shown: &Option<Arc<Shown>>| {
-                let task = shown.as_ref().and_then(|shown| shown.cluster.tasks.get(&id));
+            let started = |rendered: &Option<Arc<Rendered>>| {
+                let task = rendered.as_ref().and_then(|rendered| rendered.cluster.tasks.get(&id));
                 task.is_none_or(|task| task.status.state >= TaskState::Starting)
             };
             let has_started = updates.wait_for(started).await.is_ok();
@@ -232,13 +232,13 @@ mod tests {
 
     #[test]
     fn lines_lose_the_colors_of_terminals() {
-        for (line, shown) in [
+        for (line, expected) in [
             (&b"\x1b[1;31mERROR\x1b[0m no \x1b[Kdatabase"[..], "ERROR no database"),
             (b"plain \xff", "plain \u{fffd}"),
             (b"cut \x1b[31", "cut "),
             (b"\x1b", ""),
         ] {
-            assert_eq!(plain(line), shown);
+            assert_eq!(plain(line), expected);
         }
         assert_eq!(plain(&[b'x'; 2 * LONGEST_LINE]).chars().count(), LONGEST_LINE + 1);
     }

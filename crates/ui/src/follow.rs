@@ -31,18 +31,18 @@ const FIRST: Duration = Duration::from_secs(10);
 
 /// The rendered page, and the state from which it was rendered.
 #[derive(Debug)]
-pub(crate) struct Shown {
+pub(crate) struct Rendered {
     pub(crate) page: Arc<Page>,
     pub(crate) cluster: Arc<Cluster>,
 }
 
-/// The newest [`Shown`]; `None` while nobody looks.
-pub(crate) type Updates = watch::Receiver<Option<Arc<Shown>>>;
+/// The newest [`Rendered`]; `None` while nobody looks.
+pub(crate) type Updates = watch::Receiver<Option<Arc<Rendered>>>;
 
 #[derive(Debug)]
 pub(crate) struct Follower {
     client: Client,
-    shown: watch::Sender<Option<Arc<Shown>>>,
+    latest: watch::Sender<Option<Arc<Rendered>>>,
     /// CPU and memory of the nodes.
     usage: watch::Sender<Vec<Usage>>,
     wanted: Notify,
@@ -58,14 +58,14 @@ struct State {
 
 impl Follower {
     pub(crate) fn new(client: Client) -> Self {
-        let (shown, usage) = (watch::Sender::new(None), watch::Sender::new(Vec::new()));
-        Self { client, shown, usage, wanted: Notify::new() }
+        let (latest, usage) = (watch::Sender::new(None), watch::Sender::new(Vec::new()));
+        Self { client, latest, usage, wanted: Notify::new() }
     }
 
     /// Waits for a page that is up to date; `None` if that takes too long. The task works for as long
     /// as there is a receiver.
-    pub(crate) async fn look(&self) -> Option<(Arc<Shown>, Updates)> {
-        let mut updates = self.shown.subscribe();
+    pub(crate) async fn look(&self) -> Option<(Arc<Rendered>, Updates)> {
+        let mut updates = self.latest.subscribe();
         self.wanted.notify_one();
         let first = timeout(FIRST, updates.wait_for(Option::is_some)).await;
         let first = first.ok()?.ok()?.clone()?;
@@ -76,8 +76,8 @@ impl Follower {
     pub(crate) async fn run(&self) {
         let mut state = State::default();
         loop {
-            if self.shown.receiver_count() == 0 {
-                self.shown.send_replace(None);
+            if self.latest.receiver_count() == 0 {
+                self.latest.send_replace(None);
                 self.wanted.notified().await;
                 continue;
             }
@@ -121,7 +121,7 @@ impl Follower {
                 }
                 until = next;
             }
-            if self.shown.receiver_count() == 0 {
+            if self.latest.receiver_count() == 0 {
                 return Ok(());
             }
         }
@@ -148,7 +148,7 @@ impl Follower {
         };
         state.page = Some(page.clone());
         let cluster = state.cluster.clone();
-        self.shown.send_replace(Some(Arc::new(Shown { page, cluster })));
+        self.latest.send_replace(Some(Arc::new(Rendered { page, cluster })));
     }
 }
 

@@ -41,7 +41,7 @@ use sessions::Sessions;
 /// Default port of the page.
 const PORT: u16 = 2378;
 /// Streams to browsers at a time. A page has one, and a second one for the details that are open.
-const MOST_STREAMS: usize = 128;
+const MAX_STREAMS: usize = 128;
 /// Pause after the system had no file left for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -95,7 +95,7 @@ impl Ui {
             client,
             sessions: Mutex::default(),
             ports: Arc::default(),
-            streams: Arc::new(Semaphore::new(MOST_STREAMS)),
+            streams: Arc::new(Semaphore::new(MAX_STREAMS)),
             running,
             stopping,
         });

@@ -91,12 +91,12 @@ async fn route(ui: &Arc<Ui>, parts: &Parts) -> Response {
     let Some(wanted) = wanted(path, parts.uri.query()) else {
         return page(StatusCode::NOT_FOUND, &notice("Nothing is here", "Go back to the page."));
     };
-    let Some((shown, updates)) = ui.follower.look().await else {
+    let Some((rendered, updates)) = ui.follower.look().await else {
         let text = "The manager does not answer in time. Try again, or see the log of its daemon.";
         return page(StatusCode::SERVICE_UNAVAILABLE, &notice("No answer", text));
     };
     if let Wanted::Page = wanted {
-        return body(StatusCode::OK, HTML, document(&shown.page).as_str(), headers);
+        return body(StatusCode::OK, HTML, document(&rendered.page).as_str(), headers);
     }
     let Ok(permit) = ui.streams.clone().try_acquire_owned() else {
         let text = "Too many pages are open. Close some of them, and reload this one.";
@@ -108,9 +108,9 @@ async fn route(ui: &Arc<Ui>, parts: &Parts) -> Response {
         let sent = async {
             match wanted {
                 Wanted::Details(subject) => {
-                    detail::send(subject, &ui.client, shown, updates, &sender).await;
+                    detail::send(subject, &ui.client, rendered, updates, &sender).await;
                 }
-                Wanted::Changes(version) => changes(version, shown, updates, &sender).await,
+                Wanted::Changes(version) => changes(version, rendered, updates, &sender).await,
                 Wanted::Page => {}
             }
         };

@@ -15,8 +15,8 @@ const INVITATION: Duration = Duration::from_secs(5 * 60);
 const IDLE: Duration = Duration::from_secs(30 * 60);
 /// How long a session lasts at most.
 const LONGEST: Duration = Duration::from_secs(12 * 3600);
-/// Most invitations and most sessions. The oldest gives way.
-const MOST: usize = 32;
+/// Maximum number of sessions, and of invitations. The oldest is evicted.
+const MAX_SESSIONS: usize = 32;
 
 /// Open invitations and sessions.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Sessions {
     /// Makes `id` an invitation.
     pub(crate) fn invite(&mut self, id: SessionId, now: Instant) {
         self.end(now);
-        if self.invitations.len() == MOST {
+        if self.invitations.len() == MAX_SESSIONS {
             self.invitations.remove(0);
         }
         self.invitations.push((id, now + INVITATION));
@@ -47,7 +47,7 @@ impl Sessions {
         let invited = self.invitations.iter().position(|(it, _)| is_same(it, invitation));
         let Some(invited) = invited else { return false };
         self.invitations.remove(invited);
-        if self.sessions.len() == MOST {
+        if self.sessions.len() == MAX_SESSIONS {
             self.sessions.remove(0);
         }
         self.sessions.push(Session { id, used: now, ends: now + LONGEST });

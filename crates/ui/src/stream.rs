@@ -7,7 +7,7 @@ use bytes::Bytes;
 use swarm_http::stream::Sender;
 use tokio::time::sleep;
 
-use crate::follow::{Shown, Updates};
+use crate::follow::{Rendered, Updates};
 
 /// Interval of keep-alive events to the browser.
 const TICK: Duration = Duration::from_secs(15);
@@ -21,15 +21,15 @@ pub(crate) fn event(kind: Option<&str>, data: &str) -> Bytes {
 /// Sends what changed since the version that the browser has, until the browser is gone.
 pub(crate) async fn changes(
     mut version: u64,
-    first: Arc<Shown>,
+    first: Arc<Rendered>,
     mut updates: Updates,
     sender: &Sender,
 ) {
-    let mut shown = first;
+    let mut rendered = first;
     loop {
-        if shown.page.version != version {
-            let html = shown.page.since(version);
-            version = shown.page.version;
+        if rendered.page.version != version {
+            let html = rendered.page.since(version);
+            version = rendered.page.version;
             let event = format!("id: {version}\ndata: {}\n\n", html.as_str());
             if !sender.send(Bytes::from(event)).await {
                 return;
@@ -37,7 +37,7 @@ pub(crate) async fn changes(
         }
         let newer = updates.wait_for(|it| it.as_ref().is_some_and(|it| it.page.version != version));
         match newer.await.as_deref() {
-            Ok(Some(newer)) => shown = newer.clone(),
+            Ok(Some(newer)) => rendered = newer.clone(),
             _ => return,
         }
     }

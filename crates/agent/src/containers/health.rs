@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Parts;
-use super::owner::{Owner, Shown};
+use super::owner::{ContainerView, Owner};
 use crate::executor::Executor;
 use crate::task::health::{Health, HealthState};
 use crate::task::watch::show_health;
@@ -26,7 +26,7 @@ pub(super) struct Probing {
 }
 
 impl Owner {
-    /// Starts or ends the probes if necessary. Orders to a container that runs do not disturb them.
+    /// Starts or ends the probes if necessary. Commands to a container that runs do not disturb them.
     pub(super) fn probe(&mut self) {
         let runs = self.record.phase() == Phase::Running;
         let run = runs.then_some(self.record.started_at_ns);
@@ -34,18 +34,18 @@ impl Owner {
             return;
         }
         self.live.probing = run.map(|started_at_ns| {
-            let shown = Arc::clone(&self.shown);
-            let probes = tokio::spawn(probe(Arc::clone(&self.parts), self.task.clone(), shown));
+            let view = Arc::clone(&self.view);
+            let probes = tokio::spawn(probe(Arc::clone(&self.parts), self.task.clone(), view));
             Probing { started_at_ns, _probes: AbortOnDropHandle::new(probes) }
         });
     }
 }
 
-async fn probe(parts: Arc<Parts>, task: Task, shown: Arc<watch::Sender<Shown>>) {
+async fn probe(parts: Arc<Parts>, task: Task, view: Arc<watch::Sender<ContainerView>>) {
     // The container is gone for others when the last sender is.
-    let sender = Arc::downgrade(&shown);
-    let known = shown.borrow().health.as_ref().map(|health| health.state);
-    drop(shown);
+    let sender = Arc::downgrade(&view);
+    let known = view.borrow().health.as_ref().map(|health| health.state);
+    drop(view);
     let check = loop {
         match parts.executor.check(&task).await {
             Ok(Some(check)) => break check,
@@ -61,8 +61,8 @@ async fn probe(parts: Arc<Parts>, task: Task, shown: Arc<watch::Sender<Shown>>) 
     let healthy = known == Some(HealthState::Healthy);
     let health = if healthy { Health::HEALTHY } else { Health::STARTING };
     show_health(&parts.executor, task.id, &check, health, |state, probe| {
-        let Some(shown) = sender.upgrade() else { return };
-        shown.send_modify(|it| it.health.get_or_insert_default().update(state, probe));
+        let Some(view) = sender.upgrade() else { return };
+        view.send_modify(|it| it.health.get_or_insert_default().update(state, probe));
         parts.changed();
     })
     .await;

@@ -1,6 +1,6 @@
 //! The containers of `docker run`, which belong to no service.
 //!
-//! - [`owner`]: one task for each container, which carries out orders. [`run`] starts and ends the
+//! - [`owner`]: one task for each container, which carries out commands. [`run`] starts and ends the
 //!   container, and [`connect`] connects it to networks.
 //! - [`peers`], [`links`]: what a container needs of other containers.
 //! - [`complete`]: adds the defaults of the image to a new container, and [`validate`] checks it.
@@ -46,7 +46,7 @@ use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::owner::{Asked, Live, Order, Owner, Shown, Stopping, WrittenBy};
+use self::owner::{Command, ContainerView, Live, Owner, Request, Stopping, WrittenBy};
 use self::peers::{Peer, Peers};
 use self::records::Records;
 use crate::executor::containerd::Containerd;
@@ -55,7 +55,7 @@ use crate::executor::{ExecError, resolv};
 use crate::network::{LocalNetworkError, Networks};
 use crate::payloads::Payloads;
 
-/// Orders that wait for a container that is being changed.
+/// Commands that wait for a container that is being changed.
 const WAITING: usize = 16;
 /// How long a container may take to end after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -126,8 +126,8 @@ impl Parts {
 }
 
 struct Entry {
-    orders: mpsc::Sender<Asked>,
-    shown: watch::Receiver<Shown>,
+    requests: mpsc::Sender<Request>,
+    view: watch::Receiver<ContainerView>,
     readers: Arc<RwLock<()>>,
     /// Ends when the container is removed. Aborted when dropped.
     _owner: AbortOnDropHandle<()>,
@@ -268,7 +268,7 @@ impl Containers {
     fn all(&self) -> MutexGuard<'_, BTreeMap<TaskId, Entry>> {
         let mut all = self.0.all.lock().unwrap_or_else(PoisonError::into_inner);
         // Those that removed themselves.
-        all.retain(|_, entry| entry.shown.has_changed().is_ok());
+        all.retain(|_, entry| entry.view.has_changed().is_ok());
         all
     }
 
@@ -276,16 +276,16 @@ impl Containers {
     fn spawn(&self, record: ContainerRecord, by: WrittenBy) -> Result<TaskId, ContainerError> {
         let task = records::task(&record)?;
         let id = task.id;
-        let (orders, asked) = mpsc::channel(WAITING);
-        let (shown, seen) = watch::channel(Shown::default());
-        let shown = Arc::new(shown);
+        let (requests, inbox) = mpsc::channel(WAITING);
+        let (view, seen) = watch::channel(ContainerView::default());
+        let view = Arc::new(view);
         let readers = Arc::new(RwLock::default());
         let parts = Arc::clone(&self.0.parts);
         let (live, of_owner) = (Live::default(), Arc::clone(&readers));
-        let owner = Owner { parts, record, task, asked, shown, readers: of_owner, live };
-        owner.show();
+        let owner = Owner { parts, record, task, requests: inbox, view, readers: of_owner, live };
+        owner.publish();
         let owner = AbortOnDropHandle::new(tokio::spawn(owner.run(by)));
-        self.all().insert(id, Entry { orders, shown: seen, readers, _owner: owner });
+        self.all().insert(id, Entry { requests, view: seen, readers, _owner: owner });
         Ok(id)
     }
 
@@ -319,7 +319,7 @@ impl Containers {
         self.0.parts.records.keep(id.as_str(), &record).map_err(ContainerError::Record)?;
         self.spawn(record, WrittenBy::ThisDaemon)?;
         drop(reserved);
-        self.order(id, Order::Make).await?;
+        self.submit(id, Command::Make).await?;
         Ok(CreateContainerResponse { container: field::put_id(id), name: request.name, warnings })
     }
 
@@ -334,8 +334,8 @@ impl Containers {
         let all = self.all();
         let mut reserved = self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let has_name = |entry: &Entry| {
-            let shown = entry.shown.borrow();
-            shown.container.request.as_ref().is_some_and(|request| request.name == name)
+            let view = entry.view.borrow();
+            view.container.request.as_ref().is_some_and(|request| request.name == name)
         };
         let holder = all.iter().find(|(_, entry)| has_name(entry)).map(|(id, _)| *id);
         if let Some(holder) = holder.or_else(|| reserved.get(name).copied()) {
@@ -354,46 +354,50 @@ impl Containers {
     /// What a container was made of; `None` if there is none with this id.
     #[must_use]
     pub fn spec(&self, id: TaskId) -> Option<TaskSpec> {
-        let request = self.all().get(&id)?.shown.borrow().container.request.clone()?;
+        let request = self.all().get(&id)?.view.borrow().container.request.clone()?;
         request.spec?.try_into().ok()
     }
 
     fn list(&self) -> Vec<LocalContainer> {
         let all = self.all();
-        all.iter().map(|(id, entry)| show(*id, &entry.shown.borrow())).collect()
+        all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
         self.0.parts.changes.subscribe()
     }
 
-    /// Returns once the order is carried out: whether it changed something.
-    async fn order(&self, id: TaskId, order: Order) -> Result<bool, ContainerError> {
+    /// Returns once the command is carried out: whether it changed something.
+    async fn submit(&self, id: TaskId, command: Command) -> Result<bool, ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
-        let orders = self.all().get(&id).map(|entry| entry.orders.clone()).ok_or_else(missing)?;
+        let requests =
+            self.all().get(&id).map(|entry| entry.requests.clone()).ok_or_else(missing)?;
         let (answer, done) = oneshot::channel();
-        orders.send((order, answer)).await.map_err(|_| missing())?;
+        requests.send((command, answer)).await.map_err(|_| missing())?;
         done.await.map_err(|_| missing())?
     }
 
     /// Sends a signal, also while the container is being stopped. After SIGKILL, waits for its end.
     async fn kill(&self, id: TaskId, signal: &str) -> Result<(), ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
-        let (orders, shown) = {
+        let (requests, view) = {
             let all = self.all();
             let entry = all.get(&id).ok_or_else(missing)?;
-            (entry.orders.clone(), entry.shown.borrow().clone())
+            (entry.requests.clone(), entry.view.borrow().clone())
         };
         let signal: Signal = signal
             .parse()
             .map_err(|error: UnknownSignal| ContainerError::Invalid(error.to_string()))?;
         let own = self.spec(id).and_then(|it| it.container()?.stop_signal.parse().ok());
         let stops = [Signal::KILL, own.unwrap_or(Signal::TERM)].contains(&signal);
-        match shown.container.phase() {
+        match view.container.phase() {
             Phase::Running | Phase::Paused => {}
             Phase::Restarting if stops => {
                 return self
-                    .order(id, Order::Stop(Stopping { grace: Some(Duration::ZERO), signal: None }))
+                    .submit(
+                        id,
+                        Command::Stop(Stopping { grace: Some(Duration::ZERO), signal: None }),
+                    )
                     .await
                     .map(drop);
             }
@@ -409,7 +413,7 @@ impl Containers {
         if stops {
             // Before the end of the container is noticed. The answer does not matter.
             let (answer, _) = oneshot::channel();
-            let _ = orders.send((Order::Killed, answer)).await;
+            let _ = requests.send((Command::Killed, answer)).await;
         }
         self.0.parts.executor.runtime.kill(id.as_str(), signal).await?;
         if signal == Signal::KILL && tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
@@ -428,8 +432,8 @@ impl Containers {
         condition: Condition,
     ) -> Result<impl Future<Output = WaitResponse> + Send + use<>, ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
-        let mut shown = self.all().get(&id).map(|it| it.shown.clone()).ok_or_else(missing)?;
-        let mut seen = shown.borrow_and_update().clone();
+        let mut view = self.all().get(&id).map(|it| it.view.clone()).ok_or_else(missing)?;
+        let mut seen = view.borrow_and_update().clone();
         let before = seen.exits;
         Ok(async move {
             loop {
@@ -441,10 +445,10 @@ impl Containers {
                     Condition::Removed => false,
                 };
                 // An error means that it was removed.
-                if holds || shown.changed().await.is_err() {
+                if holds || view.changed().await.is_err() {
                     break;
                 }
-                seen = shown.borrow_and_update().clone();
+                seen = view.borrow_and_update().clone();
             }
             let status = seen.container.task.and_then(|task| task.status).unwrap_or_default();
             let last = if seen.exits > before { seen.exit_code } else { 0 };
@@ -454,7 +458,7 @@ impl Containers {
     }
 }
 
-fn show(id: TaskId, shown: &Shown) -> LocalContainer {
-    let health = shown.health.as_ref().map(|health| health.to_proto(id));
-    LocalContainer { health, ..shown.container.clone() }
+fn with_health(id: TaskId, view: &ContainerView) -> LocalContainer {
+    let health = view.health.as_ref().map(|health| health.to_proto(id));
+    LocalContainer { health, ..view.container.clone() }
 }

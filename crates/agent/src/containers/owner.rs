@@ -25,7 +25,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// What a user may ask of a container.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Command {
     /// Makes the container of a new record.
     Make,
     /// A client attaches before the next start.
@@ -58,12 +58,12 @@ pub(super) struct Stopping {
     pub(super) signal: Option<Signal>,
 }
 
-/// An order, and whom to tell whether it changed something.
-pub(super) type Asked = (Order, oneshot::Sender<Result<bool, ContainerError>>);
+/// A command, and the channel for its result: whether it changed something.
+pub(super) type Request = (Command, oneshot::Sender<Result<bool, ContainerError>>);
 
 /// A container as users see it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shown {
+pub(super) struct ContainerView {
     /// Without its health.
     pub(super) container: LocalContainer,
     pub(super) health: Option<LocalHealth>,
@@ -85,8 +85,8 @@ pub(super) struct Owner {
     pub(super) record: ContainerRecord,
     /// The container for the executor.
     pub(super) task: Task,
-    pub(super) asked: mpsc::Receiver<Asked>,
-    pub(super) shown: Arc<watch::Sender<Shown>>,
+    pub(super) requests: mpsc::Receiver<Request>,
+    pub(super) view: Arc<watch::Sender<ContainerView>>,
     /// Locked by those who read the output: a container that removes itself waits for them.
     pub(super) readers: Arc<RwLock<()>>,
     pub(super) live: Live,
@@ -115,7 +115,7 @@ pub(super) struct Live {
 }
 
 enum Event {
-    Asked(Asked),
+    Request(Request),
     Ended(Result<Exit, ExecError>),
     Due,
     /// Another container has changed, which this one may need.
@@ -139,13 +139,13 @@ impl Owner {
             self.adopt().await;
         }
         loop {
-            self.show();
+            self.publish();
             self.probe();
             match self.event(&mut peers).await {
-                Event::Asked((order, answer)) => {
-                    let done = self.obey(order).await;
-                    self.show();
-                    // Whoever asked may be gone.
+                Event::Request((command, answer)) => {
+                    let done = self.handle(command).await;
+                    self.publish();
+                    // The caller may be gone.
                     let _ = answer.send(done);
                 }
                 Event::Ended(Ok(exit)) => self.ended(Some(exit)).await,
@@ -186,7 +186,7 @@ impl Owner {
         let ended = self.parts.executor.wait(&self.task);
         tokio::select! {
             biased;
-            asked = self.asked.recv() => asked.map_or(Event::Closed, Event::Asked),
+            request = self.requests.recv() => request.map_or(Event::Closed, Event::Request),
             ended = ended, if matches!(phase, Phase::Running | Phase::Paused) => Event::Ended(ended),
             () = sleep_until(due), if phase == Phase::Restarting && may_start => Event::Due,
             _ = self.readers.write(), if phase == Phase::Removing => Event::Unread,
@@ -212,25 +212,25 @@ impl Owner {
         }
     }
 
-    async fn obey(&mut self, order: Order) -> Result<bool, ContainerError> {
+    async fn handle(&mut self, command: Command) -> Result<bool, ContainerError> {
         let phase = self.record.phase();
         let runs = matches!(phase, Phase::Running | Phase::Paused);
-        match order {
-            _ if phase == Phase::Removing && !matches!(order, Order::Remove { .. }) => {
+        match command {
+            _ if phase == Phase::Removing && !matches!(command, Command::Remove { .. }) => {
                 Err(ContainerError::State("the container is being removed".to_owned()))
             }
-            Order::Make => self.make().await.map(|()| true),
-            Order::Attach if phase == Phase::Exited => {
+            Command::Make => self.make().await.map(|()| true),
+            Command::Attach if phase == Phase::Exited => {
                 self.parts.executor.allow_start(self.id()).await?;
                 Ok(true)
             }
-            Order::Attach => Ok(false),
-            Order::Start if phase == Phase::Paused => {
+            Command::Attach => Ok(false),
+            Command::Start if phase == Phase::Paused => {
                 let why = "cannot start a paused container, try unpause instead";
                 Err(ContainerError::State(why.to_owned()))
             }
-            Order::Start if runs => Ok(false),
-            Order::Start => {
+            Command::Start if runs => Ok(false),
+            Command::Start => {
                 (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
                 let started = self.start().await;
                 let request = self.record.request.as_ref();
@@ -242,57 +242,57 @@ impl Owner {
                 }
                 started.map(|()| true)
             }
-            Order::Stop(_) if phase == Phase::Restarting => {
+            Command::Stop(_) if phase == Phase::Restarting => {
                 self.record.stopped = true;
                 self.record.set_phase(Phase::Exited);
                 self.keep_for_removal().await.map(|()| true)
             }
-            Order::Stop(_) if !runs => Ok(false),
-            Order::Stop(how) => self.stop(how).await.map(|()| true),
-            Order::Killed => {
+            Command::Stop(_) if !runs => Ok(false),
+            Command::Stop(how) => self.stop(how).await.map(|()| true),
+            Command::Killed => {
                 self.record.stopped = true;
                 self.keep_for_removal().await.map(|()| true)
             }
-            Order::Restart(how) => {
+            Command::Restart(how) => {
                 if runs {
                     self.stop(how).await?;
                 }
                 (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
                 self.start().await.map(|()| true)
             }
-            Order::Pause if phase == Phase::Running => {
+            Command::Pause if phase == Phase::Running => {
                 self.parts.executor.runtime.pause(self.id().as_str()).await?;
                 self.record.set_phase(Phase::Paused);
                 self.keep().map(|()| true)
             }
-            Order::Resume if phase == Phase::Paused => self.resume().await.map(|()| true),
-            Order::Pause if runs => Err(ContainerError::State(format!(
+            Command::Resume if phase == Phase::Paused => self.resume().await.map(|()| true),
+            Command::Pause if runs => Err(ContainerError::State(format!(
                 "Container {} is already paused",
                 self.id().to_hex()
             ))),
-            Order::Pause => Err(self.not_running()),
-            Order::Resume => Err(ContainerError::State(format!(
+            Command::Pause => Err(self.not_running()),
+            Command::Resume => Err(ContainerError::State(format!(
                 "Container {} is not paused",
                 self.id().to_hex()
             ))),
-            Order::Rename(name) => {
+            Command::Rename(name) => {
                 self.rename(&name.name).await?;
                 // The name is only free again when others see who has it.
-                self.show();
+                self.publish();
                 drop(name);
                 Ok(true)
             }
-            Order::Connect(network) => self.add_network(network).await.map(|()| true),
-            Order::Disconnect(network) => self.remove_network(&network).await.map(|()| true),
-            Order::Update(update) => self.update(*update).await.map(|()| true),
-            Order::Remove { force: false, .. } if runs || phase == Phase::Restarting => {
+            Command::Connect(network) => self.add_network(network).await.map(|()| true),
+            Command::Disconnect(network) => self.remove_network(&network).await.map(|()| true),
+            Command::Update(update) => self.update(*update).await.map(|()| true),
+            Command::Remove { force: false, .. } if runs || phase == Phase::Restarting => {
                 Err(ContainerError::State(format!(
                     "cannot remove container \"/{}\": container is running: stop the container before \
                      removing or force remove",
                     self.task.name()
                 )))
             }
-            Order::Remove { keep_volumes, .. } => {
+            Command::Remove { keep_volumes, .. } => {
                 let runtime = &self.parts.executor.runtime;
                 runtime.keep_volumes(self.id().as_str(), keep_volumes).await?;
                 self.remove().await.map(|()| true)
@@ -323,7 +323,7 @@ impl Owner {
     }
 
     /// Shows users how it is.
-    pub(super) fn show(&self) {
+    pub(super) fn publish(&self) {
         let phase = self.record.phase();
         let mut task = self.task.clone();
         let started = self.record.started_at_ns;
@@ -346,13 +346,13 @@ impl Owner {
         }
         let once_started =
             |path: PathBuf| if started == 0 { String::new() } else { path.display().to_string() };
-        self.shown.send_modify(|shown| {
+        self.view.send_modify(|view| {
             // The health of an earlier run says nothing of this one.
             let runs = matches!(phase, Phase::Running | Phase::Paused);
-            let goes_on = shown.container.started_at_ns == started && runs;
-            shown.health = shown.health.take().filter(|_| goes_on);
-            (shown.exits, shown.exit_code) = (self.live.exits, self.record.exit_code);
-            shown.container = LocalContainer {
+            let goes_on = view.container.started_at_ns == started && runs;
+            view.health = view.health.take().filter(|_| goes_on);
+            (view.exits, view.exit_code) = (self.live.exits, self.record.exit_code);
+            view.container = LocalContainer {
                 task: Some((&task).into()),
                 health: None,
                 phase: phase.into(),

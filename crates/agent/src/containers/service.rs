@@ -20,7 +20,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{ContainerError, Containers, Order, Stopping};
+use super::{Command, ContainerError, Containers, Stopping};
 use crate::executor::ExecError;
 
 /// Least time between two lists, so that a burst of changes is one answer.
@@ -66,17 +66,19 @@ impl containers_server::Containers for Containers {
         let request = request.into_inner();
         let id = container(&request.container)?;
         let missing = || Status::invalid_argument("the request names no change");
-        let order = match request.change.ok_or_else(missing)? {
-            Change::Start(_) => Order::Start,
-            Change::Stop(stop) => Order::Stop(stopping(&stop)?),
-            Change::Restart(stop) => Order::Restart(stopping(&stop)?),
-            Change::Pause(_) => Order::Pause,
-            Change::Resume(_) => Order::Resume,
-            Change::Rename(name) => Order::Rename(self.reserve(&name, id).map_err(refused)?),
-            Change::Connect(network) => Order::Connect(network),
-            Change::Disconnect(network) => Order::Disconnect(network),
-            Change::Update(update) => Order::Update(Box::new(update)),
-            Change::Remove(it) => Order::Remove { force: it.force, keep_volumes: it.keep_volumes },
+        let command = match request.change.ok_or_else(missing)? {
+            Change::Start(_) => Command::Start,
+            Change::Stop(stop) => Command::Stop(stopping(&stop)?),
+            Change::Restart(stop) => Command::Restart(stopping(&stop)?),
+            Change::Pause(_) => Command::Pause,
+            Change::Resume(_) => Command::Resume,
+            Change::Rename(name) => Command::Rename(self.reserve(&name, id).map_err(refused)?),
+            Change::Connect(network) => Command::Connect(network),
+            Change::Disconnect(network) => Command::Disconnect(network),
+            Change::Update(update) => Command::Update(Box::new(update)),
+            Change::Remove(it) => {
+                Command::Remove { force: it.force, keep_volumes: it.keep_volumes }
+            }
             Change::Kill(signal) => {
                 self.kill(id, &signal).await.map_err(refused)?;
                 return Ok(Response::new(v1::ChangeContainerResponse { changed: true }));
@@ -88,7 +90,7 @@ impl containers_server::Containers for Containers {
                 return Ok(Response::new(v1::ChangeContainerResponse { changed: true }));
             }
         };
-        let changed = self.order(id, order).await.map_err(refused)?;
+        let changed = self.submit(id, command).await.map_err(refused)?;
         Ok(Response::new(v1::ChangeContainerResponse { changed }))
     }
 
@@ -141,14 +143,14 @@ impl Containers {
     ) -> Result<Session, ContainerError> {
         let id: TaskId = field::id(&start.container, "container")?;
         let missing = || ContainerError::Missing(id.to_hex());
-        let found = self.all().get(&id).map(|it| (it.readers.clone(), it.shown.borrow().clone()));
-        let (readers, shown) = found.ok_or_else(missing)?;
-        if shown.container.phase() == Phase::Exited {
+        let found = self.all().get(&id).map(|it| (it.readers.clone(), it.view.borrow().clone()));
+        let (readers, view) = found.ok_or_else(missing)?;
+        if view.container.phase() == Phase::Exited {
             // The client gets the streams of the next run.
-            self.order(id, Order::Attach).await?;
+            self.submit(id, Command::Attach).await?;
         }
         let reader = readers.read_owned().await;
-        let request = shown.container.request.unwrap_or_default();
+        let request = view.container.request.unwrap_or_default();
         let spec = request.spec.and_then(|spec| spec.runtime).and_then(|it| it.runtime);
         let spec = match spec {
             Some(v1::task_runtime::Runtime::Container(spec)) => *spec,

@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Shortest start of an id that names an object.
 const SHORT_ID: usize = 12;
 /// Commands that may change a stack at the same time.
-const MOST_AT_ONCE: usize = 8;
+const MAX_CONCURRENT: usize = 8;
 
 /// Changes that one command made.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,7 +113,7 @@ fn grouped(entries: Vec<HistoryEntry>) -> Vec<StackChange> {
             it.origin == change.origin && is_soon
         };
         let is_object = |it: &SpecChange| it.newest().map(Object::id) == Some(change.object);
-        let command = commands.iter_mut().rev().take(MOST_AT_ONCE).find(is_same);
+        let command = commands.iter_mut().rev().take(MAX_CONCURRENT).find(is_same);
         // Managers run no commands: a node can go down and return within the pause.
         let command = command
             .filter(|it| !change.origin.caller.is_empty() || !it.specs.iter().any(is_object));
@@ -178,7 +178,7 @@ mod tests {
 
         let commands = grouped(entries);
 
-        let shown = commands.iter().map(|it| {
+        let summaries = commands.iter().map(|it| {
             let image = |spec: Option<&ServiceSpec>| {
                 spec.map(|spec| spec.annotations.labels["image"].parse::<u64>().unwrap())
             };
@@ -191,11 +191,11 @@ mod tests {
             (40, 1, Some(2), Some(4)),
             (39, 1, None, Some(2)),
         ];
-        assert_eq!(shown.collect::<Vec<_>>(), expected);
+        assert_eq!(summaries.collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn each_change_of_an_object_by_managers_is_shown() {
+    fn each_change_of_an_object_by_managers_is_listed() {
         let o = |image| Some(object(1, image));
         let managers = Origin::default();
         let entries = vec![entry(41, &managers, o(2), o(1)), entry(33, &managers, o(1), o(2))];

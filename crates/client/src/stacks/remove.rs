@@ -18,7 +18,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long a task may take to end after its grace period.
 const MARGIN: Duration = Duration::from_secs(30);
 /// Maximum number of tasks in an error message.
-const MOST_NAMES: usize = 5;
+const MAX_NAMES: usize = 5;
 
 /// Whether the removal of a stack waits until its tasks have ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub enum StackRemoval {
 /// A removal in progress.
 struct Removal<'a> {
     how: StackRemoval,
-    told: &'a mut dyn FnMut(StackStep),
+    on_step: &'a mut dyn FnMut(StackStep),
     found: bool,
     failed: Vec<StackError>,
 }
@@ -49,10 +49,10 @@ impl Removal<'_> {
         removing: impl Future<Output = Result<(), ClientError>>,
     ) {
         self.found = true;
-        (self.told)(StackStep::Remove(kind, name.to_owned()));
+        (self.on_step)(StackStep::Remove(kind, name.to_owned()));
         match removing.await {
             Err(error) if self.how == StackRemoval::Detach && error.is_in_the_way() => {
-                (self.told)(StackStep::Warn(format!(
+                (self.on_step)(StackStep::Warn(format!(
                     "{kind} {name} stays until the command is run again: {error}"
                 )));
             }
@@ -76,9 +76,9 @@ impl Client {
         &self,
         stack: &str,
         how: StackRemoval,
-        mut told: impl FnMut(StackStep),
+        mut on_step: impl FnMut(StackStep),
     ) -> Result<bool, Vec<StackError>> {
-        let mut removal = Removal { how, told: &mut told, found: false, failed: Vec::new() };
+        let mut removal = Removal { how, on_step: &mut on_step, found: false, failed: Vec::new() };
         let ended = self.remove_objects(stack, &mut removal).await;
         removal.failed.extend(ended.err().map(StackError::at(format!("remove stack {stack}"))));
         if removal.failed.is_empty() { Ok(removal.found) } else { Err(removal.failed) }
@@ -164,7 +164,7 @@ fn have_ended(
         Some(node) => format!("{} on {}", task.name(), node.description.hostname),
         None => task.name(),
     };
-    let mut names: Vec<String> = running.clone().take(MOST_NAMES).map(name).collect();
+    let mut names: Vec<String> = running.clone().take(MAX_NAMES).map(name).collect();
     let more = running.count() - names.len();
     if more > 0 {
         names.push(format!("{more} more"));

@@ -136,7 +136,7 @@ fn full() -> (ServiceSpec, Networks) {
 }
 
 fn there_and_back(spec: &ServiceSpec, networks: &Networks) -> ServiceSpec {
-    let shown = json::service(&Service {
+    let inspected = json::service(&Service {
         id: IdSource::seeded(1).draw(),
         meta: Meta::default(),
         spec: spec.clone(),
@@ -145,13 +145,13 @@ fn there_and_back(spec: &ServiceSpec, networks: &Networks) -> ServiceSpec {
         update_status: None,
         job: None,
     });
-    let shown = serde_json::to_value(VisibleJson(&shown)).unwrap();
-    service(&Object::root(&shown["Spec"]).unwrap(), networks).unwrap()
+    let inspected = serde_json::to_value(VisibleJson(&inspected)).unwrap();
+    service(&Object::root(&inspected["Spec"]).unwrap(), networks).unwrap()
 }
 
 /// Clients send back all that they were shown: a difference would replace every task.
 #[test]
-fn a_spec_that_was_shown_reads_back_as_it_was() {
+fn inspected_spec_reads_back_unchanged() {
     let (full, networks) = full();
     assert_eq!(there_and_back(&full, &networks), full);
 

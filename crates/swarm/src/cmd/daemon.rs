@@ -205,14 +205,14 @@ pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> any
     let (outcome, notice) = tokio::select! {
         notice = signalled() => (Ok(()), notice),
         failure = node.failed() => (Err(failure), StopNotice::Daemon),
-        () = supervisor.keep_telling() => (Ok(()), StopNotice::Daemon),
+        () = supervisor.ping_watchdog() => (Ok(()), StopNotice::Daemon),
         () = metrics::serve(metrics.as_ref()) => (Ok(()), StopNotice::Daemon),
     };
     supervisor.notify("STOPPING=1");
     tokio::select! {
         () = node.stop(notice) => {}
         // Stopping all tasks of a host can take longer than the watchdog's limit.
-        () = supervisor.keep_telling() => {}
+        () = supervisor.ping_watchdog() => {}
         // A second signal stops the daemon at once. No accepted change is lost: all are on disk.
         _ = signalled() => tracing::warn!("stopped at once, on a second signal"),
     }

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_migration_that_never_started_is_shown_as_cancelled() {
+    fn only_a_migration_that_never_started_is_printed_as_cancelled() {
         for (serving, is_irreversible, failed, expected) in [
             (0, false, "app", "cancelled"),
             (0, true, "app", "started, no retry"),

@@ -141,7 +141,7 @@ setInterval(() => {
 
 // Details ----------------------------------------------------------------------------------------
 
-const MOST_LINES = 2000
+const MAX_LINES = 2000
 let opened
 let detail
 let opener
@@ -175,7 +175,7 @@ function open() {
     template.innerHTML = data
     tellTimes(template.content)
     log.append(template.content)
-    while (log.childElementCount > MOST_LINES) log.firstChild.remove()
+    while (log.childElementCount > MAX_LINES) log.firstChild.remove()
     if (follows) log.scrollTop = log.scrollHeight
   })
 }

@@ -167,10 +167,10 @@ mod tests {
         let points = [point(7, 9000), point(990, 500), point(991, 1500), point(1000, 1000)];
         let limits = Limits { cpu_millis: 2000, memory_kib: 0 };
 
-        let shown = |detail| cpu(&points, limits, detail, now).as_str().to_owned();
+        let svg = |detail| cpu(&points, limits, detail, now).as_str().to_owned();
 
-        assert!(shown(Detail::High).contains("<polyline points=\"109,75 110,75 111,25 120,50\"/>"));
-        assert!(shown(Detail::Low).contains("<polyline points=\"104,25 108,25 120,50\"/>"));
+        assert!(svg(Detail::High).contains("<polyline points=\"109,75 110,75 111,25 120,50\"/>"));
+        assert!(svg(Detail::Low).contains("<polyline points=\"104,25 108,25 120,50\"/>"));
         assert_eq!(cpu(&[], limits, Detail::Low, now), Html::default());
         let of_8 = Limits { memory_kib: 8 << 20, ..limits };
         assert_eq!(memory_now(&points, of_8, now), "1.5 of 8 GiB");

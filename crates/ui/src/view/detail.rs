@@ -12,8 +12,8 @@ use super::{chart, nodes, services};
 use crate::cluster::{Cluster, Health, Look, host, name, service_name, short_error, short_name};
 use crate::html::{Html, html};
 
-/// Most rows of a list.
-const MOST_ROWS: usize = 100;
+/// Maximum number of rows of a list.
+const MAX_ROWS: usize = 100;
 /// Failures that are listed.
 const FAILURES: usize = 5;
 /// Ends the head of the details.
@@ -185,7 +185,7 @@ fn ports(service: &Service) -> String {
 }
 
 fn verdicts(verdicts: &[NodeVerdict], html: &mut Html) {
-    let refused = verdicts.iter().filter(|it| it.verdict == Verdict::Refused).take(MOST_ROWS);
+    let refused = verdicts.iter().filter(|it| it.verdict == Verdict::Refused).take(MAX_ROWS);
     let mut refused = refused.peekable();
     if refused.peek().is_none() {
         return;
@@ -243,7 +243,7 @@ fn tasks<'a>(
 ) {
     let tasks: Vec<_> = tasks.collect();
     html!(html, "<div><h3>Tasks</h3><ul class=rows>");
-    for (task, look) in tasks.iter().take(MOST_ROWS) {
+    for (task, look) in tasks.iter().take(MAX_ROWS) {
         html!(html, "<li><a href=#task/" {task.id} ">");
         nodes::box_of(task, *look, "r", html);
         html!(html, "<b>" {place(task)} "</b>");
@@ -254,7 +254,7 @@ fn tasks<'a>(
         html.time(task.status.at, "for");
         html.markup("</small></a></li>");
     }
-    if let Some(more) = tasks.len().checked_sub(MOST_ROWS).filter(|more| *more > 0) {
+    if let Some(more) = tasks.len().checked_sub(MAX_ROWS).filter(|more| *more > 0) {
         html!(html, "<li class=dim>and " {more} " more</li>");
     }
     if tasks.is_empty() {

@@ -10,9 +10,9 @@ use crate::cluster::{Cluster, host, short_error};
 use crate::html::{Html, html};
 
 /// Number of kept events.
-const MOST: usize = 60;
+const MAX_ENTRIES: usize = 60;
 /// Number of failed tasks whose later events are no news.
-const MOST_FAILED: usize = 1000;
+const MAX_FAILED: usize = 1000;
 
 /// The last events.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -72,7 +72,7 @@ impl Feed {
             return;
         }
         self.failed.push_front(event.id.clone());
-        self.failed.truncate(MOST_FAILED);
+        self.failed.truncate(MAX_FAILED);
         // SERVICE.SLOT.ID, or SERVICE.NODE.ID
         let (place, _) = event.name.rsplit_once('.').unwrap_or_default();
         let service = place.rsplit_once('.').map_or("", |(service, _)| service);
@@ -95,7 +95,7 @@ impl Feed {
     fn add(&mut self, entry: Entry) {
         self.count += 1;
         self.entries.push_front(Entry { number: self.count, ..entry });
-        self.entries.truncate(MOST);
+        self.entries.truncate(MAX_ENTRIES);
     }
 
     pub(super) fn part(&self) -> Part {
@@ -139,16 +139,16 @@ fn sentence(event: &ObjectEvent) -> Option<String> {
 fn changes(attributes: &BTreeMap<String, String>) -> Vec<String> {
     let new = |key: &str| attributes.get(&format!("{key}.new"));
     let old = |key: &str| attributes.get(&format!("{key}.old"));
-    let mut told = Vec::new();
+    let mut phrases = Vec::new();
     if let Some(image) = new("image") {
         let image = image.split_once('@').map_or(image.as_str(), |(name, _)| name);
-        told.push(format!("gets the image {image}"));
+        phrases.push(format!("gets the image {image}"));
     }
     if let (Some(old), Some(new)) = (old("replicas"), new("replicas")) {
-        told.push(format!("scaled from {old} to {new}"));
+        phrases.push(format!("scaled from {old} to {new}"));
     }
     let update = new("updatestate").map(String::as_str).unwrap_or_default();
-    told.extend(match update {
+    phrases.extend(match update {
         "updating" => Some("update began".to_owned()),
         "completed" => Some("update completed".to_owned()),
         "paused" => Some("update paused by failures".to_owned()),
@@ -157,11 +157,11 @@ fn changes(attributes: &BTreeMap<String, String>) -> Vec<String> {
         "rollback_completed" => Some("rolled back".to_owned()),
         _ => None,
     });
-    told.extend(new("state").map(|state| format!("is {state}")));
-    told.extend(new("availability").map(|it| format!("set to {it}")));
-    told.extend(new("role").map(|role| format!("becomes a {role}")));
-    told.extend(new("leader").filter(|leads| *leads == "true").map(|_| "leads now".to_owned()));
-    told
+    phrases.extend(new("state").map(|state| format!("is {state}")));
+    phrases.extend(new("availability").map(|it| format!("set to {it}")));
+    phrases.extend(new("role").map(|role| format!("becomes a {role}")));
+    phrases.extend(new("leader").filter(|leads| *leads == "true").map(|_| "leads now".to_owned()));
+    phrases
 }
 
 #[cfg(test)]
@@ -181,21 +181,21 @@ mod tests {
 
     #[test]
     fn events_are_sentences_or_no_news() {
-        let told = |kind, action, attributes: &[(&str, &str)]| {
+        let text_of = |kind, action, attributes: &[(&str, &str)]| {
             sentence(&event(kind, action, "web", attributes))
         };
 
-        assert_eq!(told("node", "create", &[]).as_deref(), Some("joined"));
-        assert_eq!(told("service", "update", &[]), None);
+        assert_eq!(text_of("node", "create", &[]).as_deref(), Some("joined"));
+        assert_eq!(text_of("service", "update", &[]), None);
         let scaled = [("replicas.old", "2"), ("replicas.new", "3"), ("image.new", "a:2@sha256:x")];
-        let text = told("service", "update", &scaled);
+        let text = text_of("service", "update", &scaled);
         assert_eq!(text.as_deref(), Some("gets the image a:2, scaled from 2 to 3"));
-        assert_eq!(told("node", "update", &[("state.new", "down")]).as_deref(), Some("is down"));
-        assert_eq!(told("node", "update", &[("leader.new", "false")]), None);
+        assert_eq!(text_of("node", "update", &[("state.new", "down")]).as_deref(), Some("is down"));
+        assert_eq!(text_of("node", "update", &[("leader.new", "false")]), None);
     }
 
     #[test]
-    fn a_failed_task_is_told_once_and_a_slot_has_one_entry() {
+    fn a_failed_task_is_listed_once_and_a_slot_has_one_entry() {
         let (mut feed, cluster) = (Feed::default(), Cluster::default());
         let error = ("error", "task: non-zero exit (1)");
         let mut tell = |id: &str, slot: &str, state: &str| {
@@ -215,9 +215,9 @@ mod tests {
             tell(id, slot, state);
         }
 
-        let told = feed.entries.iter().map(|it| format!("{} {}", it.name, it.text));
+        let texts = feed.entries.iter().map(|it| format!("{} {}", it.name, it.text));
         let expected =
             ["web.1 failed 2 times, last: non-zero exit (1)", "web.2 failed: non-zero exit (1)"];
-        assert_eq!(told.collect::<Vec<_>>(), expected);
+        assert_eq!(texts.collect::<Vec<_>>(), expected);
     }
 }

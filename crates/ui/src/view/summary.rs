@@ -6,8 +6,8 @@ use crate::changes::{Item, Part};
 use crate::cluster::{Cluster, Health, Look, host, name};
 use crate::html::{Html, html};
 
-/// Most rows of the list of services and nodes that need attention.
-const MOST_ROWS: usize = 8;
+/// Maximum number of rows of the list of services and nodes that need attention.
+const MAX_ROWS: usize = 8;
 
 pub(super) fn part(overview: &Overview<'_>) -> Part {
     let cluster = overview.cluster;
@@ -80,8 +80,8 @@ pub(super) fn attention(cluster: &Cluster) -> Part {
         html!(html, "</b><small>" {what} "</small><p>" {why} "</p></a></li>");
         Item { id, html }
     };
-    let mut items: Vec<Item> = rows.iter().take(MOST_ROWS).map(item).collect();
-    if let Some(more) = rows.len().checked_sub(MOST_ROWS).filter(|more| *more > 0) {
+    let mut items: Vec<Item> = rows.iter().take(MAX_ROWS).map(item).collect();
+    if let Some(more) = rows.len().checked_sub(MAX_ROWS).filter(|more| *more > 0) {
         let (id, mut html) = ("a-more".to_owned(), Html::default());
         html!(html, "<li id=a-more class=none>and " {more} " more</li>");
         items.push(Item { id, html });

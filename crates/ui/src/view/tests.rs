@@ -83,7 +83,7 @@ fn cluster(services: Vec<ServiceRow>, nodes: Vec<Node>, tasks: Vec<Task>) -> Clu
     Cluster::new(services, nodes, tasks, managers, NOW)
 }
 
-fn shown(cluster: &Cluster) -> String {
+fn html_of(cluster: &Cluster) -> String {
     let (feed, now) = (&Feed::default(), Timestamp::now());
     let overview = Overview { cluster, feed, usage: &[], failure: None, now };
     document(&Page::first(overview.parts(), now)).as_str().to_owned()
@@ -106,7 +106,7 @@ fn a_service_that_fails_says_why() {
     let (first, id) = (task(&web, 1, Some(&w1), TaskState::Running), next.id);
     let cluster = cluster(vec![web], vec![w1], vec![first, next, failed]);
 
-    let page = shown(&cluster);
+    let page = html_of(&cluster);
     assert_has(
         &page,
         &[
@@ -130,7 +130,7 @@ fn a_slot_fails_until_its_next_task_has_run_for_a_while() {
     let mut next = task(&web, 1, Some(&w1), TaskState::Running);
     (next.replaces, next.meta.created_at) = (Some(failed.id), Timestamp(1));
     let page = |next: &Task| {
-        shown(&cluster(vec![web.clone()], vec![w1.clone()], vec![failed.clone(), next.clone()]))
+        html_of(&cluster(vec![web.clone()], vec![w1.clone()], vec![failed.clone(), next.clone()]))
     };
 
     next.ran_at = Timestamp(NOW.0 - 9_000_000_000);
@@ -152,14 +152,14 @@ fn an_update_shows_how_far_it_is() {
     web.service.update_status = Some(update);
     let new = task(&web, 2, Some(&w1), TaskState::Running);
 
-    let page = shown(&cluster(vec![web], vec![w1], vec![old, new]));
+    let page = html_of(&cluster(vec![web], vec![w1], vec![old, new]));
 
     assert_has(&page, &["1 service, 1 changing", "Updating: 1 of 2 tasks replaced<progress"]);
 }
 
 #[test]
 fn a_new_swarm_says_what_to_do() {
-    let page = shown(&cluster(Vec::new(), vec![node("m1")], Vec::new()));
+    let page = html_of(&cluster(Vec::new(), vec![node("m1")], Vec::new()));
 
     assert_has(&page, &["No services yet", "<code>swarm up</code>", "No tasks"]);
     let gone: TaskId = IdSource::seeded(1).draw();
@@ -179,7 +179,7 @@ fn a_page_with_a_thousand_tasks_is_small() {
     let tasks = tasks.map(|((of, slot), node)| task(of, slot, Some(node), TaskState::Running));
     let tasks = tasks.collect();
 
-    let page = shown(&cluster(services.clone(), nodes.clone(), tasks));
+    let page = html_of(&cluster(services.clone(), nodes.clone(), tasks));
 
     assert_eq!(page.matches("class=\"t u\"").count(), 1001);
     let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());

@@ -72,8 +72,8 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     });
     wait_for_backup(&node);
     let _ = run(&node, "info").ok();
-    let shown = node.log() + node.swarm(&["history", "--format", "json"]).ok();
-    assert!(!shown.contains("SWMBAK") && !shown.contains("canary"), "{shown}");
+    let output = node.log() + node.swarm(&["history", "--format", "json"]).ok();
+    assert!(!output.contains("SWMBAK") && !output.contains("canary"), "{output}");
     drop(node);
 
     fs::rename(&repository, &moved).unwrap();

@@ -93,7 +93,7 @@ fn tasks_must_run_for_the_monitor_period_also_if_the_managers_clock_is_ahead() {
 }
 
 #[test]
-fn failure_in_the_monitor_period_is_shown_with_the_next_task() {
+fn failure_in_the_monitor_period_is_reported_with_the_next_task() {
     let mut command = Command::create("web:1", |_| {});
     command.rig.pass(1);
     assert!(!command.look().is_interrupted);

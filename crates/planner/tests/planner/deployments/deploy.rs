@@ -133,7 +133,7 @@ fn of_two_deploys_from_the_same_state_only_one_is_written() {
 }
 
 #[test]
-fn kept_deployments_hold_their_secrets_until_they_expire_or_the_stack_is_removed() {
+fn retained_deployments_hold_their_secrets_until_they_expire_or_the_stack_is_removed() {
     let mut rig = Rig::new(1);
     let release = |number: usize| with_secret(stack([service("a", "a:1")]), &number.to_string());
     rig.deploy(&release(0));

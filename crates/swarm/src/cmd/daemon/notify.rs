@@ -38,7 +38,7 @@ impl Supervisor {
     }
 
     /// Sends a message twice per watchdog interval. Never returns.
-    pub(super) async fn keep_telling(&self) {
+    pub(super) async fn ping_watchdog(&self) {
         let Some(watchdog) = self.watchdog else { return std::future::pending().await };
         loop {
             self.notify("WATCHDOG=1");

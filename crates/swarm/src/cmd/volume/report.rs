@@ -19,14 +19,14 @@ const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits how often progress is shown.
 #[derive(Default)]
 pub(super) struct Meter {
-    last_shown: Option<Instant>,
+    last_printed: Option<Instant>,
 }
 
 impl Meter {
     pub(super) fn show(&mut self, line: String, out: &mut Printer) {
         let interval = out.terminal().map_or(PLAIN_INTERVAL, |_| TERMINAL_INTERVAL);
-        if self.last_shown.is_none_or(|at| at.elapsed() >= interval) {
-            self.last_shown = Some(Instant::now());
+        if self.last_printed.is_none_or(|at| at.elapsed() >= interval) {
+            self.last_printed = Some(Instant::now());
             out.progress(vec![line]);
         }
     }
