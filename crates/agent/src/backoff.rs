@@ -4,32 +4,46 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use rand::RngExt;
 
-/// Pauses that grow from 100 ms to 3 s.
-#[derive(Default, Debug)]
+const FIRST: Duration = Duration::from_millis(100);
+const MAX: Duration = Duration::from_secs(3);
+
+/// Random pauses below a bound that grows from 100 ms to 3 s. The jitter of `backon` does not fit: it
+/// adds to a pause, also to the longest.
+#[derive(Debug)]
 pub(crate) struct Backoff {
-    last: Duration,
+    /// Each bound plus [`FIRST`].
+    delays: ExponentialBackoff,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        let delays =
+            ExponentialBuilder::new().with_min_delay(2 * FIRST).with_max_delay(MAX + FIRST);
+        Self { delays: delays.without_max_times().build() }
+    }
 }
 
 impl Backoff {
-    const STEP: Duration = Duration::from_millis(100);
-    const MAX: Duration = Duration::from_secs(3);
-
     /// The pause after one more failure: a random time up to the present bound.
     pub(crate) fn next(&mut self) -> Duration {
-        self.within(Self::MAX)
+        self.within(MAX)
     }
 
-    /// As [`next`](Self::next), but at most `most`.
-    pub(crate) fn within(&mut self, most: Duration) -> Duration {
-        self.last = (Self::STEP + 2 * self.last).min(Self::MAX).min(most);
-        rand::rng().random_range(Duration::ZERO..=self.last)
+    /// As [`next`](Self::next), but at most `limit`.
+    pub(crate) fn within(&mut self, limit: Duration) -> Duration {
+        rand::rng().random_range(Duration::ZERO..=self.next_bound().min(limit))
     }
 
     /// Starts again with the shortest pause.
     pub(crate) fn reset(&mut self) {
-        self.last = Duration::ZERO;
+        *self = Self::default();
+    }
+
+    fn next_bound(&mut self) -> Duration {
+        self.delays.next().map_or(MAX, |delay| delay.saturating_sub(FIRST))
     }
 }
 
@@ -41,16 +55,11 @@ mod tests {
     fn pauses_grow_to_three_seconds() {
         let mut backoff = Backoff::default();
 
-        let bounds: Vec<u128> = (0..7)
-            .map(|_| {
-                let pause = backoff.next();
-                assert!(pause <= backoff.last);
-                backoff.last.as_millis()
-            })
-            .collect();
+        let bounds: Vec<u128> = (0..7).map(|_| backoff.next_bound().as_millis()).collect();
 
         assert_eq!(bounds, [100, 300, 700, 1500, 3000, 3000, 3000]);
+        assert!(backoff.within(FIRST) <= FIRST);
         backoff.reset();
-        assert!(backoff.next() <= Backoff::STEP);
+        assert!(backoff.next() <= FIRST);
     }
 }

@@ -1,4 +1,7 @@
 //! Reports the daemon's state to systemd with the `sd_notify` protocol.
+//!
+//! The crate `sd-notify` (0.5) does not fit. Its send blocks while systemd's queue is full, and it
+//! cannot reach an abstract socket (`NOTIFY_SOCKET=@NAME`).
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
