@@ -87,7 +87,9 @@ impl Authority {
             expect: Vec::new(),
             changes: vec![Change::SetManagerKey(self.node, key.0.to_vec())],
         };
-        let proposed = self.raft.propose(Lane::Control, group, Instant::now() + DEADLINE).await;
+        // The leader now refuses the former key, so this replica may get no entry until the manager
+        // presents the new one.
+        let proposed = self.raft.commit(Lane::Control, group, Instant::now() + DEADLINE).await;
         proposed.map(|accepted| accepted.version).map_err(|error| errors::not_proposed(&error))
     }
 

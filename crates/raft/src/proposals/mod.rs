@@ -26,6 +26,15 @@ use crate::rpc::message::millis;
 use crate::rpc::transport::RpcError;
 use crate::rpc::{Request, Response};
 
+/// How long a member waits for a group that it has forwarded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    /// Until the leader has applied it.
+    Committed,
+    /// Until this member has applied it too.
+    Applied,
+}
+
 impl Raft {
     /// Proposes a group and waits until it is applied, or until `deadline`.
     ///
@@ -42,12 +51,36 @@ impl Raft {
         group: impl Into<Arc<Group>>,
         deadline: Instant,
     ) -> Result<Accepted, ProposeError> {
-        let group = group.into();
+        self.submit(lane, group.into(), deadline, Wait::Applied).await
+    }
+
+    /// As [`Raft::propose`], but returns with the leader's answer, before this replica has the
+    /// outcome. For a change after which the leader cannot reach this member until it has acted.
+    ///
+    /// # Errors
+    ///
+    /// As [`Raft::propose`].
+    pub async fn commit(
+        &self,
+        lane: Lane,
+        group: impl Into<Arc<Group>>,
+        deadline: Instant,
+    ) -> Result<Accepted, ProposeError> {
+        self.submit(lane, group.into(), deadline, Wait::Committed).await
+    }
+
+    async fn submit(
+        &self,
+        lane: Lane,
+        group: Arc<Group>,
+        deadline: Instant,
+        wait: Wait,
+    ) -> Result<Accepted, ProposeError> {
         let leads = self.0.leadership.borrow().is_leader();
         if leads {
             self.propose_here(lane, group, deadline, None).await
         } else {
-            self.forward(lane, group, deadline).await
+            self.forward(lane, group, deadline, wait).await
         }
     }
 
@@ -134,6 +167,7 @@ impl Raft {
         lane: Lane,
         group: Arc<Group>,
         deadline: Instant,
+        wait: Wait,
     ) -> Result<Accepted, ProposeError> {
         if let Some(reason) = self.0.fault.reason() {
             return Err(reason.into());
@@ -168,7 +202,7 @@ impl Raft {
             }
             Outcome::Error(error) => Err(ProposeError::from(error)),
         };
-        if matches!(result, Ok(_) | Err(ProposeError::Refused(_))) {
+        if wait == Wait::Applied && matches!(result, Ok(_) | Err(ProposeError::Refused(_))) {
             self.wait_applied(answer.applied, deadline).await;
         }
         result
