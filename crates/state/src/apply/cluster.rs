@@ -15,7 +15,12 @@ impl Txn {
 
     pub(super) fn update_cluster(&mut self, spec: &ClusterSpec) -> Result<(), Refusal> {
         let Some(cluster) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
+        let repository = |it: &ClusterSpec| it.backup.as_ref().map(|it| it.repository.clone());
+        let has_other_repository = repository(spec) != repository(&cluster.spec);
         let cluster = Cluster { spec: spec.clone(), ..(**cluster).clone() };
+        if has_other_repository {
+            self.forget_backups()?;
+        }
         self.update(cluster, Writer::User)
     }
 

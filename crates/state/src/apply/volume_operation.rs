@@ -105,6 +105,17 @@ impl Txn {
         self.forget_volume_operations()
     }
 
+    /// No restore finds the backups in a former repository, so they must not count.
+    pub(super) fn forget_backups(&mut self) -> Result<(), Refusal> {
+        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let saved = volumes.filter(|it| it.activity.last_backup.is_some());
+        for mut volume in saved.map(|it| Volume::clone(it)).collect::<Vec<_>>() {
+            volume.activity.last_backup = None;
+            self.update(volume, Writer::Planner)?;
+        }
+        Ok(())
+    }
+
     /// A restored state may be older than the copies, so it must neither continue an operation nor
     /// delete the source of a move.
     pub(super) fn forget_volume_operations(&mut self) -> Result<(), Refusal> {

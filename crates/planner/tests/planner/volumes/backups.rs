@@ -4,6 +4,7 @@ use swarm_planner::{JobReport, NO_REPOSITORY, Removal, Scope, release_volume};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
 use swarm_types::object::volume_operation::OperationPhase::Copying;
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
+use swarm_types::spec::cluster::BackupConfig;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
 use swarm_types::{Change, Cluster, ServiceId};
 
@@ -38,6 +39,22 @@ fn scheduled_backup_saves_the_group_once_at_its_time() {
     assert_eq!(saved.map(|it| it.taken_at), [rig.world.now; 2]);
     assert_eq!(rig.world.plan(Scope::All).groups, []);
     assert_eq!(rig.world.wanted_in(db, 1).id, task);
+}
+
+#[test]
+fn backup_counts_only_while_its_repository_is_set() {
+    for (repository, counts) in [(Some("/backups"), true), (Some("/other"), false), (None, false)] {
+        let (mut rig, _) = Rig::with_database(&["pg"]);
+        rig.begin(Backup, "pg", None);
+        rig.finish();
+        let mut spec = rig.world.view().cluster().expect("it is founded").spec.clone();
+        spec.backup =
+            repository.map(|it| BackupConfig { repository: it.into(), secret: "new".into() });
+
+        rig.world.change(Change::UpdateCluster(Box::new(spec)));
+
+        assert_eq!(rig.status("pg").lacks_backup(), !counts, "{repository:?}");
+    }
 }
 
 #[test]
