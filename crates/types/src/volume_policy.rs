@@ -34,8 +34,8 @@ pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
 pub struct VolumePolicy {
     /// When backups start.
     pub schedule: Option<Schedule>,
-    /// Which backups stay.
-    pub retention: Retention,
+    /// Which backups stay; see [`Retention::of_group`].
+    pub retention: Option<Retention>,
     /// See [`BACKUP_BEFORE_LABEL`].
     pub before: Option<String>,
     /// See [`BACKUP_SERVICE_LABEL`].
@@ -88,6 +88,29 @@ impl Retention {
         yearly: 0,
     };
 
+    /// The rules for volumes that are saved together. A restore needs a snapshot of
+    /// each volume, so a backup stays if the rules of any of them keep it. The default applies only
+    /// if none has rules.
+    #[must_use]
+    pub fn of_group(policies: &[VolumePolicy]) -> Self {
+        policies.iter().filter_map(|it| it.retention).reduce(Self::union).unwrap_or_default()
+    }
+
+    fn union(self, other: Self) -> Self {
+        if self == Self::ALL || other == Self::ALL {
+            return Self::ALL;
+        }
+        Self {
+            within: self.within.max(other.within),
+            last: self.last.max(other.last),
+            hourly: self.hourly.max(other.hourly),
+            daily: self.daily.max(other.daily),
+            weekly: self.weekly.max(other.weekly),
+            monthly: self.monthly.max(other.monthly),
+            yearly: self.yearly.max(other.yearly),
+        }
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let mut rules = Self::ALL;
         for rule in text.split(',').filter(|_| text != "all") {
@@ -136,7 +159,8 @@ impl VolumePolicy {
                 BACKUP_KEEP_LABEL => {
                     let expected = "all, or rules such as within=48h,daily=7,weekly=4 (also last, \
                                     hourly, monthly and yearly)";
-                    options.retention = Retention::parse(value).ok_or_else(|| wrong(expected))?;
+                    options.retention =
+                        Some(Retention::parse(value).ok_or_else(|| wrong(expected))?);
                 }
                 BACKUP_BEFORE_LABEL => options.before = Some(text("a command")?),
                 BACKUP_SERVICE_LABEL => {
@@ -197,6 +221,21 @@ mod tests {
     }
 
     #[test]
+    fn group_keeps_a_backup_that_any_volume_keeps() {
+        let rules = |text| Retention::parse(text).unwrap();
+        let policy =
+            |text| VolumePolicy { retention: Retention::parse(text), ..Default::default() };
+        for (group, expected) in [
+            (["", ""], Retention::default()),
+            (["", "monthly=12"], rules("monthly=12")),
+            (["last=2,daily=9", "last=5"], rules("last=5,daily=9")),
+            (["last=2", "all"], Retention::ALL),
+        ] {
+            assert_eq!(Retention::of_group(&group.map(policy)), expected, "{group:?}");
+        }
+    }
+
+    #[test]
     fn invalid_and_unknown_labels_are_refused_by_name() {
         for (key, valid, invalid) in [
             (SCOPE_LABEL, &["single", "per-node"][..], &["global"][..]),
@@ -223,7 +262,7 @@ mod tests {
 
     #[test]
     fn keep_label_replaces_all_default_rules() {
-        let retention = |value| read(BACKUP_KEEP_LABEL, value).unwrap().retention;
+        let retention = |value| read(BACKUP_KEEP_LABEL, value).unwrap().retention.unwrap();
 
         assert_eq!(retention("within=48h,daily=7,weekly=4"), Retention::default());
         assert_eq!(retention("monthly=3"), Retention { monthly: 3, ..Retention::ALL });

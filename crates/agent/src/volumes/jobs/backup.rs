@@ -52,10 +52,9 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         result.snapshots.push(repository.backup(folder, &options, &on_progress).await?.id);
     }
     // Old backups go only after all volumes of the group have a new one.
-    for (repository, policy) in repositories.iter().zip(&policies) {
-        if policy.retention != Retention::ALL
-            && let Err(error) = repository.forget(&keep(policy.retention), &cache).await
-        {
+    let retention = Retention::of_group(&policies);
+    for repository in repositories.iter().filter(|_| retention != Retention::ALL) {
+        if let Err(error) = repository.forget(&keep(retention), &cache).await {
             result.warning = format!("old backups were not removed: {error}");
         }
     }

@@ -59,8 +59,12 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.refuses("volume backup pg", "exit code 3: no dump");
     rig.shows("doctor", "the backup of volume pg failed");
     rig.set_label("swarm.backup.before=printf saved | tee /data/row /wal/row");
+    rig.set_label("swarm.backup.keep=last=1");
     rig.run("volume backup pg");
-    assert_eq!(rig.swarm("volume snapshots pg").rows().len(), 1);
+    rig.run("volume backup pg");
+    for volume in ["pg", "wal"] {
+        assert_eq!(rig.swarm(&format!("volume snapshots {volume}")).rows().len(), 1);
+    }
     rig.refuses("volume restore --snapshot 0123abcd pg", "0123abcd");
 
     // The third round reuses the first copy.
