@@ -32,6 +32,8 @@ pub struct ClusterVolume {
     pub faults: Vec<String>,
     /// A service mounts this `single` volume, which has data, no backup and no schedule for one.
     pub lacks_backup: bool,
+    /// Why a failover cannot use its standby copy; empty if it can, or if there is none.
+    pub standby_problem: String,
 }
 
 impl TryFrom<v1::ListedVolume> for ClusterVolume {
@@ -47,6 +49,7 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             services: it.services,
             faults: it.faults,
             lacks_backup: it.lacks_backup,
+            standby_problem: it.standby_problem,
             copies: it.copies.iter().map(|id| field::id(id, "copies")).collect::<Result<_, _>>()?,
         })
     }

@@ -146,7 +146,7 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, now: Timestamp) -> v1::List
         status.volume.name(),
         &status.volume.annotations.labels,
     ));
-    let VolumeStatus { volume, state, node, problem, services, copies, .. } = status;
+    let VolumeStatus { volume, state, node, problem, services, copies, standby_problem } = status;
     let state = match state {
         VolumeState::New => State::New,
         VolumeState::Ready => State::Ready,
@@ -159,6 +159,7 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, now: Timestamp) -> v1::List
     v1::ListedVolume {
         faults,
         lacks_backup,
+        standby_problem: standby_problem.unwrap_or_default(),
         volume: Some(volume.as_ref().into()),
         state: state.into(),
         node: node.map(field::put_id),

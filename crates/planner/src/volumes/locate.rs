@@ -273,14 +273,21 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
     };
     let (current, others): (Vec<&Node>, Vec<&Node>) =
         holders(view, name).filter(is_offered).partition(is_current);
+    let can_fail_over = volume.activity.standby_unless_older().is_some_and(|standby| {
+        !view.is_down(standby.node) && standby_problem(view, volume).is_none()
+    });
+    let is_dump = volume.activity.last_backup.as_ref().map(|it| it.is_partial);
     let adopt = match (&current[..], &others[..]) {
         ([node], _) => {
             format!("use its copy on {0} with `swarm volume adopt {name} {0}`", hostname(node))
         }
-        _ if volume.activity.standby.is_some() && standby_problem(view, volume).is_none() => {
+        _ if can_fail_over => {
             format!("use its standby copy with `swarm volume failover {name}`")
         }
-        _ if volume.activity.last_backup.is_some() => {
+        _ if is_dump == Some(true) => {
+            format!("get its dump with `swarm volume restore {name} --node NODE --as {name}-dump`")
+        }
+        _ if is_dump == Some(false) => {
             format!("restore its backup with `swarm volume restore {name} --node NODE`")
         }
         ([], []) => format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),

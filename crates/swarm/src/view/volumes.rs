@@ -127,6 +127,7 @@ pub(crate) mod tests {
             services: vec!["db".to_owned()],
             copies: vec![nodes[1].id, nodes[2].id],
             faults: Vec::new(),
+            standby_problem: String::new(),
             lacks_backup: false,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }

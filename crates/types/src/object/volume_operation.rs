@@ -35,6 +35,15 @@ pub struct OrphanedWriter {
 }
 
 impl VolumeActivity {
+    /// The standby copy, unless a backup of the whole volume has newer data.
+    #[must_use]
+    pub fn standby_unless_older(&self) -> Option<&StandbyCopy> {
+        let backup = self.last_backup.as_ref().filter(|it| !it.is_partial);
+        self.standby
+            .as_ref()
+            .filter(|it| backup.is_none_or(|backup| backup.taken_at <= it.taken_at))
+    }
+
     /// How the last operation of that kind ended.
     #[must_use]
     pub fn outcome(&self, kind: OperationKind) -> Option<&OperationOutcome> {

@@ -4,7 +4,7 @@ use swarm_types::Change;
 use swarm_types::object::volume_operation::OperationKind::{
     Backup, Failover, Import, Move, Restore, Standby,
 };
-use swarm_types::volume_policy::STANDBY_LABEL;
+use swarm_types::volume_policy::{BACKUP_PATH_LABEL, STANDBY_LABEL};
 
 use super::Rig;
 use super::operations::{SECOND, assert_has};
@@ -111,4 +111,48 @@ fn cancelled_operation_on_the_standby_node_keeps_the_standby_copy() {
         assert_eq!(fail_over(&mut rig).err(), None, "{kind:?}");
         assert_has(&rig.status("wal").volume.busy_reason().unwrap_or_default(), "failover");
     }
+}
+
+#[test]
+fn advice_for_a_lost_node_names_the_newest_usable_data() {
+    fn back_up(rig: &mut Rig) {
+        rig.begin(Backup, "pg", None);
+        rig.finish();
+    }
+    fn dump(rig: &mut Rig) {
+        rig.label("pg", BACKUP_PATH_LABEL, "dump").expect("it is valid");
+        back_up(rig);
+    }
+    fn lose_standby(rig: &mut Rig) {
+        rig.world.down(rig.activity("pg").standby.expect("it has one").node);
+    }
+    let cases: [(&[Event], &str); 5] = [
+        (&[], "`swarm volume failover pg`"),
+        (&[back_up], "`swarm volume restore pg --node NODE`"),
+        (&[lose_standby], "`swarm volume restore pg --node NODE`"),
+        (&[dump], "`swarm volume failover pg`"),
+        (&[dump, lose_standby], "`swarm volume restore pg --node NODE --as pg-dump`"),
+    ];
+    for (events, advice) in cases {
+        let mut rig = replicated();
+        events.iter().for_each(|event| event(&mut rig));
+
+        rig.world.down(rig.nodes[0]);
+
+        assert_has(&rig.status("pg").problem, advice);
+    }
+}
+
+#[test]
+fn restore_of_a_group_leaves_out_a_volume_that_has_only_dumps() {
+    let mut rig = replicated();
+    rig.label("wal", BACKUP_PATH_LABEL, "dump").expect("it is valid");
+
+    let warnings = rig.start(Restore, "pg", None, |it| it.with_group = true).expect("accepted");
+
+    assert_eq!((rig.kind("pg"), rig.kind("wal")), (Some(Restore), None));
+    assert_has(
+        &warnings.concat(),
+        "volume wal shares services with pg, and keeps its present data",
+    );
 }

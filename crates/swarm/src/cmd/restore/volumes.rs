@@ -144,7 +144,8 @@ fn surviving_copy(
         let host = &description.hostname;
         return Some(format!("{host} has a copy; to use it, run `swarm volume adopt {name} {id}`"));
     }
-    let standby = listed.volume.activity.standby.as_ref()?;
+    let standby = listed.volume.activity.standby_unless_older();
+    let standby = standby.filter(|_| listed.standby_problem.is_empty())?;
     let node =
         connected().find(|it| it.id == standby.node && it.volume(&standby.name).is_some())?;
     Some(format!(

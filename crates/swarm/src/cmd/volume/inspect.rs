@@ -90,6 +90,7 @@ fn with_status(
             "Node": cluster.host(it.node),
             "NodeID": it.node.as_str(),
             "Name": it.name,
+            "Problem": tracked.standby_problem,
             "TakenAt": json::time(it.taken_at),
         })),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
