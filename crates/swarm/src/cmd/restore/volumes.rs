@@ -70,6 +70,7 @@ pub(super) async fn restore(
     }
     for volume in &lost {
         let (name, Some(snapshot)) = (volume.listed.volume.name(), choose(volume, &lost)) else {
+            failed.extend(volume.snapshots.last().map(|_| no_common_backup(volume.listed)));
             continue;
         };
         out.note(format_args!("Restoring volume {name} from {}.", describe(snapshot)));
@@ -200,7 +201,15 @@ fn restorable<'v>(
     Some(Lost { listed, snapshots })
 }
 
-/// The newest snapshot of a backup that also has the volumes mounted with this one, or else the newest.
+fn no_common_backup(listed: &ClusterVolume) -> String {
+    format!(
+        "volume {0} is not restored: no backup has it together with the other volumes of its \
+         services; to mix moments, run `swarm volume restore --only --force --node NODE {0}`",
+        listed.volume.name()
+    )
+}
+
+/// The newest snapshot of a backup that also has the volumes mounted with this one.
 fn choose<'l>(volume: &'l Lost<'_>, all: &[Lost<'_>]) -> Option<&'l Snapshot> {
     let mut group = vec![volume.listed];
     let is_in = |group: &[&ClusterVolume], it: &ClusterVolume| {
@@ -227,7 +236,7 @@ fn newest_common<'s>(own: &'s [Snapshot], group: &[&[Snapshot]]) -> Option<&'s S
         let mut saved = group.iter().filter(|snapshots| !snapshots.is_empty());
         saved.all(|snapshots| snapshots.iter().any(|it| it.backup == snapshot.backup))
     };
-    own.iter().rev().find(is_common).or_else(|| own.last())
+    own.iter().rev().find(is_common)
 }
 
 #[cfg(test)]
@@ -249,9 +258,12 @@ mod tests {
     fn group_with_interrupted_backup_gets_last_complete_one() {
         let own = snapshots(&["a", "b", "c"]);
         let chosen = |other: &[&str]| {
-            newest_common(&own, &[&own, &snapshots(other)]).unwrap().backup.clone()
+            newest_common(&own, &[&own, &snapshots(other)]).map(|it| it.backup.as_str())
         };
 
-        assert_eq!([chosen(&["a", "b"]), chosen(&["x"]), chosen(&[])], ["b", "c", "c"]);
+        assert_eq!(
+            [chosen(&["a", "b"]), chosen(&["x"]), chosen(&[])],
+            [Some("b"), None, Some("c")]
+        );
     }
 }
