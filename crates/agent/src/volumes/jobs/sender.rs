@@ -39,6 +39,8 @@ const MAX_RETRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the receiver may take to pull images, or to sync a copy.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long the receiver may take to sync the last pass of a move, while the service is stopped.
+const LAST_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The checkpoints of the two newest standby copies of each volume, oldest first. Without one, a round
 /// compares all files by content.
@@ -92,7 +94,11 @@ async fn try_move(job: &Job, link: &Link) -> Result<(), CopyFailure> {
     let writers = Writers::default();
     try_join_all(mirrors.iter_mut().map(|mirror| mirror.finish(&writers))).await?;
     stopped.check_no_start().await?;
-    try_join_all(targets.iter().map(|it| it.call(Step::Complete(true)))).await?;
+    let synced = try_join_all(targets.iter().map(|it| it.call(Step::Complete(true))));
+    timeout(LAST_SYNC_TIMEOUT, synced).await.map_err(|_| {
+        let seconds = LAST_SYNC_TIMEOUT.as_secs();
+        CopyFailure(format!("the receiving node has not synced within {seconds} s: check its disk"))
+    })??;
     stopped.check_no_start().await
 }
 
