@@ -207,7 +207,6 @@ fn volumes(snapshot: &Snapshot, now: Timestamp) -> Vec<MetricFamily> {
         gauge(name, help, ["stack", "volume"], samples)
     };
     let seconds = |at: Timestamp| at.since(Timestamp(0)).as_secs_f64();
-    let without_backup = statuses.iter().filter(|it| it.lacks_backup()).count();
     let mut families = vec![
         family(
             "swarm_volume_backup_timestamp_seconds",
@@ -227,11 +226,10 @@ fn volumes(snapshot: &Snapshot, now: Timestamp) -> Vec<MetricFamily> {
             "The moment that the standby copy shows.",
             &|it| Some(seconds(it.volume.activity.standby.as_ref()?.taken_at)),
         ),
-        gauge(
-            "swarm_volumes_without_backup",
-            "Volumes of services that have neither a backup nor a schedule.",
-            [],
-            [([], number(without_backup as u64))],
+        family(
+            "swarm_volume_backup_missing",
+            "1 if a volume of a service has neither a backup nor a schedule.",
+            &|it| Some(flag(it.lacks_backup())),
         ),
     ];
     families.retain(|family| !family.get_metric().is_empty());
@@ -266,7 +264,6 @@ mod tests {
 
         for line in [
             "swarm_raft_quorum 1\n",
-            "swarm_volumes_without_backup 0\n",
             "swarm_nodes{state=\"down\"} 1\n",
             "swarm_nodes{state=\"disconnected\"} 0\n",
             &format!("swarm_node_up{{node=\"host \\\"b\\\"\",node_id=\"{id}\"}} 0\n"),

@@ -105,10 +105,8 @@ fn manager_exports_prometheus_metrics() {
     assert_eq!(now["swarm_raft_quorum"], 1.0);
     texts_name_metrics(&now);
     assert_eq!(now["swarm_volume_backup_failed{stack=\"\",volume=\"data\"}"], 0.0);
-    assert_eq!(
-        (now["swarm_volumes_without_backup"], now["swarm_cluster_backup_healthy"]),
-        (1.0, 1.0)
-    );
+    assert_eq!(now["swarm_volume_backup_missing{stack=\"\",volume=\"data\"}"], 1.0);
+    assert_eq!(now["swarm_cluster_backup_healthy"], 1.0);
     assert_eq!(now["swarm_dispatcher_sessions"], 1.0);
     assert!(now["swarm_dispatcher_reports_queued"] >= 0.0);
     assert_eq!(now["swarm_raft_leader_changes_total"], 1.0);
