@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_proto::shared::TemplateReader;
 use swarm_proto::{DecodeError, field, v1};
+use swarm_types::convergence::WaitCursor;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Node, NodeId, RequestId, Service, ServiceId, Task};
 
@@ -60,6 +61,15 @@ pub struct Changed {
     pub service: Service,
     /// Warnings for the user. The change was made.
     pub warnings: Vec<String>,
+    /// The start of the wait for the change.
+    pub cursor: WaitCursor,
+}
+
+/// For a wait that begins with this version of the service.
+impl From<Service> for Changed {
+    fn from(service: Service) -> Self {
+        Self { cursor: WaitCursor::after_change(&service), service, warnings: Vec::new() }
+    }
 }
 
 /// Selects tasks. An empty list selects all.
@@ -90,7 +100,7 @@ impl Client {
                 allow_port_conflict: self.allow_port_conflict,
             };
             let answer = call!(self.control().create_service(request))?;
-            self.changed(answer.service, answer.warnings)
+            self.changed(None, (answer.service, answer.warnings, answer.cursor))
         })
     }
 
@@ -113,7 +123,7 @@ impl Client {
                 allow_port_conflict: self.allow_port_conflict,
             };
             let answer = call!(self.control().update_service(request))?;
-            self.changed(answer.service, answer.warnings)
+            self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))
         })
     }
 
@@ -134,7 +144,7 @@ impl Client {
                 spec_version: service.meta.spec_version,
             };
             let answer = call!(self.control().rollback_service(request))?;
-            self.changed(answer.service, answer.warnings)
+            self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))
         })
     }
 
@@ -254,13 +264,19 @@ impl Client {
         })
     }
 
+    /// The status of the update comes from the service `before` the change. The answer to a repeated
+    /// request may already show the failure of this change.
     fn changed(
         &self,
-        service: Option<v1::Service>,
-        warnings: Vec<String>,
+        before: Option<&Service>,
+        (service, warnings, cursor): (Option<v1::Service>, Vec<String>, Option<v1::WaitCursor>),
     ) -> Result<Changed, ClientError> {
         let service = field::part(service, "service").map_err(|error| self.unreadable(error))?;
-        Ok(Changed { service, warnings })
+        let cursor = cursor.map(WaitCursor::try_from).transpose();
+        let cursor = cursor.map_err(|error| self.unreadable(error))?;
+        let mut cursor = cursor.unwrap_or_else(|| WaitCursor::after_change(&service));
+        cursor.initial_update = before.and_then(|it| it.update_status.clone());
+        Ok(Changed { service, warnings, cursor })
     }
 }
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
-use swarm_types::convergence::{ConvergenceState, ServiceProgress, WaitCursor};
-use swarm_types::{Service, ServiceId};
+use swarm_types::ServiceId;
+use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use tokio::time::Instant;
 
 use crate::retry::call;
-use crate::{Client, ClientError};
+use crate::{Changed, Client, ClientError};
 
 /// Interval between two checks.
 pub(crate) const POLL: Duration = Duration::from_millis(200);
@@ -17,9 +17,9 @@ pub(crate) const POLL: Duration = Duration::from_millis(200);
 pub(crate) const LEADERLESS: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Waits until the service has converged or failed, and returns that verdict. `service` is the
-    /// version that a change returned. Calls `progress` after each check. If no node can run its tasks,
-    /// this never returns: drop the future to stop waiting.
+    /// Waits until the service has converged or failed, and returns that verdict. Calls `progress`
+    /// after each check. If no node can run its tasks, this never returns: drop the future to stop
+    /// waiting.
     ///
     /// # Errors
     ///
@@ -27,13 +27,13 @@ impl Client {
     /// minute without an answer.
     pub async fn wait_converged(
         &self,
-        service: &Service,
+        changed: &Changed,
         mut progress: impl FnMut(&ServiceProgress),
     ) -> Result<ServiceProgress, ClientError> {
-        let mut cursor = Some((&WaitCursor::after_change(service)).into());
+        let mut cursor = Some((&changed.cursor).into());
         let mut answered = Instant::now();
         loop {
-            match self.service_progress(service.id, &mut cursor).await {
+            match self.service_progress(changed.service.id, &mut cursor).await {
                 Ok(seen) => {
                     answered = Instant::now();
                     progress(&seen);

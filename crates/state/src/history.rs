@@ -60,11 +60,15 @@ impl History {
         self.changes.into_iter().map(|(_, change)| change)
     }
 
+    /// The changes of an object by the entry at `index` and by later ones, newest first.
+    pub(crate) fn since(&self, index: u64, object: ObjectId) -> impl Iterator<Item = &PastChange> {
+        let newest = self.changes.into_iter().rev().map(|(_, change)| change.as_ref());
+        newest.take_while(move |it| it.index >= index).filter(move |it| it.object == object)
+    }
+
     /// The origin of a change that is recorded.
     pub(crate) fn origin(&self, index: u64, object: ObjectId) -> Option<&Origin> {
-        let newest = self.changes.into_iter().rev().map(|(_, change)| change);
-        let mut newest = newest.take_while(|change| change.index >= index);
-        let change = newest.find(|change| change.index == index && change.object == object);
+        let change = self.since(index, object).find(|change| change.index == index);
         change.map(|change| &change.origin)
     }
 

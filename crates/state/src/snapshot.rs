@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_proto::canonical;
+use swarm_proto::records::decode_object;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
     Change, Cluster, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node, NodeId,
-    Object, ObjectId, Origin, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId,
-    Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, User, UserId, Volume,
-    VolumeId, known_level,
+    Object, ObjectId, Origin, PastChange, Record, Refusal, RememberedRequest, RequestId, Secret,
+    SecretId, Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, User, UserId,
+    Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -306,6 +307,20 @@ impl Snapshot {
     #[must_use]
     pub fn history(&self) -> Vec<HistoryEntry<'_>> {
         history::entries(&self.0.tables)
+    }
+
+    /// The updates of a service by the entry at `index` and by later ones, newest first. Each comes with
+    /// the service before it, which has only its spec and versions.
+    pub fn updates_since(
+        &self,
+        index: u64,
+        service: ServiceId,
+    ) -> impl Iterator<Item = (&PastChange, Arc<Service>)> {
+        let changes = self.0.tables.history.since(index, ObjectId::Service(service));
+        changes.filter_map(|change| match decode_object(&change.before).ok()? {
+            Object::Service(before) => Some((change, before)),
+            _ => None,
+        })
     }
 
     /// The origin of a recorded change, by the index of its log entry.

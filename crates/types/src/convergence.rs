@@ -12,17 +12,23 @@ use crate::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
 /// Begins the reason of a task that starts again after a failure.
 pub const LAST_TRY: &str = "last try: ";
 
-/// The history of a wait. Clients create it, and then pass it on unchanged.
+/// Numbers of failed tasks, by the number of their slot, or by their node in a global service. The task
+/// history is too short to count them.
+pub type FailedTasks = BTreeMap<String, u64>;
+
+/// The history of a wait. It begins with the answer to a change, and clients pass it on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WaitCursor {
+    /// Index of the log entry that wrote the change. Later changes of the spec can supersede it.
+    pub index: u64,
     /// When the change was written, on the cluster's clock.
     pub changed_at: Timestamp,
-    /// The status of the update right after the change. While it stays the same, the change has neither
-    /// started nor paused an update.
+    /// The status of the update before the change. While it stays the same, the change has neither started
+    /// nor paused an update. With `None`, a paused update is a failure of the change.
     pub initial_update: Option<UpdateStatus>,
-    /// Number of tasks that have failed during the wait. The task history is too short to count them.
-    pub failed_tasks: u64,
-    /// End of the last task in that number, on the cluster's clock; 0 before the first answer.
+    /// The tasks that have failed during the wait.
+    pub failed_tasks: FailedTasks,
+    /// End of the last of these tasks, on the cluster's clock; 0 before the first answer.
     pub counted_until: Timestamp,
     /// Upper bound of how far the answering manager's clock is ahead of the leader's.
     pub max_clock_skew: Duration,
@@ -33,11 +39,11 @@ pub struct WaitCursor {
 }
 
 impl WaitCursor {
-    /// The start of a wait. `service` is the version that the change returned.
+    /// The start of a wait for this version of the service.
     #[must_use]
     pub fn after_change(service: &Service) -> Self {
         let (changed_at, initial_update) = (service.meta.updated_at, service.update_status.clone());
-        Self { changed_at, initial_update, ..Self::default() }
+        Self { index: service.meta.version, changed_at, initial_update, ..Self::default() }
     }
 }
 
@@ -49,7 +55,7 @@ pub enum ConvergenceState {
     Pending,
     /// All tasks have run for the monitor period, or have completed.
     Converged,
-    /// The update was rolled back or paused, or the tasks keep failing.
+    /// The update was rolled back, paused or superseded, or the tasks keep failing.
     Failed,
 }
 

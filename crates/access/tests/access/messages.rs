@@ -286,11 +286,11 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         // A repeated request id makes the manager answer with any service that the request names.
         (
             "Control/CreateService",
-            v1::CreateServiceResponse { service: service(), warnings: vec![] }.encode_to_vec(),
+            v1::CreateServiceResponse { service: service(), ..Default::default() }.encode_to_vec(),
         ),
         (
             "Control/UpdateService",
-            v1::UpdateServiceResponse { service: service(), warnings: vec![] }.encode_to_vec(),
+            v1::UpdateServiceResponse { service: service(), ..Default::default() }.encode_to_vec(),
         ),
         (
             "Control/ListTasks",

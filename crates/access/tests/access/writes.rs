@@ -353,7 +353,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
         };
         let status = ServiceStatus {
             state: RolloutState::InProgress,
-            failed_tasks: 0,
+            failed_tasks: Default::default(),
             counted_until: Timestamp::default(),
             is_irreversible: false,
         };

@@ -63,7 +63,7 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Out
 
 pub(crate) async fn create(State(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
     let spec = spec(&api, &body.object()?, registry_auth(&headers)).await?;
-    let Changed { service, warnings } = api.client.create_service(&spec).await?;
+    let Changed { service, warnings, .. } = api.client.create_service(&spec).await?;
     reply::created(&object!({ "ID": service.id.as_str(), "Warnings": or_null(warnings) }))
 }
 

@@ -44,7 +44,11 @@ impl Control {
         changes.extend(volumes.changes);
         self.change_all(request, expect, changes).await?;
 
-        Ok(v1::CreateServiceResponse { service: self.stored(&id)?, warnings })
+        Ok(v1::CreateServiceResponse {
+            service: self.stored(&id)?,
+            warnings,
+            cursor: self.cursor(&request),
+        })
     }
 
     pub(super) async fn update(
@@ -87,7 +91,11 @@ impl Control {
         changes.extend(volumes.changes);
         self.change_all(request, expect, changes).await?;
 
-        Ok(v1::UpdateServiceResponse { service: self.stored(&id)?, warnings })
+        Ok(v1::UpdateServiceResponse {
+            service: self.stored(&id)?,
+            warnings,
+            cursor: self.cursor(&request),
+        })
     }
 
     /// A state that is at least as new as the one on which the caller based the update. This
@@ -123,7 +131,8 @@ impl Control {
         };
         self.change(request, expect, Change::RollbackService(id, Box::new(status))).await?;
 
-        Ok(v1::UpdateServiceResponse { service: self.stored(&id)?, warnings: Vec::new() })
+        let (service, cursor) = (self.stored(&id)?, self.cursor(&request));
+        Ok(v1::UpdateServiceResponse { service, warnings: Vec::new(), cursor })
     }
 
     pub(super) async fn remove(
@@ -254,7 +263,15 @@ impl Control {
         Ok(())
     }
 
-    /// The service after a change; `None` if it was removed since.
+    /// The start of the wait for a change. The stored service may be much newer if the request is repeated.
+    fn cursor(&self, request: &RequestId) -> Option<v1::WaitCursor> {
+        let snapshot = self.core.raft.snapshot();
+        let done = snapshot.request(request)?;
+        let (index, changed_at) = (*done.outcome.as_ref().ok()?, done.at);
+        Some((&WaitCursor { index, changed_at, ..WaitCursor::default() }).into())
+    }
+
+    /// The service after a change.
     fn stored(&self, id: &ServiceId) -> Result<Option<v1::Service>, Status> {
         let snapshot = self.core.raft.snapshot();
         let service = snapshot.service(id).ok_or_else(|| {

@@ -73,6 +73,25 @@ async fn an_update_is_made_once_and_only_on_the_spec_that_was_seen() {
     assert!(late.message().contains("out of sequence"), "{late}");
 }
 
+#[tokio::test]
+async fn retried_update_gets_the_cursor_of_its_own_change() {
+    let mut world = World::new().await;
+    let control = control(&world);
+    let web = create(&control, world.request(), "web").await.unwrap();
+    let (id, request) = (field::id(&web.id, "id").unwrap(), world.request());
+    let version =
+        |world: &World| world.core.raft.snapshot().service(&id).unwrap().meta.spec_version;
+    let seen = version(&world);
+    let first = control.update(request, id, update(&web, seen, 5)).await.unwrap();
+    let written = version(&world);
+    control.update(world.request(), id, update(&web, written, 7)).await.unwrap();
+
+    let again = control.update(request, id, update(&web, seen, 5)).await.unwrap();
+
+    assert_eq!(again.cursor, first.cursor);
+    assert_eq!(again.cursor.map(|it| it.index), Some(written));
+}
+
 /// The first answer may have been lost. "Not found" would then suggest that the change never
 /// happened.
 #[tokio::test]

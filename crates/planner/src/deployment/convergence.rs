@@ -16,6 +16,7 @@ use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Service, Task, TaskState, Timestamp};
 
 use super::health::{Health, Verdict};
+use super::later_changes::LaterChanges;
 
 /// Returns the verdict on a service, and advances the cursor. `networks_applied` is true when all nodes
 /// route to its tasks. `now` is the time of any manager's clock.
@@ -30,25 +31,18 @@ pub fn service_progress(
     let now = leader_time(view, cursor, now);
     let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
     health.count_failures(&mut cursor.failed_tasks, &mut cursor.counted_until);
-    let update = service.update_status.as_ref();
-    let rollback = update.filter(|it| it.state == UpdateState::RollbackStarted);
+    let rollback =
+        service.update_status.as_ref().filter(|it| it.state == UpdateState::RollbackStarted);
     let rolling_back = rollback.map(|it| it.message.clone());
     cursor.rollback_message = rolling_back.clone().or(cursor.rollback_message.take());
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
-    let failure = match health.verdict(cursor.failed_tasks, cursor.changed_at, now) {
-        Verdict::Failed(FailureReason::UpdateFailed, message) => {
-            Some(Err(update.map_or(message, |it| it.message.clone())))
-        }
-        Verdict::Failed(_, message) => Some(Err(message)),
-        Verdict::Healthy if networks_applied && !has_no_node => {
-            Some(automatic_rollback(view, service, cursor).map_or(Ok(()), Err))
-        }
-        Verdict::Healthy | Verdict::Pending(_) => None,
-    };
-    let (state, failure) = match failure {
+    let later = LaterChanges::of(view, service, cursor.index);
+    let verdict = health.verdict(&cursor.failed_tasks, cursor.changed_at, now);
+    let is_reachable = networks_applied && !has_no_node;
+    let (state, failure) = match outcome((view, service), (verdict, is_reachable), &later, cursor) {
         None => (ConvergenceState::Pending, String::new()),
         Some(Ok(())) => (ConvergenceState::Converged, String::new()),
         Some(Err(message)) => (ConvergenceState::Failed, message),
@@ -58,6 +52,8 @@ pub fn service_progress(
     let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
     let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
     let since = if state == ConvergenceState::Failed { Timestamp(0) } else { cursor.changed_at };
+    let failed =
+        last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
     ServiceProgress {
         state,
         failure,
@@ -70,7 +66,32 @@ pub fn service_progress(
         unplaced: (has_no_node || health.is_unplaced).then(|| health.no_node()),
         stable_in_secs: rest.map(whole_seconds),
         is_interrupted: cursor.was_ready && stable_at.is_none(),
-        failed: last_failed(view, service, &health, since).map(|task| task.id),
+        failed: failed.map(|task| task.id),
+        warning: health.warning(cursor.changed_at),
+    }
+}
+
+/// The end of the wait, with the message of a failure; `None` while it goes on. Healthy tasks end it only
+/// if the service `is_reachable`.
+fn outcome(
+    (view, service): (&Snapshot, &Service),
+    (verdict, is_reachable): (Verdict, bool),
+    later: &LaterChanges,
+    cursor: &WaitCursor,
+) -> Option<Result<(), String>> {
+    if let Some(caller) = &later.superseded_by {
+        return Some(Err(format!("this change was superseded by an update from {caller}")));
+    }
+    match verdict {
+        Verdict::Failed(FailureReason::UpdateFailed, message) => {
+            Some(Err(service.update_status.as_ref().map_or(message, |it| it.message.clone())))
+        }
+        Verdict::Failed(_, message) => Some(Err(message)),
+        Verdict::Healthy if is_reachable && later.is_rolled_back => {
+            Some(Err(rollback_message(view, service, cursor)))
+        }
+        Verdict::Healthy if is_reachable => Some(Ok(())),
+        Verdict::Healthy | Verdict::Pending(_) => None,
     }
 }
 
@@ -91,21 +112,14 @@ fn has_tasks(view: &Snapshot, service: &Service) -> bool {
     view.tasks_of_service(&service.id).any(|task| task.job_iteration == iteration)
 }
 
-/// The cause of a rollback that has undone the change; `None` without one, or if the user ordered it.
-fn automatic_rollback(view: &Snapshot, service: &Service, cursor: &WaitCursor) -> Option<String> {
-    let update = service.update_status.as_ref()?;
-    let initial = cursor.initial_update.as_ref();
-    let is_expected =
-        initial.is_some_and(|it| it == update || it.state == UpdateState::RollbackStarted);
-    if update.state != UpdateState::RollbackCompleted || is_expected {
-        return None;
-    }
+/// The cause of the automatic rollback that has undone the change.
+fn rollback_message(view: &Snapshot, service: &Service, cursor: &WaitCursor) -> String {
     // The rollback may have started and ended between two requests.
     let tasks = view.tasks_of_service(&service.id);
     let failed = tasks.filter(|task| task.has_failed() && !task.is_up_to_date(service));
     let last = failed.max_by_key(|task| task.status.applied_at);
     let cause = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
-    Some(cursor.rollback_message.clone().unwrap_or(format!("update rolled back{cause}")))
+    cursor.rollback_message.clone().unwrap_or(format!("update rolled back{cause}"))
 }
 
 /// The last task of any spec that has failed since `since`. After a time-out, the last task of the run.

@@ -163,7 +163,7 @@ impl<'v> Step<'v> {
             Health::of(self.view, service).with_workload(entry.workload),
             self.deployment.meta.created_at,
         );
-        let Some(mut status) = self.status.services.get(position).copied() else { return Ok(()) };
+        let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
         let mut counted_until = status.counted_until.max(since);
         health.count_failures(&mut status.failed_tasks, &mut counted_until);
         if counted_until > since {
@@ -180,7 +180,7 @@ impl<'v> Step<'v> {
                 _ => false,
             };
         }
-        let verdict = health.verdict(status.failed_tasks, since, self.now);
+        let verdict = health.verdict(&status.failed_tasks, since, self.now);
         let is_healthy = verdict == Verdict::Healthy;
         status.state = match (self.rolls_back(), is_healthy) {
             (false, false) => RolloutState::InProgress,

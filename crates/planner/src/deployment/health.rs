@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::convergence::{LAST_TRY, ending};
+use swarm_types::convergence::{FailedTasks, LAST_TRY, ending};
 use swarm_types::object::deployment::{FailureReason, Workload};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
@@ -21,7 +21,7 @@ use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp, defaults}
 use super::jobs;
 use crate::orchestrate::{global_slots, is_over, replaced_tasks, unmet_dependency};
 
-/// Number of failed tasks for each new slot after which a service has failed. With the default restart
+/// Number of failed tasks in one slot after which a service has failed. With the default restart
 /// delay this takes a minute. A service often fails a few times until its database has started.
 const MAX_FAILURES: u64 = 10;
 
@@ -150,12 +150,13 @@ impl<'v> Health<'v> {
         tasks.filter(|task| self.is_failure(task))
     }
 
-    /// Adds the tasks that have failed after `counted_until` to `count`, and advances that time.
-    pub(super) fn count_failures(&self, count: &mut u64, counted_until: &mut Timestamp) {
+    /// Adds the tasks that have failed after `counted_until` to `counts`, and advances that time.
+    pub(super) fn count_failures(&self, counts: &mut FailedTasks, counted_until: &mut Timestamp) {
         let counted = *counted_until;
-        let ends = self.failed_tasks().map(|task| task.status.applied_at);
-        for end in ends.filter(|end| *end > counted) {
-            (*count, *counted_until) = (count.saturating_add(1), end.max(*counted_until));
+        for task in self.failed_tasks().filter(|task| task.status.applied_at > counted) {
+            let count = counts.entry(slot_key(task)).or_default();
+            *count = count.saturating_add(1);
+            *counted_until = task.status.applied_at.max(*counted_until);
         }
     }
 
@@ -178,8 +179,13 @@ impl<'v> Health<'v> {
         self.service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut)
     }
 
-    /// Judges the service. `failed_tasks` is the number of its failed tasks since `since`.
-    pub(super) fn verdict(&self, failed_tasks: u64, since: Timestamp, now: Timestamp) -> Verdict {
+    /// Judges the service. `counts` has its failed tasks since `since`.
+    pub(super) fn verdict(
+        &self,
+        counts: &FailedTasks,
+        since: Timestamp,
+        now: Timestamp,
+    ) -> Verdict {
         if self.service.waits_for_schedule() && !self.must_complete {
             return Verdict::Healthy;
         }
@@ -192,6 +198,7 @@ impl<'v> Health<'v> {
         if self.must_complete && stable_at.is_some() {
             return Verdict::Healthy;
         }
+        let count = |task: &Task| counts.get(&slot_key(task)).copied().unwrap_or_default();
         let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
         let update = self.service.update_status.as_ref();
         if let Some(update) = update.filter(|_| !self.has_earlier_update) {
@@ -202,7 +209,7 @@ impl<'v> Health<'v> {
             if update.state.is_paused() || has_unplaced && stable_at.is_none() {
                 let last =
                     last.filter(|it| update.state.is_paused() && it.status.applied_at >= since);
-                let message = last.map_or(update.message.clone(), |it| failed(it, failed_tasks));
+                let message = last.map_or(update.message.clone(), |it| failed(it, count(it)));
                 return Verdict::Failed(FailureReason::UpdateFailed, message);
             }
         }
@@ -210,11 +217,13 @@ impl<'v> Health<'v> {
         // and it takes exit code 0 for a success.
         let is_judged =
             |task: &&Task| self.must_complete || !self.service.is_updating() || !task.has_failed();
-        let is_looping = failed_tasks >= MAX_FAILURES.saturating_mul(self.new_slots(since));
+        let late = self.slots.iter().filter(|slot| self.stable_at(slot).is_none());
+        let ended = late.filter_map(|it| it.fresh.iter().copied().rfind(|it| self.is_failure(it)));
+        let looping = ended.filter(|task| count(task) >= MAX_FAILURES);
         let exhausted = self.exhausted().filter(|task| self.is_failure(task));
-        let task = exhausted.chain(last.filter(|_| is_looping)).find(is_judged);
+        let task = exhausted.chain(looping).find(is_judged);
         if let Some(task) = task.filter(|_| stable_at.is_none() && !self.stays_paused) {
-            return Verdict::Failed(FailureReason::TasksFailed, failed(task, failed_tasks));
+            return Verdict::Failed(FailureReason::TasksFailed, failed(task, count(task)));
         }
         match stable_at.filter(|_| !self.service.is_updating() && !self.has_leaving_task()) {
             Some(at) if is_over(at, self.monitor(), now) => Verdict::Healthy,
@@ -256,10 +265,15 @@ impl<'v> Health<'v> {
         }
     }
 
-    /// Number of slots, without those whose task has run since before `since`. At least 1.
-    fn new_slots(&self, since: Timestamp) -> u64 {
-        let is_old = |slot: &&Slot<'_>| slot.fresh.iter().any(|it| runs(it) && it.ran_at < since);
-        self.desired.saturating_sub(self.slots.iter().filter(is_old).count() as u64).max(1)
+    /// The warning of a task that was created since `since`, with its node; empty without one.
+    pub(super) fn warning(&self, since: Timestamp) -> String {
+        let mut tasks = self.slots.iter().flat_map(|slot| &slot.fresh);
+        let task = tasks.find(|it| it.meta.created_at >= since && !it.status.warning.is_empty());
+        let text = task.and_then(|task| {
+            let host = &self.view.node(&task.node?)?.description.hostname;
+            Some(format!("node {host}: {}", task.status.warning))
+        });
+        text.unwrap_or_default()
     }
 
     /// When all slots are stable; `None` while one is not ready.
@@ -343,6 +357,12 @@ impl Slot<'_> {
         });
         failed.map(|task| format!("{LAST_TRY}{}", ending(task))).or(state.map(str::to_owned))
     }
+}
+
+/// The key of the task's slot in [`FailedTasks`].
+fn slot_key(task: &Task) -> String {
+    let node = task.node.filter(|_| task.template.global);
+    node.map_or_else(|| task.slot.to_string(), |node| node.to_string())
 }
 
 fn runs(task: &Task) -> bool {

@@ -11,6 +11,7 @@ mod deploy;
 pub(crate) mod drive;
 mod health;
 pub(crate) mod jobs;
+mod later_changes;
 mod objects;
 mod release;
 mod rollback;

@@ -139,7 +139,7 @@ pub(super) fn after_failure(
                 Some(_) => RolloutState::RollingBack,
                 None => RolloutState::RolledBack,
             };
-            (status.failed_tasks, status.counted_until) = (0, now);
+            (status.failed_tasks, status.counted_until) = (Default::default(), now);
             release.changes.extend(write(spec, present, &reason, ids, now));
         }
     }

@@ -9,6 +9,7 @@ words! {
 }
 
 mirror!(WaitCursor {
+    index: same,
     initial_update: maybe,
     failed_tasks: same,
     rollback_message: same,

@@ -249,7 +249,7 @@ async fn converged(
                  run `swarm service rollback {name}`, or update the service again"
             ));
         } else {
-            wait::converged(wait, service, client, out).await?;
+            wait::converged(wait, &service.clone().into(), client, out).await?;
         }
     }
     Ok(())

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::Meta;
+use crate::convergence::FailedTasks;
 use crate::spec::Annotations;
 use crate::spec::service::{FailureAction, ServiceSpec};
 use crate::{DeploymentId, ObjectId, Principal, TaskId, Timestamp};
@@ -222,13 +223,13 @@ impl DeploymentState {
 }
 
 /// How far a service of a deployment has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ServiceStatus {
     /// Its state.
     pub state: RolloutState,
-    /// Number of its tasks that have failed. The task history is too short to count them.
-    pub failed_tasks: u64,
-    /// End of the last task in that number, on the cluster's clock.
+    /// Its tasks that have failed.
+    pub failed_tasks: FailedTasks,
+    /// End of the last of these tasks, on the cluster's clock.
     pub counted_until: Timestamp,
     /// A rollback cannot undo what the service did: a job has started, or a new image has started on a
     /// volume with the scope `single`.

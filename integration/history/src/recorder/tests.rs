@@ -126,7 +126,7 @@ impl Store {
             now.insert(id.clone(), service);
             Ok(())
         })?;
-        Ok(v1::CreateServiceResponse { service: self.stored(&id)?, warnings: Vec::new() })
+        Ok(v1::CreateServiceResponse { service: self.stored(&id)?, ..Default::default() })
     }
 
     fn update(
@@ -144,7 +144,7 @@ impl Store {
             service.spec = asked.spec;
             Ok(())
         })?;
-        Ok(v1::UpdateServiceResponse { service: self.stored(&asked.id)?, warnings: Vec::new() })
+        Ok(v1::UpdateServiceResponse { service: self.stored(&asked.id)?, ..Default::default() })
     }
 
     fn remove(

@@ -9,7 +9,7 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, ServiceId, TaskState};
+use swarm_types::{Change, Origin, ServiceId, TaskState};
 
 use super::{Rig, SECOND, container, service};
 
@@ -41,11 +41,20 @@ impl Command {
     }
 
     fn update(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
+        let initial_update = self.rig.service("web").update_status.clone();
+        self.update_as("ann", edit);
+        let cursor = WaitCursor::after_change(&self.rig.service("web"));
+        self.cursor = WaitCursor { initial_update, ..cursor };
+    }
+
+    fn update_as(&mut self, caller: &str, edit: impl FnOnce(&mut ServiceSpec)) {
         let stored = self.rig.service("web");
         let mut spec = stored.spec.clone();
         edit(&mut spec);
-        self.rig.world.change_all(update_service(&self.rig.world.view(), &stored, spec));
-        self.cursor = WaitCursor::after_change(&self.rig.service("web"));
+        let origin = Origin { caller: caller.to_owned(), ..Origin::default() };
+        let mut changes = vec![Change::Origin(Box::new(origin))];
+        changes.extend(update_service(&self.rig.world.view(), &stored, spec));
+        self.rig.world.change_all(changes);
     }
 
     /// Asks a manager whose clock is that far ahead.
@@ -120,7 +129,7 @@ fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
         (one, "ends", Any, 3600, Converged, ""),
         (one, "missing", Any, 1, Pending, ""),
         (ServiceMode::Global, "web", Any, 1, Converged, ""),
-        (ServiceMode::Global, "crash", Any, 1, Failed, "a task failed 20 times"),
+        (ServiceMode::Global, "crash", Any, 1, Failed, "a task failed 10 times"),
         (JOB, "ends", None, 1, Converged, ""),
         (JOB, "web", None, 1, Pending, ""),
         (JOB, "crash", None, 1, Failed, "a task failed once"),
@@ -182,6 +191,86 @@ fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
         command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
         assert_eq!(command.wait().state, Converged, "the earlier update is not this change's");
     }
+}
+
+#[test]
+fn later_change_supersedes_the_wait_only_if_it_replaces_the_change() {
+    type Edit = fn(&mut ServiceSpec);
+    let (second, third): (Edit, Edit) = (|it| image("web:2")(it), |it| image("web:3")(it));
+    let three: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };
+    let four: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 4 };
+    let label: Edit = |it| _ = it.annotations.labels.insert("a".into(), "b".into());
+    let cases: [(Edit, &[Edit], bool); 8] = [
+        (second, &[third], true),
+        (second, &[three, third, label], true),
+        (|it| image("web:crash")(it), &[|it| image("web:1")(it)], true),
+        (|_| {}, &[second], true),
+        (three, &[four], true),
+        (three, &[second], false),
+        (second, &[three, label, second], false),
+        (second, &[|it| it.task.force_update += 1], false),
+    ];
+    for (case, (own, later, is_superseded)) in cases.into_iter().enumerate() {
+        let mut command = Command::converged("web:1", |_| {});
+        command.update(own);
+        command.rig.pass(1);
+
+        later.iter().for_each(|edit| command.update_as("bob", edit));
+
+        let seen = command.wait();
+        let expected = match is_superseded {
+            true => (Failed, "this change was superseded by an update from bob"),
+            false => (Converged, ""),
+        };
+        assert_eq!((seen.state, seen.failure.as_str()), expected, "{case}");
+    }
+}
+
+#[test]
+fn update_during_a_rollback_fails_if_it_is_rolled_back_too() {
+    let mut command = Command::converged("web:1", |spec| {
+        spec.update.get_or_insert_default().failure_action = FailureAction::Rollback;
+    });
+    command.update(image("web:crash"));
+    while command.look().rolling_back.is_none() {
+        command.rig.pass(1);
+    }
+
+    command.update(image("web:crash2"));
+    command.rig.pass(100);
+
+    assert!(command.look().failure.starts_with("update rolled back"));
+}
+
+#[test]
+fn repeated_update_that_stays_paused_fails_the_wait() {
+    let mut command = Command::converged("web:1", |_| {});
+    command.update(image("web:crash"));
+    assert_eq!(command.wait().state, Failed);
+
+    command.update(image("web:crash"));
+    command.cursor.initial_update = None;
+
+    assert!(command.look().failure.starts_with("update paused"));
+}
+
+#[test]
+fn warning_of_a_new_task_reaches_the_command_with_its_node() {
+    let mut command = Command::create("web:1", |_| {});
+    command.rig.world.settle();
+    let task = command.rig.world.wanted_in(command.id, 1);
+    let node = command.rig.world.view().node(&task.node.unwrap()).unwrap().clone();
+    let (state, warning) = (TaskState::Running, "an old build".to_owned());
+    let status = swarm_types::TaskStatus { state, warning, ..Default::default() };
+    let session = node.session.as_ref().unwrap().id;
+    let report = swarm_types::ObserveTask { task: task.id, node: node.id, session, status };
+
+    command.rig.world.change(Change::ObserveTask(report.into()));
+
+    let expected = format!("node {}: an old build", node.description.hostname);
+    assert_eq!(command.wait().warning, expected);
+    command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+    assert_eq!(command.wait().warning, "");
 }
 
 #[test]
@@ -248,16 +337,18 @@ fn surplus_tasks_are_awaited_unless_their_node_is_down() {
 }
 
 #[test]
-fn one_failing_slot_of_a_large_service_fails_after_ten_tasks() {
+fn failures_count_for_each_slot_of_a_new_service() {
     let mut command =
-        Command::converged("web:1", |spec| spec.mode = ServiceMode::Replicated { replicas: 20 });
-    command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 21 });
+        Command::create("web:1", |spec| spec.mode = ServiceMode::Replicated { replicas: 20 });
 
-    for _ in 0..10 {
-        assert_eq!(command.look().state, Pending);
+    for attempt in 0..10 {
+        assert_eq!(command.look().state, Pending, "{attempt}");
         command.rig.pass(7);
-        let task = command.rig.world.wanted_in(command.id, 21).id;
-        command.rig.world.report(task, TaskState::Failed);
+        // All slots fail twice, as while their database starts.
+        for slot in 1..=if attempt < 2 { 20 } else { 1 } {
+            let task = command.rig.world.wanted_in(command.id, slot).id;
+            command.rig.world.report(task, TaskState::Failed);
+        }
     }
 
     assert!(command.look().failure.starts_with("a task failed 10 times"));

@@ -91,7 +91,7 @@ pub(crate) async fn run(
         out.warn(warning);
     }
     out.line(created.service.id)?;
-    wait::converged(wait, &created.service, client, out).await
+    wait::converged(wait, &created, client, out).await
 }
 
 /// Builds the service's spec from the flags.

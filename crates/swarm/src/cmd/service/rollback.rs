@@ -42,5 +42,5 @@ pub(super) async fn back(
         ));
         return Ok(());
     }
-    wait::converged(wait, &changed.service, client, out).await
+    wait::converged(wait, &changed, client, out).await
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
     let changed = edits::service(name, client, run).await?;
 
     out.line(name)?;
-    wait::until_done(args.wait, &changed.service, client, out).await
+    wait::until_done(args.wait, &changed, client, out).await
 }
 
 /// Whether a task of the present run has not ended.

@@ -2,7 +2,7 @@
 //!
 //! Prints one line per service. Then waits until all their tasks run unless `--detach` is given.
 
-use swarm_client::Client;
+use swarm_client::{Changed, Client};
 use swarm_types::Service;
 use swarm_types::spec::service::ServiceMode;
 
@@ -25,21 +25,21 @@ pub(crate) async fn run(args: Scale, client: &Client, out: &mut Printer) -> anyh
     let (mut scaled, mut failed) = (Vec::new(), Vec::new());
     for (name, replicas) in &args.targets {
         match scale(name, replicas, client).await {
-            Ok(service) => {
+            Ok(changed) => {
                 out.line(format_args!("{name} scaled to {replicas}"))?;
-                scaled.push(service);
+                scaled.push(changed);
             }
             Err(error) => failed.push(format!("{name}: {error:#}")),
         }
     }
-    for service in scaled {
-        let converged = wait::converged(args.wait, &service, client, out).await;
+    for changed in scaled {
+        let converged = wait::converged(args.wait, &changed, client, out).await;
         failed.extend(converged.err().map(|error| format!("{error:#}")));
     }
     crate::cmd::all_done(&failed)
 }
 
-async fn scale(name: &str, replicas: &str, client: &Client) -> anyhow::Result<Service> {
+async fn scale(name: &str, replicas: &str, client: &Client) -> anyhow::Result<Changed> {
     let replicas = number(replicas)?;
     let edit = async |service: &Service| {
         let mut spec = service.spec.clone();
@@ -53,7 +53,7 @@ async fn scale(name: &str, replicas: &str, client: &Client) -> anyhow::Result<Se
         }
         Ok(spec)
     };
-    Ok(edits::service(name, client, edit).await?.service)
+    edits::service(name, client, edit).await
 }
 
 fn parse_target(text: &str) -> Result<(String, String), String> {

@@ -100,9 +100,19 @@ pub(crate) async fn run(
     }
     out.line(&name)?;
     match is_forced {
-        true => wait::until_done(wait, &changed.service, client, out).await,
-        false => wait::converged(wait, &changed.service, client, out).await,
+        true => wait::until_done(wait, &changed, client, out).await,
+        false => wait::converged(wait, &changed, client, out).await,
     }
+}
+
+/// Whether the flags ask for a part of an update that is paused: they would replace the tasks that it has
+/// not reached. The failure of that update is then the result of the command.
+fn repeats_paused_update(args: &Update, service: &Service) -> bool {
+    let previous = service.previous.as_ref().filter(|_| service.is_paused() && !args.force);
+    previous.is_some_and(|previous| {
+        let before = Service { spec: previous.spec.clone(), ..service.clone() };
+        !edited(args.clone(), &before).is_ok_and(|spec| before.runs_alike(&before.spec, &spec))
+    })
 }
 
 /// Fails if `--rollback` is combined with other changes: it restores a complete spec.

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use swarm_client::Client;
+use swarm_client::{Changed, Client};
+use swarm_types::TaskState;
 use swarm_types::convergence::{ConvergenceState, LAST_TRY, ServiceProgress, SlotProgress};
 use swarm_types::text::short_id;
-use swarm_types::{Service, TaskState};
 
 use crate::cmd::waiting::{self, Timeout};
 use crate::output::{self, Printer};
@@ -41,22 +41,22 @@ impl Wait {
     }
 }
 
-/// Waits until every task of the service runs, unless `--detach` is given. `service` is the version that
-/// the change returned. Does not wait for a job that the change did not run, because it has or had a
-/// schedule.
+/// Waits until every task of the service runs, unless `--detach` is given. Does not wait for a job that
+/// the change did not run, because it has or had a schedule.
 ///
 /// # Errors
 ///
 /// As [`until_done`].
 pub(crate) async fn converged(
     wait: Wait,
-    service: &Service,
+    changed: &Changed,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    let service = &changed.service;
     match schedule::next_run(service, swarm_types::Timestamp::now()) {
         Some(next) if !wait.detach => out.note(format_args!("next run: {next}")),
-        None if !service.waits_for_schedule() => until_done(wait, service, client, out).await?,
+        None if !service.waits_for_schedule() => until_done(wait, changed, client, out).await?,
         _ => {}
     }
     Ok(())
@@ -70,13 +70,14 @@ pub(crate) async fn converged(
 /// When the service fails, or does not run in time.
 pub(crate) async fn until_done(
     wait: Wait,
-    service: &Service,
+    changed: &Changed,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     if wait.detach {
         return Ok(());
     }
+    let service = &changed.service;
     let (name, mut last) = (&service.spec.annotations.name, None);
     let show = |progress: &ServiceProgress| {
         let width = out.terminal().map(|size| usize::from(size.columns));
@@ -84,7 +85,7 @@ pub(crate) async fn until_done(
         last = Some(progress.clone());
     };
     let verdict = tokio::select! {
-        verdict = client.wait_converged(service, show) => verdict?,
+        verdict = client.wait_converged(changed, show) => verdict?,
         after = wait.timeout.over() => return Err(waiting::late(name, &after, last.as_ref(), client).await),
         _ = tokio::signal::ctrl_c() => {
             out.note("Operation continuing in background.");

@@ -256,8 +256,9 @@ async fn wait_until_running(
         }
         last = Some(progress.clone());
     };
+    let unchanged = service.clone().into();
     let verdict = tokio::select! {
-        verdict = client.wait_converged(service, show) => verdict?,
+        verdict = client.wait_converged(&unchanged, show) => verdict?,
         () = all_run.notified() => return Ok(()),
         () = tokio::time::sleep(START_TIMEOUT) => {
             let after = format_duration(START_TIMEOUT);
