@@ -37,7 +37,7 @@ pub(crate) type Batch = Vec<(TaskId, TaskStatus)>;
 impl Reporter {
     /// Stores a status for the next report. An older state than the stored one is ignored.
     pub(crate) fn observe(&self, task: TaskId, mut status: TaskStatus) {
-        for text in [&mut status.message, &mut status.err] {
+        for text in [&mut status.message, &mut status.err, &mut status.warning] {
             let end = (0..=TEXT.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }

@@ -86,6 +86,8 @@ pub struct ServiceProgress {
     pub is_interrupted: bool,
     /// The last task that failed. Its output may show the cause.
     pub failed: Option<TaskId>,
+    /// The warning of a new task; empty without one.
+    pub warning: String,
 }
 
 impl ServiceProgress {

@@ -11,7 +11,6 @@ use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
@@ -19,7 +18,7 @@ use tokio::time::sleep;
 use super::config::{self, NetworkMode};
 use super::image::{fetch_image, refresh_image};
 use super::template::NodeFacts;
-use super::{ExecError, Executor, Exit, Found, Pid};
+use super::{ExecError, Executor, Exit, Found, Pid, Prepared};
 use super::{files, resolv};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::attachments::Records;
@@ -116,11 +115,11 @@ impl Containerd {
 }
 
 impl Containerd {
-    async fn make(&self, task: &Task) -> Result<Vec<PortConfig>, ExecError> {
+    async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
         let mut config = config::container(task, &self.node)?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
-        refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
+        let warning = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
         self.fetch(spec).await?;
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
@@ -139,7 +138,7 @@ impl Containerd {
             config.network = Network::Netns(attached.netns.clone());
         }
         self.create(spec, &config).await?;
-        Ok(config::bound(task, attached.as_ref()))
+        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warning })
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.
@@ -169,9 +168,9 @@ impl Executor for Containerd {
         self.payloads.take(extent, changes);
     }
 
-    async fn prepare(&self, task: &Task) -> Result<Vec<PortConfig>, ExecError> {
+    async fn prepare(&self, task: &Task) -> Result<Prepared, ExecError> {
         let made = match task.spec().runtime {
-            TaskRuntime::Attachment(_) => self.connect(task).await.map(|()| Vec::new()),
+            TaskRuntime::Attachment(_) => self.connect(task).await.map(|()| Prepared::default()),
             TaskRuntime::Container(_) | TaskRuntime::Generic { .. } => self.make(task).await,
         };
         if made.as_ref().is_err_and(|error| !error.is_temporary()) {

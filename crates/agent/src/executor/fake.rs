@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_types::spec::container::HealthConfig;
-use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{ExecError, Executor, Exit, Found, Pid};
+use super::{ExecError, Executor, Exit, Found, Pid, Prepared};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::task::health::{Check, Probed};
 
@@ -123,7 +122,7 @@ impl Executor for Fake {
     fn take_networks(&self, _: Extent, _: NetworkChanges, _: u64) {}
     fn take_payloads(&self, _: Extent, _: PayloadChanges) {}
 
-    async fn prepare(&self, task: &Task) -> Result<Vec<PortConfig>, ExecError> {
+    async fn prepare(&self, task: &Task) -> Result<Prepared, ExecError> {
         self.call("prepare", task.id)?;
         if self.0.borrow().no_image {
             let source = "connection refused".into();
@@ -132,7 +131,7 @@ impl Executor for Fake {
         self.change(|world| {
             world.containers.entry(task.id).or_insert(Container::Made);
         });
-        Ok(Vec::new())
+        Ok(Prepared::default())
     }
 
     async fn start(&self, task: &Task) -> Result<Pid, ExecError> {

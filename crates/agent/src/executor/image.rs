@@ -34,8 +34,12 @@ pub(crate) async fn fetch_image(
 
 /// Pulls the image again if its tag has another build in the registry, or if the node has it for another
 /// platform. If that fails, the task uses the image of this node, so that an outage of the registry
-/// stops no restart.
-pub(super) async fn refresh_image(runtime: &Runtime, image: &str, login: &Sensitive) {
+/// stops no restart. Returns the warning for that case.
+pub(super) async fn refresh_image(
+    runtime: &Runtime,
+    image: &str,
+    login: &Sensitive,
+) -> Option<String> {
     let refreshed = async {
         let auth = Auth::from_header(login.expose())?;
         if runtime.is_superseded(image, &auth).await? {
@@ -44,10 +48,9 @@ pub(super) async fn refresh_image(runtime: &Runtime, image: &str, login: &Sensit
         }
         Ok::<(), Error>(())
     };
-    if let Err(error) = refreshed.await {
-        let error = with_causes(&error);
-        warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
-    }
+    let error = with_causes(&refreshed.await.err()?);
+    warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
+    Some(format!("the task uses the local image, which may be an old build of {image}: {error}"))
 }
 
 /// An error from a pull, which was already retried. As in Docker, the task is rejected, and the

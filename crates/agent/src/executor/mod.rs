@@ -38,11 +38,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Takes the secrets and configs of an assignment. Called before its tasks are started.
     fn take_payloads(&self, extent: Extent, changes: PayloadChanges);
     /// Pulls the image if the node lacks it, then creates network and container without starting
-    /// it. Returns the host-mode ports with the chosen numbers.
-    fn prepare(
-        &self,
-        task: &Task,
-    ) -> impl Future<Output = Result<Vec<PortConfig>, ExecError>> + Send;
+    /// it.
+    fn prepare(&self, task: &Task) -> impl Future<Output = Result<Prepared, ExecError>> + Send;
     /// Starts the prepared container and returns its process id. The container of a task never starts
     /// twice.
     fn start(&self, task: &Task) -> impl Future<Output = Result<Pid, ExecError>> + Send;
@@ -78,6 +75,15 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn remove(&self, task: TaskId) -> impl Future<Output = Result<(), ExecError>> + Send;
     /// Every container of Swarm on this node, running or not.
     fn found(&self) -> impl Future<Output = Result<Vec<Found>, ExecError>> + Send;
+}
+
+/// The result of [`Executor::prepare`].
+#[derive(Default, Debug)]
+pub(crate) struct Prepared {
+    /// The host-mode ports with the chosen numbers.
+    pub(crate) ports: Vec<PortConfig>,
+    /// A problem that does not stop the task, for the user.
+    pub(crate) warning: Option<String>,
 }
 
 /// How a container's first process ended.

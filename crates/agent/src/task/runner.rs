@@ -286,9 +286,10 @@ impl<E: Executor> Runner<E> {
     async fn call(&self, call: Call, task: &Task) -> Done {
         match call {
             Call::Prepare => match self.executor.prepare(task).await {
-                Ok(ports) => self.apply_outcome(CallOutcome::Prepared, |status| {
+                Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
                     status.container = Some(self.container(0));
-                    status.ports = ports;
+                    status.ports = prepared.ports;
+                    status.warning = prepared.warning.unwrap_or_default();
                 }),
                 Err(error) if error.is_temporary() => Done::Again("prepare", error),
                 // The container was not started.

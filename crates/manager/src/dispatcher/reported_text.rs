@@ -29,6 +29,7 @@ pub(super) fn clean_name(name: &mut String) {
 pub(super) fn clean_status(status: &mut TaskStatus) {
     clean(&mut status.message, MAX_TEXT_CHARS);
     clean(&mut status.err, MAX_TEXT_CHARS);
+    clean(&mut status.warning, MAX_TEXT_CHARS);
     shorten(&mut status.ports);
     if let Some(container) = &mut status.container {
         clean(&mut container.id, MAX_NAME_CHARS);

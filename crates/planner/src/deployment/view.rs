@@ -72,5 +72,9 @@ fn service_view(
         ready: health.as_ref().map_or(0, Health::ready),
         desired: health.as_ref().map_or(0, |it| it.desired),
         waits_for: awaited.map(Health::waits_for).unwrap_or_default(),
+        warning: health
+            .as_ref()
+            .map(|it| it.warning(deployment.meta.created_at))
+            .unwrap_or_default(),
     }
 }

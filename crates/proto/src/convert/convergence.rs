@@ -32,5 +32,6 @@ mirror!(ServiceProgress {
     stable_in_secs: same,
     is_interrupted: same,
     failed: maybe_id,
+    warning: same,
 });
 mirror!(SlotProgress { number: same, node: maybe_id, state: word, error: same });

@@ -87,6 +87,7 @@ mirror!(ServiceView {
     ready: same,
     desired: same,
     waits_for: same,
+    warning: same,
 });
 mirror!(StackSpec {
     name: same,

@@ -42,6 +42,7 @@ mirror!(TaskStatus {
     container: maybe,
     ports: list,
     unready: same,
+    warning: same,
 } as { at_ns = at: time, applied_at_ns = applied_at: time });
 mirror!(ContainerStatus { id: same, pid: same, exit_code: same, out_of_memory: same });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });

@@ -203,6 +203,7 @@ mod tests {
             ready: 1,
             desired: 3,
             waits_for: String::new(),
+            warning: String::new(),
         }
     }
 

@@ -343,4 +343,6 @@ pub struct ServiceView {
     pub desired: u64,
     /// Human-readable reason why the service is not done; empty if unknown.
     pub waits_for: String,
+    /// The warning of a new task; empty without one.
+    pub warning: String,
 }

@@ -262,6 +262,8 @@ pub struct TaskStatus {
     pub applied_at: Timestamp,
     /// True while it runs but must not be sent new connections, because its health check fails.
     pub unready: bool,
+    /// A problem that did not stop the task, for people; empty without one.
+    pub warning: String,
 }
 
 impl TaskStatus {

@@ -93,6 +93,9 @@ pub(crate) async fn until_done(
             return Ok(());
         }
     };
+    if !verdict.warning.is_empty() {
+        out.warn(format_args!("service {name}: {}", verdict.warning));
+    }
     if verdict.state == ConvergenceState::Failed {
         return Err(waiting::failed(name, &verdict, client).await);
     }

@@ -69,6 +69,9 @@ pub(super) async fn conclusion(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    for service in deployment.services.iter().filter(|it| !it.warning.is_empty()) {
+        out.warn(format_args!("service {}: {}", service.name, service.warning));
+    }
     let mut lines = result(deployment);
     if matches!(deployment.state, DeploymentState::Running | DeploymentState::Completed) {
         lines.iter().for_each(|line| out.note(line));
