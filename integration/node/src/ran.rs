@@ -61,6 +61,26 @@ impl Ran {
         self.ok().lines().skip(1).collect()
     }
 
+    /// The arguments of the first `swarm` command that it advises and that contains `part`.
+    #[must_use]
+    pub fn advice(&self, part: &str) -> Option<Vec<String>> {
+        let mut quoted =
+            [&self.stdout, &self.stderr].into_iter().flat_map(|it| it.split("`swarm ").skip(1));
+        let line = quoted.find_map(|it| it.split('`').next().filter(|line| line.contains(part)))?;
+        shlex::split(line)
+    }
+
+    /// Passes the arguments of [`Self::advice`] to `run`.
+    ///
+    /// # Panics
+    ///
+    /// When it advises no such command.
+    #[track_caller]
+    pub fn follow(&self, part: &str, run: impl FnOnce(&[&str]) -> Self) -> Self {
+        let Some(words) = self.advice(part) else { panic!("no advice with `{part}`: {self}") };
+        run(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
     /// The JSON objects it printed, one a line.
     ///
     /// # Panics

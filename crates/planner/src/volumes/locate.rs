@@ -236,7 +236,12 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
 pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<Fault> {
     let (name, host) = (volume.name(), hostname(node));
     let activate = || format!("run `swarm node update --availability active {host}`");
-    let start = || format!("start {host} again, or {}", ways_out(view, volume, Some(node.id)));
+    let start = || {
+        let ways_out = ways_out(view, volume, Some(node.id));
+        format!(
+            "start {host} again, or {ways_out} (add --force if {host} cannot report that its task has stopped)"
+        )
+    };
     let (cause, remedy) = match (node.status.state, node.spec.availability) {
         _ if node.takes_tasks() => return None,
         (NodeState::Down, _) => ("which is down", start()),

@@ -201,10 +201,9 @@ fn old_versions_go(folder: &Folder) {
     folder.write("a.yaml", &without.replace("configs: {motd: {content: hello}}", ""));
     let _ = folder.swarm(&["stack", "deploy", "-c", "a.yaml", "s"]).ok();
     // The revisions hold their versions for a rollback.
-    assert!(
-        folder.swarm(&["config", "rm", "s_motd.v2"]).refusal().contains("swarm stack forget s")
-    );
-    let _ = folder.swarm(&["stack", "forget", "s"]).ok();
+    let held = folder.swarm(&["config", "rm", "s_motd.v2"]);
+    assert_eq!(held.code, Some(1), "{held}");
+    let _ = held.follow("stack forget", |words| folder.swarm(words)).ok();
     let _ = folder.swarm(&["stack", "deploy", "-c", "a.yaml", "s"]).ok();
     assert_eq!(names("config"), "s_motd");
 
@@ -237,8 +236,9 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     assert!(failed.refusal().contains("service s_web: a task failed 10 times: "), "{failed}");
     assert!(failed.refusal().contains("non-zero exit (3)"), "{failed}");
     let doctor = folder.swarm(&["doctor"]);
-    assert!(doctor.stdout.contains("`swarm stack status s` says why"), "{doctor}");
-    assert!(folder.swarm(&["stack", "status", "s"]).refusal().contains("stays in place"));
+    let status = doctor.follow("stack status", |words| folder.swarm(words));
+    assert!(status.refusal().contains("stays in place"), "{status}");
+    let _ = status.follow("s_web", |words| folder.swarm(words)).ok();
 
     folder.write("compose.yaml", &with("sleep 1000000"));
     let _ = folder.swarm(&["up", "-p", "s"]).ok();

@@ -72,6 +72,9 @@ fn a_job_that_fails_ends_the_command_with_its_reason() {
     assert_eq!(runs.ok(), "1\n0\n0");
     let doctor = node.swarm(&["doctor"]);
     assert!(doctor.stdout.contains("the last run of job job timed out"), "{doctor}");
+    let follow = |part| doctor.follow(part, |words| node.swarm(words));
+    let _ = (follow("service ps").ok(), follow("service logs").ok());
+    assert!(follow("service run").refusal().contains("the run timed out"));
 }
 
 #[test]

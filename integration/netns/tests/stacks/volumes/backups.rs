@@ -46,10 +46,10 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     fs::create_dir(&repository).unwrap();
     rig.folder.write("backup.env", "RESTIC_PASSWORD=correct-horse\n");
     rig.run("secret create backup-env backup.env");
-    rig.run(&format!(
-        "update --backup-repository {} --backup-secret backup-env",
-        repository.display()
-    ));
+    let values = [("ADDRESS", repository.to_str().unwrap()), ("SECRET", "backup-env")];
+    let _ = rig.follow("doctor", "--backup-repository", &values).ok();
+    let _ = rig.follow("doctor", "swarm.backup.schedule", &[("VOLUME", "wal")]).ok();
+    rig.run("volume update --label-rm swarm.backup.schedule wal");
     rig.refuses("secret rm backup-env", "in use by the cluster's backups");
 
     rig.set_label("swarm.volume.max-pause=1ms");
@@ -83,9 +83,10 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.runs_on(home, 1);
     let _ = rig.cluster.swarm(other, &["volume", "prune", "-af"]).ok();
     let _ = rig.cluster.dev(&["partition", home]).ok();
-    rig.shows("service ps --no-trunc db", "swarm volume failover pg");
+    rig.shows("service ps --no-trunc db", "add --force if");
     rig.write_row(home, "not copied");
-    rig.refuses("volume failover pg", "then add --force");
+    let unforced = rig.follow("service ps --no-trunc db", "volume failover", &[]);
+    assert!(unforced.refusal().contains("then add --force"), "{unforced}");
 
     let failover = rig.swarm("volume failover --force pg");
 
@@ -99,7 +100,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.has_row(home, "pg", "not copied");
     // The ended task still has a container with the old copy.
     until("a user can remove the old copy", || {
-        match rig.swarm(&format!("volume rm --node {home} pg")) {
+        match rig.follow("doctor", &format!("volume rm --node {home} pg"), &[]) {
             ran if ran.code == Some(0) => Ok(()),
             ran => Err(ran.to_string()),
         }

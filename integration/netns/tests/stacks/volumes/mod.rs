@@ -138,6 +138,20 @@ impl Rig {
         });
     }
 
+    /// Waits until a command advises another one that contains `part`, and runs that as it was printed.
+    /// `values` replace its placeholders.
+    #[track_caller]
+    fn follow(&self, line: &str, part: &str, values: &[(&str, &str)]) -> Ran {
+        let advising = until(&format!("`{line}` advises `{part}`"), || match self.swarm(line) {
+            ran if ran.advice(part).is_some() => Ok(ran),
+            ran => Err(ran.to_string()),
+        });
+        advising.follow(part, |words| {
+            let value = |word| values.iter().find(|(it, _)| *it == word).map_or(word, |it| it.1);
+            self.folder.swarm(&words.iter().copied().map(value).collect::<Vec<_>>())
+        })
+    }
+
     /// Scales `db` to 0, and waits until its containers are gone.
     #[track_caller]
     fn stop_database(&self, node: &str) {
