@@ -4,6 +4,8 @@
 //! A command shows and accepts a shared option only if it has an effect there. [`UNUSED`] lists the
 //! exceptions.
 
+#[cfg(test)]
+mod advice;
 mod groups;
 
 use std::convert::Infallible;
