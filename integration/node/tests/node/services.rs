@@ -182,8 +182,11 @@ fn a_failing_update_pauses_or_rolls_back() {
     let labelled =
         node.swarm(&["service", "update", "--label-add", "a=b", "--update-monitor", "1s", "web"]);
     assert!(labelled.ok() == "web" && labelled.stderr.contains("has not gone on"), "{labelled}");
+    let repeated = node.swarm(&line);
+    assert!(repeated.refusal().contains("update paused"), "{repeated}");
 
-    let _ = node.swarm(&["service", "update", "-d", "--rollback", "web"]).ok();
+    let _ =
+        repeated.follow("service rollback", |words| node.swarm(&[words, &["-d"]].concat())).ok();
     let _ = update_state(&node, "web", "rollback_completed");
     assert_eq!(node.running("web", 2).len(), 2);
 

@@ -78,7 +78,7 @@ pub(crate) async fn run(
     let client = &args.port_conflict.apply(client);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;
     look_up_networks("--network-rm", &mut args.edits.network_rm, client).await?;
-    let mut warnings = Vec::new();
+    let (mut warnings, mut is_repeated) = (Vec::new(), false);
     let edit = async |service: &Service| {
         warnings = args.edits.missing(&service.spec);
         warnings.extend(args.payloads.missing(&service.spec));
@@ -91,10 +91,18 @@ pub(crate) async fn run(
         } else if is_forced {
             warnings.extend(resolve.check_tag(&mut spec, client).await?);
         }
+        is_repeated = repeats_paused_update(&args, service);
         Ok(spec)
     };
-    let changed = edits::service(&name, client, edit).await?;
+    let mut changed = edits::service(&name, client, edit).await?;
 
+    if is_repeated && changed.service.is_paused() {
+        changed.cursor.initial_update = None;
+        warnings.push(format!(
+            "service {name} already has this spec, and its update is paused: try it again with \
+             `swarm service update --force {name}`, or undo it with `swarm service rollback {name}`"
+        ));
+    }
     for warning in warnings.iter().chain(&changed.warnings) {
         out.warn(warning);
     }

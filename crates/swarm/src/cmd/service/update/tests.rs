@@ -338,3 +338,24 @@ fn jobs_and_global_services_have_no_replicas_to_set() {
     spec.mode = ServiceMode::Global;
     assert!(update(spec, &["--replicas", "2"]).is_err());
 }
+
+#[test]
+fn only_flags_that_replace_the_old_tasks_repeat_a_paused_update() {
+    use swarm_types::object::service::{PreviousSpec, UpdateState, UpdateStatus};
+    let mut service = fixture::service("web", 1);
+    service.previous = Some(PreviousSpec { spec: service.spec.clone(), spec_version: 1 });
+    service.meta.spec_version = 2;
+    service.spec = update(service.spec.clone(), &["--image", "bad", "--env-add", "A=1"]).unwrap();
+    for (state, flags, expected) in [
+        (UpdateState::Paused, "--image bad", true),
+        (UpdateState::Paused, "--env-add A=1 --label-add build=2", true),
+        (UpdateState::Paused, "--label-add a=b --replicas 3", false),
+        (UpdateState::Paused, "--image bad --force", false),
+        (UpdateState::Completed, "--image bad", false),
+    ] {
+        service.update_status = Some(UpdateStatus { state, ..UpdateStatus::swapped() });
+        let line = Line::try_parse_from(format!("update {flags} web").split(' ')).unwrap();
+
+        assert_eq!(repeats_paused_update(&line.update, &service), expected, "{flags}");
+    }
+}
