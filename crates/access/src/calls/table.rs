@@ -53,6 +53,10 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ForgetDeploymentsRequest| {
             cx.authorize(Change(&it.stack))
         })),
+    Call::new("Control/RemoveStackServices", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveStackServicesRequest| {
+            cx.authorize(Change(&it.stack))
+        })),
     Call::new("Control/ListDeployments", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListDeploymentsResponse| {
             list(cx, &mut it.deployments, answers::deployment)

@@ -2,7 +2,8 @@
 //! [`NAMESPACE_LABEL`].
 //!
 //! [`deploy`] sends the objects of a compose file in one request, and [`deployments`] follows the result.
-//! [`remove`] uses one request for each object. After an interruption, the same command continues.
+//! [`remove`] uses one request for all services, and one for each other object. After an interruption,
+//! the same command continues.
 
 mod deploy;
 mod deployments;

@@ -5,18 +5,24 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures::TryFutureExt;
+use futures::future::BoxFuture;
+use swarm_proto::v1;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::Annotations;
 use swarm_types::{Config, Node, Secret, ServiceId, Task};
 use tokio::time::Instant;
 
 use super::{StackError, StackStep, is_of, name};
+use crate::retry::call;
+use crate::services::request_id;
 use crate::{Client, ClientError, Consistency, PayloadApi, TaskFilter};
 
 /// Interval between two checks of ending tasks.
 const POLL: Duration = Duration::from_millis(250);
 /// How long a task may take to end after its grace period.
 const MARGIN: Duration = Duration::from_secs(30);
+/// How often the services are removed again because one of them was already gone.
+const MAX_ATTEMPTS: usize = 5;
 /// Maximum number of tasks in an error message.
 const MAX_NAMES: usize = 5;
 
@@ -70,7 +76,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// All failed steps. If a service stays, the other objects stay too. [`StackError::StillRunning`] if a task
+    /// All failed steps. If a service cannot be removed, all objects stay. [`StackError::StillRunning`] if a task
     /// takes more than 30 s longer than its grace period.
     pub async fn remove_stack(
         &self,
@@ -90,12 +96,12 @@ impl Client {
         removal: &mut Removal<'_>,
     ) -> Result<(), ClientError> {
         let services = self.stack_services(stack).await?;
-        for row in &services {
-            removal.remove("service", name(row), self.remove_service(row.service.id)).await;
+        if !services.is_empty() {
+            self.remove_stack_services(stack).await?;
         }
-        if !removal.failed.is_empty() {
-            // The tasks of such a service do not end, and keep the other objects in use.
-            return Ok(());
+        for row in &services {
+            removal.found = true;
+            (removal.on_step)(StackStep::Remove("service", name(row).to_owned()));
         }
         if let StackRemoval::Wait { limit } = removal.how {
             removal.failed.extend(self.await_tasks(stack, limit).await?);
@@ -114,6 +120,24 @@ impl Client {
             removal.remove("config", &name, Config::remove(self, id).map_ok(drop)).await;
         }
         Ok(())
+    }
+
+    /// Removes all services of the stack, or none. Another command may remove one of them meanwhile.
+    fn remove_stack_services<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let mut attempts = 1;
+            loop {
+                let (request_id, stack) = (request_id(), stack.to_owned());
+                let request = v1::RemoveStackServicesRequest { request_id, stack };
+                match call!(self.control().remove_stack_services(request)) {
+                    Err(error) if error.is_missing() && attempts < MAX_ATTEMPTS => attempts += 1,
+                    removed => return removed.map(drop),
+                }
+            }
+        })
     }
 
     /// Waits until the tasks of the stack have ended. On a timeout, the error names the remaining

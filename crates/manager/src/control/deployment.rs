@@ -1,4 +1,4 @@
-//! Stacks: deploy, roll back, list and forget their deployments.
+//! Stacks: deploy, roll back and remove them, and list and forget their deployments.
 //!
 //! The planner decides what a request changes. This file validates the specs, proposes the plan as one
 //! group, and plans again if the state has changed meanwhile.
@@ -182,6 +182,25 @@ impl Control {
         let changes = all.iter().map(|it| Change::RemoveDeployment(it.id)).collect();
         self.change_all(request, Vec::new(), changes).await?;
         Ok(v1::ForgetDeploymentsResponse { revisions: all.iter().map(|it| it.revision).collect() })
+    }
+
+    /// Removes the services of a stack in one group, so that one refusal keeps all of them.
+    pub(super) async fn remove_services_of(
+        &self,
+        request: RequestId,
+        stack: String,
+    ) -> Result<v1::RemoveServiceResponse, Status> {
+        // Services outside of any stack have the empty name.
+        if stack.is_empty() {
+            return Err(Status::invalid_argument("a stack needs a name"));
+        }
+        let snapshot = self.view(false).await?.snapshot;
+        let services = snapshot.services().filter(|it| it.spec.annotations.stack() == stack);
+        let changes: Vec<_> = services.map(|it| Change::RemoveService(it.id)).collect();
+        if !changes.is_empty() {
+            self.change_all(request, Vec::new(), changes).await?;
+        }
+        Ok(v1::RemoveServiceResponse {})
     }
 
     /// The stack with complete, valid specs. Each error names its object.

@@ -72,6 +72,15 @@ impl v1::control_server::Control for Control {
         call.run(|id, stack, _| self.forget(id, stack)).await
     }
 
+    async fn remove_stack_services(
+        &self,
+        request: Request<v1::RemoveStackServicesRequest>,
+    ) -> Answer<v1::RemoveServiceResponse> {
+        let call = self
+            .audit("RemoveStackServices", request, |it| named(&it.request_id, it.stack.clone()));
+        call.run(|id, stack, _| self.remove_services_of(id, stack)).await
+    }
+
     async fn create_user(
         &self,
         request: Request<v1::CreateUserRequest>,

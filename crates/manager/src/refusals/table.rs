@@ -53,6 +53,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "RollbackStack",
             "ListDeployments",
             "ForgetDeployments",
+            "RemoveStackServices",
             "RemoveService",
             "GetService",
             "ListServices",

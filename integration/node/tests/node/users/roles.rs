@@ -82,6 +82,9 @@ pub(super) fn limit_deployers_and_viewers(manager: &Node, netns: &Netns) {
     }
     let tagged = docker(&deployer)("tag busybox:test other:1");
     assert!(tagged.refusal().contains("permission denied"), "{tagged}");
+    // `blog_agent` has host access, so no service of the stack is removed.
+    deployer.is_refused("stack rm blog", "permission denied");
+    assert!(deployer.swarm("stack services blog").ok().contains("blog_web"));
     viewer_reads_no_values(&viewer, &web, &agent);
     loads_move_no_tag(manager, &deployer, &viewer);
     replaced_key_ends_docker_streams(manager, &viewer, &web);
