@@ -80,8 +80,11 @@ impl Client {
             let nodes = self.nodes(consistency).await?.value;
             let (found, how) = find(wanted, &services, &tasks, &nodes, prefer)?;
             if how == Match::IdPrefix {
-                // A container's own socket may refuse this list.
-                let containers = self.containers().await.unwrap_or_default();
+                // A caller who may not list these containers cannot mean one of them.
+                let containers = match self.containers().await {
+                    Err(error) if error.is_denied() => Vec::new(),
+                    listed => listed?,
+                };
                 if containers.iter().any(|it| it.task.name() == wanted) {
                     let name = wanted.to_owned();
                     return Err(ClientError::NotFound {
