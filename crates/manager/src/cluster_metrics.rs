@@ -77,7 +77,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
             [],
             [([], ahead.as_secs_f64())],
         ));
-        families.extend(volumes(&snapshot, core.raft.now()));
+        families.extend(volumes(&snapshot, core.raft.now_and_ahead()));
     }
     families
 }
@@ -198,7 +198,7 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {
     ]
 }
 
-fn volumes(snapshot: &Snapshot, now: Timestamp) -> Vec<MetricFamily> {
+fn volumes(snapshot: &Snapshot, clock: (Timestamp, std::time::Duration)) -> Vec<MetricFamily> {
     let mut statuses = volume_statuses(snapshot);
     statuses.retain(|it| it.volume.scope == VolumeScope::Single);
     let family = |name: &str, help: &str, value: &dyn Fn(&VolumeStatus) -> Option<f64>| {
@@ -219,7 +219,7 @@ fn volumes(snapshot: &Snapshot, now: Timestamp) -> Vec<MetricFamily> {
         family(
             "swarm_volume_backup_overdue",
             "1 if a scheduled backup is more than an hour late.",
-            &|it| Some(flag(it.has_overdue_backup(now))),
+            &|it| Some(flag(it.has_overdue_backup(clock))),
         ),
         family(
             "swarm_volume_standby_timestamp_seconds",

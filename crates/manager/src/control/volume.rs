@@ -1,6 +1,8 @@
 //! Volumes: list, change the scope, adopt, reset, remove. Also what the removal or the drain of a
 //! node means for its volumes.
 
+use std::time::Duration;
+
 use swarm_planner::{
     VolumeState, VolumeStatus, check_orphaned_writer, missing_repository, scope_change,
     volume_statuses,
@@ -21,9 +23,9 @@ impl Control {
         request: v1::ListVolumesRequest,
     ) -> Result<v1::ListVolumesResponse, Status> {
         let view = self.view(request.stale).await?;
-        let now = self.core.raft.now();
+        let clock = self.core.raft.now_and_ahead();
         let statuses = volume_statuses(&view.snapshot).into_iter();
-        let volumes = statuses.map(|status| listed(&view.snapshot, status, now)).collect();
+        let volumes = statuses.map(|status| listed(&view.snapshot, status, clock)).collect();
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
     }
 
@@ -138,9 +140,13 @@ fn status(snapshot: &Snapshot, id: VolumeId) -> Option<VolumeStatus> {
     volume_statuses(snapshot).into_iter().find(|status| status.volume.id == id)
 }
 
-fn listed(snapshot: &Snapshot, status: VolumeStatus, now: Timestamp) -> v1::ListedVolume {
+fn listed(
+    snapshot: &Snapshot,
+    status: VolumeStatus,
+    clock: (Timestamp, Duration),
+) -> v1::ListedVolume {
     use v1::listed_volume::State;
-    let (mut faults, lacks_backup) = (status.faults(now), status.lacks_backup());
+    let (mut faults, lacks_backup) = (status.faults(clock), status.lacks_backup());
     faults.extend(missing_repository(
         snapshot,
         status.volume.name(),

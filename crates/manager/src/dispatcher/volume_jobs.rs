@@ -53,8 +53,8 @@ impl Dispatcher {
             // The node has just reported its new copies, and its job may be newer than this replica.
             JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
         };
-        let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
-        let decision = report_job(&snapshot, (node, id), &report, ids, now);
+        let (ids, clock) = (&mut IdSource::system(), self.core.raft.now_and_ahead());
+        let decision = report_job(&snapshot, (node, id), &report, ids, clock);
         if !decision.changes.is_empty() {
             // A refusal means that the state has changed since it was read, so the node must repeat.
             let retry = |status: Status| Status::unavailable(status.message());

@@ -2,8 +2,6 @@
 //!
 //! The result is stored because the tasks of a run are soon deleted as history.
 
-use std::time::Duration;
-
 use swarm_types::object::job::{RunOutcome, RunResult};
 use swarm_types::object::service::JobStatus;
 use swarm_types::schedule::Schedule;
@@ -40,7 +38,7 @@ pub(super) enum Next {
 /// Updates the status of the job.
 pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run) -> Next {
     let Some(job) = service.job else { return Next::Continue };
-    let wall = builder.now.before(builder.clock_ahead);
+    let wall = builder.wall();
     let has_run = job.started_at().is_some();
     let records = has_run && builder.view.cluster().is_none_or(|it| it.level >= RESULTS);
     let (mut next, mut reason) = (job, Reason::RunEnded);
@@ -60,7 +58,7 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
             (next.completions, reason) = (0, Reason::RunDue);
         }
         if let Some(at) = schedule.next_run(&next, wall) {
-            builder.wake(service.id, builder.now.after(cluster_time(builder, at.since(wall))));
+            builder.wake(service.id, builder.cluster_time(at));
         }
     }
     if next != job {
@@ -74,11 +72,6 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
         Some(RunOutcome::TimedOut) => Next::Stop,
         _ => Next::Continue,
     }
-}
-
-/// How much the cluster's clock advances in that time. It runs 10 % slower while it is ahead.
-fn cluster_time(builder: &PlanBuilder<'_>, time: Duration) -> Duration {
-    time - (time / 10).min(builder.clock_ahead)
 }
 
 /// The result to record now. A result can only get worse, when a global job runs on a node that came later.

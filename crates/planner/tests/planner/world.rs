@@ -58,6 +58,11 @@ impl World {
         self.state.snapshot()
     }
 
+    /// The cluster's time, and how far that is ahead of the wall clock.
+    pub(crate) fn clock(&self) -> (Timestamp, Duration) {
+        (self.now, self.clock_ahead)
+    }
+
     pub(crate) fn pass(&mut self, time: Duration) {
         self.now = self.now.after(time);
     }

@@ -179,7 +179,7 @@ pub struct OperationOutcome {
 pub struct BackupRecord {
     /// Id of restic's snapshot.
     pub snapshot: String,
-    /// The moment that it shows.
+    /// The moment that it shows, by the wall clock.
     pub taken_at: Timestamp,
     /// It has only the folder of `swarm.backup.path`.
     pub is_partial: bool,

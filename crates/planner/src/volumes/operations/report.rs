@@ -1,5 +1,7 @@
 //! Handles the report of a node on its job.
 
+use std::time::Duration;
+
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
@@ -27,14 +29,14 @@ pub enum JobReport {
 }
 
 /// The changes for a report. There are none if the operation or the phase has ended, or if the job
-/// belongs to another node.
+/// belongs to another node. The cluster's time `now` is that far `ahead` of the wall clock.
 #[must_use]
 pub fn report_job(
     view: &Snapshot,
     (node, id): (NodeId, OperationId),
     report: &JobReport,
     ids: &mut IdSource,
-    now: Timestamp,
+    (now, ahead): (Timestamp, Duration),
 ) -> VolumeDecision {
     let running = Running::find(view, id).filter(|running| running.worker() == Some(node));
     let Some(running) = running else { return VolumeDecision::default() };
@@ -50,9 +52,8 @@ pub fn report_job(
         JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
             VolumeDecision::default()
         }
-        JobReport::Done(result) => {
-            done(view, &running, result, ids, now).unwrap_or_else(|error| running.fail(&error, now))
-        }
+        JobReport::Done(result) => done(view, &running, result, ids, (now, ahead))
+            .unwrap_or_else(|error| running.fail(&error, now)),
     }
 }
 
@@ -61,7 +62,7 @@ fn done(
     running: &Running<'_>,
     result: &PhaseResult,
     ids: &mut IdSource,
-    now: Timestamp,
+    (now, ahead): (Timestamp, Duration),
 ) -> Result<VolumeDecision, String> {
     fault(view, running).map_or(Ok(()), Err)?;
     let kind = running.operation.kind;
@@ -82,7 +83,7 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, now)),
         _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, now)),
         _ => {
-            let mut decision = record(running, result, now);
+            let mut decision = record(running, result, (now, ahead));
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
@@ -105,7 +106,11 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
 }
 
 /// Ends an operation that leaves the current copies as they are.
-fn record(running: &Running<'_>, result: &PhaseResult, now: Timestamp) -> VolumeDecision {
+fn record(
+    running: &Running<'_>,
+    result: &PhaseResult,
+    (now, ahead): (Timestamp, Duration),
+) -> VolumeDecision {
     let (pause, warning) = (result.pause, result.warning.clone());
     let outcome = OperationOutcome { pause, warning, ..running.success(now) };
     let started_at = running.operation.started_at;
@@ -117,6 +122,7 @@ fn record(running: &Running<'_>, result: &PhaseResult, now: Timestamp) -> Volume
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
                 let is_partial = volume.annotations.labels.contains_key(BACKUP_PATH_LABEL);
+                let taken_at = taken_at.before(ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
             }
             OperationKind::Standby => {

@@ -1,7 +1,8 @@
 //! Starts the operations that are due: backups, standby copies, checks of repositories, and the
 //! removal of the source of a move. Also names those that have failed or are overdue.
 //!
-//! All times follow from the state, so a new leader neither repeats nor skips a run.
+//! All times follow from the state, so a new leader neither repeats nor skips a run. Schedules of backups
+//! follow the wall clock. Intervals follow the cluster's clock.
 
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Minimum time after a failed standby copy, because each attempt may freeze the tasks.
 const STANDBY_RETRY: Duration = Duration::from_secs(30);
+/// Largest difference between the wall clocks of two leaders that repeats no backup.
+const MAX_SKEW: Duration = Duration::from_secs(60);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
@@ -33,7 +36,7 @@ const BUSY_RETRY: Duration = Duration::from_secs(5);
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let (view, now) = (builder.view, builder.now);
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
-    let due = due_times(view, volume).into_iter().filter(|_| is_recorded);
+    let due = due_times(builder, volume).into_iter().filter(|_| is_recorded);
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
     // A restored cluster may share the repositories with its original, until a user removes the old nodes.
@@ -47,7 +50,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let is_needed = |kind: &OperationKind| is_mounted || *kind == OperationKind::Cleanup;
     let Some(kind) = due.into_iter().map(|(kind, _)| kind).find(is_needed) else { return wait };
     let is_of_group = matches!(kind, OperationKind::Backup | OperationKind::Standby);
-    if is_of_group && group.volumes.iter().any(|other| goes_first(view, other, kind, now)) {
+    if is_of_group && group.volumes.iter().any(|other| goes_first(builder, other, kind)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
     let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
@@ -83,10 +86,12 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 
 /// True if an operation of that kind on the group must wait for this volume: its node is about to
 /// adopt a copy, or back-to-back standby rounds would starve an operation that is due.
-fn goes_first(view: &Snapshot, volume: &Volume, kind: OperationKind, now: Timestamp) -> bool {
+fn goes_first(builder: &PlanBuilder<'_>, volume: &Volume, kind: OperationKind) -> bool {
+    let (view, now) = (builder.view, builder.now);
     let is_due = |(other, at): &(OperationKind, Timestamp)| *other != kind && *at <= now;
     let is_adopted = matches!(volume.copy, CurrentCopy::Adopted(_));
-    let is_starved = kind == OperationKind::Standby && due_times(view, volume).iter().any(is_due);
+    let is_starved =
+        kind == OperationKind::Standby && due_times(builder, volume).iter().any(is_due);
     (is_adopted || is_starved) && is_readable(view, volume)
 }
 
@@ -101,13 +106,17 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
 }
 
 /// When each operation is due next. Frequent standby copies come last, so that they delay no other.
-fn due_times(view: &Snapshot, volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
+fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let (activity, policy) = (&volume.activity, policy(volume));
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
     let backup = match (failed_at(Backup), &policy.schedule) {
-        (Some(at), Some(schedule)) => schedule.next(at).map(|next| next.min(at.after(HOUR))),
-        _ => backup_due_at(volume),
+        (Some(at), Some(schedule)) => {
+            let next = schedule.next(at.before(builder.clock_ahead));
+            next.map(|next| builder.cluster_time(next).min(at.after(HOUR)))
+        }
+        _ => backup_due_at(volume, (builder.now, builder.clock_ahead))
+            .map(|at| builder.cluster_time(at)),
     };
     let check = activity.last_backup.as_ref().map(|_| match activity.outcome(Check) {
         Some(last) if last.error.is_empty() => last.ended_at.after(WEEK),
@@ -118,7 +127,7 @@ fn due_times(view: &Snapshot, volume: &Volume) -> Vec<(OperationKind, Timestamp)
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
     let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
         (Some(at), _) => at.after(interval.max(STANDBY_RETRY)),
-        (None, Some(standby)) if !needs_early_round(view, volume) => {
+        (None, Some(standby)) if !needs_early_round(builder.view, volume) => {
             standby.taken_at.after(interval)
         }
         (None, _) => Timestamp::default(),
@@ -127,15 +136,25 @@ fn due_times(view: &Snapshot, volume: &Volume) -> Vec<(OperationKind, Timestamp)
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
 }
 
-/// The first time of the volume's schedule after its last backup; `None` without a schedule.
-fn backup_due_at(volume: &Volume) -> Option<Timestamp> {
-    let last = volume.activity.last_backup.as_ref().map(|backup| backup.taken_at);
-    policy(volume).schedule?.next(last.unwrap_or(volume.meta.created_at))
+/// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
+/// schedule. The cluster's time `now` is that far `ahead` of the wall clock.
+fn backup_due_at(volume: &Volume, (now, ahead): (Timestamp, Duration)) -> Option<Timestamp> {
+    let (schedule, wall) = (policy(volume).schedule?, now.before(ahead));
+    let created_at = volume.meta.created_at;
+    match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
+        // The wall clock was ahead at the last backup. Without a new one, all backups would wait for that
+        // time.
+        Some(taken_at) if taken_at > wall.after(MAX_SKEW) => Some(wall),
+        Some(taken_at) => schedule.next(taken_at),
+        None if created_at > wall => schedule.next(created_at.before(ahead)),
+        None => schedule.next(created_at),
+    }
 }
 
-/// When the backup was due, if that is more than an hour ago.
-fn overdue_since(volume: &Volume, now: Timestamp) -> Option<Timestamp> {
-    backup_due_at(volume).filter(|due| now.since(*due) > HOUR)
+/// How long ago the backup was due, if that is more than an hour.
+fn overdue_by(volume: &Volume, (now, ahead): (Timestamp, Duration)) -> Option<Duration> {
+    let late = now.before(ahead).since(backup_due_at(volume, (now, ahead))?);
+    (late > HOUR).then_some(late)
 }
 
 impl VolumeStatus {
@@ -150,7 +169,7 @@ impl VolumeStatus {
     #[must_use]
     pub fn lacks_backup(&self) -> bool {
         let volume = &self.volume;
-        self.is_used() && volume.activity.last_backup.is_none() && backup_due_at(volume).is_none()
+        self.is_used() && volume.activity.last_backup.is_none() && policy(volume).schedule.is_none()
     }
 
     /// True if the volume is in use, and its last backup has failed.
@@ -159,20 +178,22 @@ impl VolumeStatus {
         self.is_used() && failure(&self.volume, OperationKind::Backup).is_some()
     }
 
-    /// True if the volume is in use, and its scheduled backup is more than an hour late.
+    /// True if the volume is in use, and its scheduled backup is more than an hour late. `clock` is
+    /// the cluster's time, and how far that is ahead of the wall clock.
     #[must_use]
-    pub fn has_overdue_backup(&self, now: Timestamp) -> bool {
-        self.is_used() && overdue_since(&self.volume, now).is_some()
+    pub fn has_overdue_backup(&self, clock: (Timestamp, Duration)) -> bool {
+        self.is_used() && overdue_by(&self.volume, clock).is_some()
     }
 
-    /// The failed and overdue backups and standby copies of a volume in use, for the user.
+    /// The failed and overdue backups and standby copies of a volume in use, for the user. `clock` is as
+    /// in [`Self::has_overdue_backup`].
     #[must_use]
-    pub fn faults(&self, now: Timestamp) -> Vec<String> {
-        if self.is_used() { volume_faults(self, now) } else { Vec::new() }
+    pub fn faults(&self, clock: (Timestamp, Duration)) -> Vec<String> {
+        if self.is_used() { volume_faults(self, clock) } else { Vec::new() }
     }
 }
 
-fn volume_faults(status: &VolumeStatus, now: Timestamp) -> Vec<String> {
+fn volume_faults(status: &VolumeStatus, (now, ahead): (Timestamp, Duration)) -> Vec<String> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let volume = &status.volume;
     let (name, interval) = (volume.name(), policy(volume).standby);
@@ -187,8 +208,8 @@ fn volume_faults(status: &VolumeStatus, now: Timestamp) -> Vec<String> {
     faults.extend(
         warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning)),
     );
-    if let Some(due) = overdue_since(volume, now) {
-        let ago = ago(due);
+    if let Some(late) = overdue_by(volume, (now, ahead)) {
+        let ago = human_duration(late).to_lowercase();
         faults.push(format!(
             "the backup of volume {name} is overdue: it was due {ago} ago; run `swarm volume backup \
              {name}`"

@@ -58,6 +58,33 @@ fn backup_counts_only_while_its_repository_is_set() {
 }
 
 #[test]
+fn backup_follows_the_wall_clock_after_it_was_ahead() {
+    for is_saved_while_ahead in [false, true] {
+        let (mut rig, _) = scheduled();
+        rig.world.pass(5 * HOUR);
+        if is_saved_while_ahead {
+            rig.run();
+            rig.finish();
+        }
+
+        rig.world.clock_ahead = 5 * HOUR;
+        rig.run();
+
+        assert_eq!(rig.kind("pg"), is_saved_while_ahead.then_some(Backup));
+        if is_saved_while_ahead {
+            rig.finish();
+        }
+        rig.wait(3 * HOUR - SECOND);
+        assert_eq!((rig.kind("pg"), rig.status("pg").faults(rig.world.clock())), (None, vec![]));
+        rig.wait(SECOND);
+        assert_eq!(rig.kind("pg"), Some(Backup));
+        rig.finish();
+        let taken_at = rig.activity("pg").last_backup.map(|it| it.taken_at);
+        assert_eq!(taken_at, Some(rig.world.now.before(5 * HOUR)));
+    }
+}
+
+#[test]
 fn failed_backup_is_named_and_repeated_after_an_hour() {
     for (error, report) in [
         ("wrong password", JobReport::Failed("wrong password".into())),
@@ -70,10 +97,10 @@ fn failed_backup_is_named_and_repeated_after_an_hour() {
         rig.wait(HOUR - SECOND);
 
         assert!(rig.status("pg").has_failed_backup() && rig.kind("pg").is_none());
-        assert_has(&rig.status("pg").faults(rig.world.now)[0], error);
+        assert_has(&rig.status("pg").faults(rig.world.clock())[0], error);
         rig.wait(SECOND);
         rig.finish();
-        assert_eq!(rig.status("pg").faults(rig.world.now), [""; 0]);
+        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0]);
     }
 }
 
@@ -104,9 +131,9 @@ fn missed_backup_is_overdue_and_starts_when_the_volume_is_readable_again() {
         let (mut rig, _) = scheduled();
         fault(&mut rig);
         rig.wait(4 * HOUR);
-        assert!(!rig.status("pg").has_overdue_backup(rig.world.now));
+        assert!(!rig.status("pg").has_overdue_backup(rig.world.clock()));
         rig.wait(SECOND);
-        assert!(rig.status("pg").has_overdue_backup(rig.world.now) && rig.kind("pg").is_none());
+        assert!(rig.status("pg").has_overdue_backup(rig.world.clock()) && rig.kind("pg").is_none());
 
         repair(&mut rig);
         rig.run();
@@ -122,7 +149,7 @@ fn volume_without_a_service_gets_no_scheduled_backup() {
 
     rig.wait(WEEK);
 
-    assert_eq!((rig.kind("pg"), rig.status("pg").faults(rig.world.now)), (None, vec![]));
+    assert_eq!((rig.kind("pg"), rig.status("pg").faults(rig.world.clock())), (None, vec![]));
     rig.service("db", 0, &["pg"], |_| {});
     rig.run();
     assert_eq!(rig.kind("pg"), Some(Backup));

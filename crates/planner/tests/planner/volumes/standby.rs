@@ -74,7 +74,7 @@ fn incomplete_standby_copy_is_renewed_before_its_interval() {
         rig.wait(5 * SECOND);
         rig.finish();
 
-        assert_eq!(rig.status("pg").faults(rig.world.now), [""; 0], "{name}");
+        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0], "{name}");
         assert_eq!(fail_over(&mut rig).err(), None, "{name}");
     }
 }
@@ -92,7 +92,7 @@ fn incomplete_standby_copy_is_reported_and_not_offered() {
 
         assert_has(&fail_over(&mut rig).expect_err(name), problem);
         let status = rig.status("pg");
-        assert_has(&status.faults(rig.world.now).concat(), problem);
+        assert_has(&status.faults(rig.world.clock()).concat(), problem);
         assert_has(&status.problem, "restore its backup");
     }
 }

@@ -62,7 +62,7 @@ fn clock(ahead: Duration) -> Option<Finding> {
     (ahead > MAX_CLOCK_AHEAD).then(|| {
         let problem = format!(
             "the cluster's clock is {} ahead, because a leader's clock was; for the next {}, delays \
-             take 10 % longer and backups of volumes start early",
+             take 10 % longer",
             whole(ahead),
             whole(ahead.saturating_mul(10))
         );

@@ -181,7 +181,8 @@ impl Fleet {
             return false;
         }
         let (view, now) = (self.cluster.view(), self.cluster.now);
-        let decision = report_job(&view, (node, id), report, &mut self.cluster.ids, now);
+        let decision =
+            report_job(&view, (node, id), report, &mut self.cluster.ids, (now, Default::default()));
         let group = self.group_of(decision);
         (group.changes.is_empty() || self.propose(at, &group).is_ok()) && !self.is_lost(10)
     }
