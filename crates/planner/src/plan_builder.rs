@@ -15,8 +15,9 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, Expect, Expected, Group, IdSource, Node, NodeId, ObjectId, OperationId,
-    Reason, Service, ServiceId, Task, TaskId, TaskState, Template, Timestamp, VolumeId,
+    AssignTask, Change, Expect, Expected, Group, IdSource, NewTemplate, Node, NodeId, ObjectId,
+    OperationId, Reason, Service, ServiceId, Task, TaskId, TaskState, Template, Timestamp,
+    VolumeId,
 };
 
 use crate::allocate::Given;
@@ -103,6 +104,7 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) bindings: NewBindings,
     short: BTreeMap<ObjectId, String>,
     held_back: BTreeMap<ServiceId, UnmetDependency>,
+    followed: BTreeSet<ServiceId>,
     spent: usize,
     cut: bool,
 }
@@ -129,6 +131,7 @@ impl<'a> PlanBuilder<'a> {
             bindings: NewBindings::new(),
             short: BTreeMap::new(),
             held_back: BTreeMap::new(),
+            followed: BTreeSet::new(),
             spent: 0,
             cut: false,
         }
@@ -226,7 +229,39 @@ impl<'a> PlanBuilder<'a> {
         for (service, unmet) in std::mem::take(&mut self.held_back) {
             awaited.entry(unmet.service.to_ascii_lowercase()).or_default().insert(service);
         }
+        let followed = std::mem::take(&mut self.followed);
+        for service in followed.iter().filter_map(|id| self.view.service(id)) {
+            let name = service.spec.annotations.name.to_ascii_lowercase();
+            awaited.entry(name).or_default().insert(service.id);
+        }
         awaited
+    }
+
+    /// Requests that the whole service is planned again when one of its tasks makes progress.
+    pub(crate) fn follow(&mut self, service: ServiceId) {
+        self.followed.insert(service);
+    }
+
+    /// True if this plan creates a task of the service.
+    pub(crate) fn creates_task(&self, id: ServiceId) -> bool {
+        self.groups.iter().flat_map(|group| &group.changes).any(|change| match change {
+            Change::CreateTask(new) => {
+                matches!(new.template, NewTemplate::Service { service, .. } if service == id)
+            }
+            _ => false,
+        })
+    }
+
+    /// The time of the wall clock, which schedules follow.
+    pub(crate) fn wall(&self) -> Timestamp {
+        self.now.before(self.clock_ahead)
+    }
+
+    /// The time of the cluster's clock when the wall clock shows `at`, or `now` if that has passed. The
+    /// cluster's clock runs 10 % slower while it is ahead.
+    pub(crate) fn cluster_time(&self, at: Timestamp) -> Timestamp {
+        let rest = at.since(self.wall());
+        self.now.after(rest - (rest / 10).min(self.clock_ahead))
     }
 
     /// Adds a group. One more change must fit, for the scheduler. Returns `None` if the plan is

@@ -131,7 +131,10 @@ impl<'v> Health<'v> {
     /// Number of slots with a running task of any spec.
     pub(super) fn serving(&self) -> u64 {
         let serves = |slot: &&Slot<'_>| slot.fresh.iter().chain(&slot.outdated).any(|it| runs(it));
-        self.slots.iter().filter(serves).count() as u64
+        let own = self.slots.iter().filter(serves).count() as u64;
+        // The tasks of a global service serve on their former nodes until the new ones take over.
+        let former = self.elsewhere.iter().filter(|it| runs(it) && !self.view.is_lost(it)).count();
+        own.max(self.desired.min(own + former as u64))
     }
 
     /// Number of slots whose task has the present spec, and runs or has completed.

@@ -2,7 +2,8 @@
 //!
 //! A node keeps its task if it is paused or down, or if its daemon was stopped. It gets no new task
 //! during that time, and no other node can run the task instead. A node also keeps its task if an update
-//! leaves no node at all, see [`no_node`].
+//! leaves no node at all, see [`no_node`]. If an update moves the service to other nodes, an old task
+//! serves until a new one is stable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,12 +11,14 @@ use std::sync::Arc;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
-use swarm_types::{Node, NodeId, Reason, Service, Task};
+use swarm_types::{Node, NodeId, Reason, Service, Task, TaskState};
 
+use super::dependencies::is_meant_to_end;
 use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::slot::{Slot, nodes};
+use super::succession::{good_at, is_over};
 use super::{Served, Slots, no_node, remove, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::filter;
@@ -79,11 +82,44 @@ pub(super) fn service(
         let occupants = Occupants::of(builder, desired, slot);
         reconcile_slot::reconcile(builder, desired, slot, &occupants, Turn::Never);
     }
+    spare_displaced(builder, desired, &mut unfit, stay.iter().chain(&fill));
     unfit.iter().for_each(|slot| clear(builder, slot, Reason::NodeUnfit));
     out.iter().for_each(|slot| clear(builder, slot, Reason::NodeInvalid));
     for task in take(Eligibility::Gone).iter().flat_map(|slot| &slot.tasks) {
         remove(builder, task, Reason::NodeInvalid, decided_service(desired.service).into());
     }
+}
+
+/// Removes the slots from `unfit` whose tasks serve on: one for each of the `suitable` slots that has no
+/// stable task yet.
+fn spare_displaced<'s, 't: 's>(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    unfit: &mut Vec<Slot<'_>>,
+    suitable: impl Iterator<Item = &'s Slot<'t>>,
+) {
+    let (view, now, id) = (builder.view, builder.now, desired.service.id);
+    let serves = |slot: &Slot<'_>| {
+        let mut running = slot.wanted().filter(|task| task.status.state == TaskState::Running);
+        running.any(|task| no_node::is_displaced(view, desired, task))
+    };
+    if !unfit.iter().any(serves) || is_meant_to_end(view, desired.service) {
+        return;
+    }
+    let (monitor, mut lacking) = (desired.config().monitor, 0_usize);
+    for slot in suitable {
+        let good_at = slot.wanted().filter_map(|task| good_at(task, monitor)).min();
+        if !good_at.is_some_and(|at| is_over(at, monitor, now)) {
+            lacking += 1;
+            good_at.into_iter().for_each(|at| builder.wake(id, at));
+            builder.follow(id);
+        }
+    }
+    unfit.retain(|slot| {
+        let is_spared = lacking > 0 && serves(slot);
+        lacking -= usize::from(is_spared);
+        !is_spared
+    });
 }
 
 /// The nodes that should have a task of a global service now. `None` if no node satisfies its
