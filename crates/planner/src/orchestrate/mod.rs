@@ -68,11 +68,12 @@ pub(crate) fn service(
             replicated::service(builder, &desired, replicas, tasks);
         }
         ServiceMode::Global => global::service(builder, &desired, only, tasks),
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob
+            if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {
             let numbers = (max_concurrent, service.completions());
             jobs::replicated(builder, &desired, numbers, tasks);
         }
-        ServiceMode::GlobalJob if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::GlobalJob => jobs::global(builder, &desired, only, tasks),
     }
 }

@@ -1,12 +1,14 @@
 //! Updates that leave no node for a service, as after a typo in a constraint.
 //!
 //! A replicated service finds that out when its first new task gets no node. A global service creates no
-//! such task, so the planner checks its nodes here. The update fails, and the old tasks stay.
+//! such task, and a job has no rolling update, so the planner checks their nodes here. The update fails,
+//! and the old tasks stay.
 
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
+use swarm_types::object::service::UpdateState;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, Reason, Task};
 
@@ -57,7 +59,7 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) 
     update::fail(builder, desired, &format!("because {why}"));
 }
 
-/// Fails the update of a global job without a node, and resumes the job when it has one. Returns true if
+/// Fails the update of a job without a node, and resumes the job when it has one. Returns true if
 /// the job must not be planned now: that would stop the tasks of its earlier run.
 pub(super) fn holds_job(
     builder: &mut PlanBuilder<'_>,
@@ -65,7 +67,11 @@ pub(super) fn holds_job(
     tasks: &[Arc<Task>],
 ) -> bool {
     let (view, is_paused) = (builder.view, desired.is_paused());
-    if !is_paused && !tasks.iter().any(|task| is_displaced(view, desired, task)) {
+    let is_excluded = || {
+        tasks.iter().any(|task| is_displaced(view, desired, task))
+            || is_mistyped(view, desired, tasks)
+    };
+    if !is_paused && !is_excluded() {
         return false;
     }
     match (has_node(view, desired), is_paused) {
@@ -82,6 +88,15 @@ pub(super) fn holds_job(
         }
     }
     true
+}
+
+/// True if an update has given the job constraints that no node satisfies, and its run has not begun.
+fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
+    let (service, spec) = (desired.service, &desired.service.spec.task);
+    service.previous.as_ref().is_some_and(|it| it.spec.task.placement != spec.placement)
+        && matches!(desired.state(), None | Some(UpdateState::Updating))
+        && tasks.iter().all(|task| task.job_iteration != desired.iteration())
+        && unmet_constraints(view, spec).is_some()
 }
 
 /// Names the constraints that exclude all nodes; `None` if a node satisfies them.

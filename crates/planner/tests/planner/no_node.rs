@@ -13,6 +13,7 @@ use crate::update::{SECOND, image};
 use crate::world::World;
 
 const TYPO: &str = "node.labels.typo==1";
+const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 2 };
 
 fn started(mode: ServiceMode, failure_action: FailureAction) -> (World, ServiceId) {
     let mut world = World::new(2);
@@ -48,6 +49,7 @@ fn update_without_a_node_fails_by_its_action_and_the_old_tasks_stay() {
         (ServiceMode::Global, Continue, Paused),
         (ServiceMode::Global, Rollback, RollbackCompleted),
         (ServiceMode::GlobalJob, Pause, Paused),
+        (JOB, Pause, Paused),
         (replicated, Pause, Paused),
         (replicated, Rollback, RollbackCompleted),
     ] {
@@ -123,15 +125,49 @@ fn paused_update_without_a_node_restarts_and_drains_old_tasks() {
 
 #[test]
 fn paused_job_runs_when_a_node_gets_the_label() {
-    let (mut world, job) = started(ServiceMode::GlobalJob, FailureAction::Pause);
-    world.update(job, |spec| constrain(spec, &[TYPO]));
-    world.finish(job);
+    let ends = [TaskState::Running, TaskState::Complete, TaskState::Failed];
+    for (mode, end) in
+        [ServiceMode::GlobalJob, JOB].into_iter().flat_map(|it| ends.map(|end| (it, end)))
+    {
+        let (mut world, job) = started(mode, FailureAction::Pause);
+        serving(&world, job).into_iter().for_each(|task| world.report(task, end));
+        world.update(job, |spec| constrain(spec, &[TYPO]));
+        assert_eq!(world.finish(job), Some(UpdateState::Paused), "{mode:?} {end}");
 
-    let node = world.node_of(&[("typo", "1")], |_| {});
+        let node = world.node_of(&[("typo", "1")], |_| {});
 
-    assert_eq!(world.finish(job), Some(UpdateState::Completed));
-    let tasks = serving(&world, job);
-    assert_eq!(Vec::from_iter(tasks.iter().map(|it| world.task(*it).node)), [Some(node)]);
+        assert_eq!(world.finish(job), Some(UpdateState::Completed), "{mode:?} {end}");
+        let mut nodes = Vec::from_iter(serving(&world, job).iter().map(|it| world.task(*it).node));
+        nodes.dedup();
+        assert_eq!(nodes, [Some(node)], "{mode:?} {end}");
+    }
+}
+
+#[test]
+fn global_service_that_moves_stops_an_old_task_for_each_stable_new_one() {
+    let (mut world, web) = started(ServiceMode::Global, FailureAction::Pause);
+    let old = serving(&world, web);
+    let new = [(); 2].map(|()| world.node_of(&[("new", "1")], |_| {}));
+    let report = |world: &mut World, node, state| {
+        let task = world.wanted(web).into_iter().find(|it| it.node == Some(node)).unwrap();
+        world.report(task.id, state);
+        world.settle();
+    };
+    let old_after = |world: &mut World, seconds: u32| {
+        world.pass(seconds * SECOND);
+        world.settle();
+        old.iter().filter(|task| world.task(**task).wanted()).count()
+    };
+
+    world.update(web, |spec| constrain(spec, &["node.labels.new==1"]));
+
+    assert_eq!(old_after(&mut world, 0), 2);
+    report(&mut world, new[0], TaskState::Running);
+    report(&mut world, new[1], TaskState::Rejected);
+    assert_eq!((old_after(&mut world, 4), old_after(&mut world, 1)), (2, 1));
+    assert_eq!(old_after(&mut world, 3600), 1);
+    report(&mut world, new[1], TaskState::Running);
+    assert_eq!(old_after(&mut world, 5), 0);
 }
 
 #[test]
