@@ -36,6 +36,13 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
     for deployment in view.deployments().filter(|it| it.status.state.is_active()) {
         let mut step = Step::new(view, deployment, now);
         step.advance(builder.ids());
+        // The rollback cannot see a task that this plan creates, and that may write to its volume.
+        let begins_rollback =
+            step.status.state == DeploymentState::RollingBack && !step.rolls_back();
+        if begins_rollback && step.mounting_services().any(|it| builder.creates_task(it.id)) {
+            wakes.push(now);
+            continue;
+        }
         let Step { status, mut expect, mut changes, wake, examined, .. } = step;
         builder.examined += examined;
         wakes.push(wake);
@@ -289,10 +296,20 @@ impl<'v> Step<'v> {
 
     /// Expects that no decision has started a task that may get a `single` volume.
     fn unstarted_tasks(&self) -> Vec<Expect> {
-        let tasks = self.pending.iter().flat_map(|(_, it)| self.view.tasks_of_service(&it.id));
+        let tasks = self.mounting_services().flat_map(|it| self.view.tasks_of_service(&it.id));
         let unstarted = tasks.filter(|it| it.wanted() && !it.may_have_started());
-        let has_mounts = |it: &Task| it.spec().container().is_some_and(|it| !it.mounts.is_empty());
-        let on_volumes = unstarted.filter(|it| !it.volumes.is_empty() || has_mounts(it));
-        on_volumes.map(|task| decided_task(task)).collect()
+        unstarted.map(|task| decided_task(task)).collect()
+    }
+
+    /// The changed services whose tasks may get a `single` volume, and have not started on one.
+    fn mounting_services(&self) -> impl Iterator<Item = &'v Service> {
+        let (view, stack) = (self.view, self.deployment.stack());
+        let entries = self.deployment.services.iter().zip(&self.status.services);
+        let open = entries
+            .filter(|(it, status)| it.action != DeployAction::Keep && !status.is_irreversible);
+        open.filter_map(move |(it, _)| service_of(view, stack, &it.name)).filter(move |service| {
+            service.spec.task.container().is_some_and(|it| !it.mounts.is_empty())
+                || view.tasks_of_service(&service.id).any(|task| !task.volumes.is_empty())
+        })
     }
 }

@@ -11,9 +11,11 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateOrder};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, LEVEL};
+use swarm_types::{Change, LEVEL, TaskState};
 
-use super::{Rig, SECOND, container, service, stack, with_secret};
+use super::{
+    MIGRATION_MODES, Rig, SECOND, container, image, service, stack, with_migration, with_secret,
+};
 
 type Edit = fn(&mut StackServiceSpec);
 
@@ -275,6 +277,51 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
         rig.deploy(&with_secret(release("app:7", "db:missing2", edit), "old"));
         let image = rig.service("worker").spec.image().to_owned();
         assert_eq!(image == "db:16", state == Returned, "{case}: a later rollback wrote {image}");
+    }
+}
+
+#[test]
+fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
+    let files = |version: u8| {
+        let mut files =
+            with_migration(MIGRATION_MODES[1], &format!("m:{version}"), &format!("db:{version}"));
+        let db = &mut files.services[0].spec;
+        let (source, target) = ("pg".to_owned(), "/data".to_owned());
+        container(db).mounts = vec![Mount { source, target, ..Mount::default() }];
+        db.mode = ServiceMode::Replicated { replicas: 1 };
+        db.task.restart.condition = RestartCondition::None;
+        files.services.push(service("web", &format!("web:{version}")));
+        files
+    };
+    let end = |rig: &mut Rig, name: &str, state| {
+        let view = rig.world.view();
+        let task = view.tasks().find(|it| it.may_run() && image(it) == name).unwrap();
+        rig.world.report(task.id, state);
+    };
+    // The number of rounds between the end of the migration and the failure.
+    for lag in 0..5 {
+        let mut rig = Rig::new(1);
+        rig.submit(&files(1), DeployOptions::default());
+        rig.pass(3);
+        end(&mut rig, "m:1", TaskState::Complete);
+        assert_eq!(rig.finish(), Completed);
+        // Without an old task, the new one is created with the order to start.
+        end(&mut rig, "db:1", TaskState::Failed);
+        rig.submit(&files(2), DeployOptions::default());
+        rig.pass(4);
+
+        end(&mut rig, "m:2", TaskState::Complete);
+        (0..lag).for_each(|_| _ = rig.world.try_step());
+        end(&mut rig, "web:2", TaskState::Failed);
+        let mut may_have_written = false;
+        for _ in 0..10 {
+            rig.world.try_step();
+            let view = rig.world.view();
+            may_have_written |= view.tasks().any(|it| image(it) == "db:2" && it.may_have_started());
+        }
+
+        assert!(!rig.newest().failures.is_empty(), "{lag}");
+        assert_eq!(rig.state_of("app") == RolloutState::Retained, may_have_written, "{lag}");
     }
 }
 
