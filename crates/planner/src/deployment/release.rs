@@ -155,7 +155,8 @@ impl<'v> Release<'v> {
         Ok((plan, after))
     }
 
-    /// The whole plan. It has no deployment if the last one completed and nothing changes.
+    /// The whole plan. It has no deployment if nothing changes and the last one completed. A rollback
+    /// needs none either if the automatic one has done its work.
     pub(super) fn finish(mut self, header: Header) -> Result<DeployPlan, DeployError> {
         let (view, stack) = (self.view, self.stack);
         for (name, service) in services_of(view, stack) {
@@ -179,8 +180,11 @@ impl<'v> Release<'v> {
         plan.objects.extend(entries.flatten());
         plan.target_revision = header.target_revision.unwrap_or_default();
         let last = newest(view, stack);
-        let has_completed = last.is_some_and(|it| it.status.state == DeploymentState::Completed);
-        if is_same && has_completed || services_of(&after, stack).is_empty() {
+        let is_settled = last.is_some_and(|it| match it.status.state {
+            DeploymentState::RolledBack => header.target_revision.is_some(),
+            state => state == DeploymentState::Completed,
+        });
+        if is_same && is_settled || services_of(&after, stack).is_empty() {
             return Ok(plan);
         }
         let revision = last.map_or(1, |it| it.revision.saturating_add(1));
