@@ -154,6 +154,12 @@ impl ObjectChanges {
         if rotation.changes.is_empty() {
             return Ok(());
         }
+        if rotation.next.is_some_and(|next| undoes_rotation(view, wanted, present.id, next)) {
+            self.warnings.push(format!(
+                "{kind} {name} was rotated since the last deploy, and returns to the data of the \
+                 files: to keep the rotated data, put it into the files and deploy again"
+            ));
+        }
         self.changes.extend(rotation.changes);
         self.changes.extend(rotation.next.is_none().then_some(create));
         self.objects.push(PlannedObject::new(kind, &name, DeployAction::Update));
@@ -190,6 +196,24 @@ impl ObjectChanges {
             }
         }
     }
+}
+
+/// Whether the files still have the `next` version of an earlier deployment, and a user has given its name
+/// to the `present` one.
+fn undoes_rotation(
+    view: &Snapshot,
+    wanted: &Annotations,
+    present: ObjectId,
+    next: ObjectId,
+) -> bool {
+    let deployments = || view.deployments_of(wanted.stack());
+    let mut specs = deployments().flat_map(|it| &it.services).filter_map(|it| it.spec.as_ref());
+    let rotations = deployments().flat_map(|it| &it.versions);
+    let last =
+        rotations.filter(|it| it.name == wanted.name && it.after.kind() == next.kind()).last();
+    present != next
+        && !last.is_some_and(|it| it.after == present || it.before == present)
+        && specs.any(|spec| spec.task.payloads().any(|id| id == next))
 }
 
 /// Makes each reference to a secret or config lead to the version that has its name.

@@ -98,3 +98,30 @@ fn failure_during_the_automatic_rollback_is_marked() {
     let marks: Vec<bool> = rig.newest().failures.iter().map(|it| it.is_of_rollback).collect();
     assert_eq!(marks, [false, true]);
 }
+
+#[test]
+fn rollback_after_the_automatic_one_uses_no_revision() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&release("1", "worker:1"));
+    assert_eq!(rig.deploy(&release("2", "worker:crash")), RolledBack);
+
+    let plan = rig.plan_rollback(Previous).unwrap();
+
+    assert_eq!((plan.changes, plan.target_revision), (Vec::new(), 1));
+}
+
+#[test]
+fn deploy_warns_only_if_it_undoes_a_rotation_by_hand() {
+    let mut rig = Rig::new(1);
+    let warns = |rig: &mut Rig, version| {
+        let plan = rig.submit(&release(version, "worker:1"), DeployOptions::default());
+        rig.finish();
+        plan.warnings.iter().any(|it| it.starts_with("secret key was rotated since"))
+    };
+    assert_eq!(["1", "2", "1"].map(|version| warns(&mut rig, version)), [false; 3]);
+
+    rig.rotate("by hand");
+    assert!(warns(&mut rig, "1"));
+    rig.rotate("3");
+    assert!(!warns(&mut rig, "3"));
+}
