@@ -7,7 +7,9 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::{RolloutState, Workload};
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Expect, Expected, ObjectId, Service, Task, TaskState, Template, Timestamp};
+use swarm_types::{
+    Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, Timestamp,
+};
 
 use super::health::Health;
 use super::{is_same_release, newest, services_of};
@@ -97,16 +99,23 @@ pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
         if let Some(task) = tasks.find(|task| task.may_run() && task.may_have_started()) {
             let node = task.node.and_then(|node| view.node(&node));
             let host = node.map_or("a removed node", |node| &node.description.hostname);
-            return Err(match view.is_lost(task) {
-                true => format!(
+            return Err(match node.filter(|_| view.is_lost(task)) {
+                Some(node) => format!(
                     "migration {name} may still run on {host}, which is down; if the node does not \
-                     return, run `swarm node rm {host}`"
+                     return, run `{}`",
+                    removal_command(view, node)
                 ),
-                false => format!(
+                None => format!(
                     "migration {name} runs on {host}; to stop it, run `swarm service rm {name}`"
                 ),
             });
         }
     }
     Ok(expect)
+}
+
+fn removal_command(view: &Snapshot, node: &Node) -> String {
+    let volumes = view.volumes().filter(|it| view.volume_node(it) == Some(node.id));
+    let with_data = volumes.filter(|it| it.copy.has_data()).count();
+    node.removal_command(view.nodes().map(AsRef::as_ref), with_data)
 }

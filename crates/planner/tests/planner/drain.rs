@@ -62,13 +62,18 @@ fn leaving_task_serves_until_another_node_has_the_image() {
 }
 
 #[test]
-fn drained_task_serves_on_when_the_attempts_are_used_up() {
+fn drained_task_serves_on_when_the_attempts_are_used_up_until_a_forced_update() {
     let (mut world, web, old, node) = only_task(UpdateOrder::StopFirst, 2);
 
     DRAIN(&mut world, node);
 
     assert_eq!(fail_pulls(&mut world, web, TaskState::Rejected), 2);
     assert_eq!(world.wanted_in(web, 1).id, old);
+
+    world.update(web, |spec| spec.task.force_update += 1);
+    world.finish(web);
+
+    assert_eq!((world.count_on(web, node), world.wanted(web).len()), (0, 1));
 }
 
 #[test]

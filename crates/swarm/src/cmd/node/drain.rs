@@ -48,10 +48,11 @@ pub(super) async fn wait(id: NodeId, client: &Client, out: &mut Printer) -> anyh
         let blocked = drain::blocked(&tasks, &nodes.value);
         if let Some((task, why)) = left.iter().find_map(|it| Some((it, blocked.get(&it.id)?))) {
             bail!(
-                "task {} still serves on {host}, and {why}; fix that, and see `swarm service ps {}` for \
-                 the next attempt",
+                "task {} still serves on {host}, and {why}; fix that, and see `swarm service ps \
+                 {service}` for the next attempt; if the restart policy allows none, run `swarm service \
+                 update --force {service}`",
                 task_table::name(task),
-                task.template.service_annotations.name
+                service = task.template.service_annotations.name
             );
         }
         if out.terminal().is_some() || started.elapsed() > SLOW {
