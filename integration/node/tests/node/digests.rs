@@ -128,7 +128,8 @@ fn command_that_needed_a_login_warns_unless_the_nodes_have_one() {
         (format!("service update -d --with-registry-auth --image {private} app"), 0),
         (format!("service update -d --image {private} app"), 0),
         (format!("stack deploy --detach -c {file} one"), 1),
-        (format!("stack deploy --detach --with-registry-auth -c {file} two"), 0),
+        (format!("stack deploy --with-registry-auth -c {file} two"), 0),
+        (format!("stack deploy --dry-run --with-registry-auth -c {file} two"), 0),
     ] {
         let ran = node.swarm(&Vec::from_iter(line.split(' ')));
 
