@@ -119,7 +119,7 @@ impl Containerd {
         let mut config = config::container(task, &self.node)?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
-        let warning = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
+        let outdated = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
         self.fetch(spec).await?;
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
@@ -138,7 +138,18 @@ impl Containerd {
             config.network = Network::Netns(attached.netns.clone());
         }
         self.create(spec, &config).await?;
-        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warning })
+        let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
+        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings })
+    }
+
+    /// A warning for the `VOLUME` paths of the image at which the task mounts nothing.
+    async fn unkept_data(&self, config: &ContainerConfig) -> Option<String> {
+        let paths = self.runtime.image_volumes(config).await.ok().filter(|it| !it.is_empty())?;
+        Some(format!(
+            "the data in {} ends with each task, because the image declares a VOLUME there: mount \
+             a named volume to keep the data",
+            paths.join(", ")
+        ))
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.

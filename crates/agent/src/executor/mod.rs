@@ -82,8 +82,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
 pub(crate) struct Prepared {
     /// The host-mode ports with the chosen numbers.
     pub(crate) ports: Vec<PortConfig>,
-    /// A problem that does not stop the task, for the user.
-    pub(crate) warning: Option<String>,
+    /// Problems that do not stop the task, for the user.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// How a container's first process ended.

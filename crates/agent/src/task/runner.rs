@@ -289,7 +289,7 @@ impl<E: Executor> Runner<E> {
                 Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
                     status.container = Some(self.container(0));
                     status.ports = prepared.ports;
-                    status.warning = prepared.warning.unwrap_or_default();
+                    status.warning = prepared.warnings.join("; ");
                 }),
                 Err(error) if error.is_temporary() => Done::Again("prepare", error),
                 // The container was not started.

@@ -282,7 +282,7 @@ async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
     let build_of = async |slot, name: &str| {
         let image = format!("{host}/{name}:1");
         let prepared = executor.prepare(&of_image(slot, &image, "exit 0")).await.unwrap();
-        assert_eq!(prepared.warning.is_some(), slot == 4, "{prepared:?}");
+        assert_eq!(prepared.warnings.len(), usize::from(slot == 4), "{prepared:?}");
         let env = world.runtime.image(&image).await.unwrap().unwrap().config.env;
         env.iter().find_map(|it| it.strip_prefix("BUILD=")?.parse::<u8>().ok())
     };

@@ -4,6 +4,7 @@
 
 use swarm_client::Client;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_types::spec::service::ServiceSpec;
 
 use super::volumes;
 use crate::cmd::service::wait::Wait;
@@ -28,7 +29,12 @@ pub(super) async fn follow(
          {stack}`"
     );
     if wait.detach {
-        describe_volumes(deployment, client, out).await;
+        let mut specs = specs(deployment, client).await;
+        if deployment.state == DeploymentState::Completed {
+            locate_volumes(&specs, client, out).await;
+        }
+        specs.retain(|spec| deployment.services.iter().any(|it| it.name == spec.annotations.name));
+        volumes::warn_of_images(&Vec::from_iter(&specs), client, out).await;
         out.note(format_args!("Accepted; {goes_on}"));
         return Ok(());
     }
@@ -42,25 +48,21 @@ pub(super) async fn follow(
     let Some(ended) = ended else {
         anyhow::bail!("stack {stack} was removed before revision {revision} completed");
     };
-    // After the wait, this node may have pulled more of the images.
-    describe_volumes(&ended, client, out).await;
+    if ended.state == DeploymentState::Completed {
+        locate_volumes(&specs(&ended, client).await, client, out).await;
+    }
     conclusion(&ended, client, out).await
 }
 
-/// Warns of data that ends with each task of a changed service. After a success, says where the volumes
-/// are. A failure of these requests must not fail the command.
-async fn describe_volumes(deployment: &DeploymentView, client: &Client, out: &mut Printer) {
-    if !deployment.failures.is_empty() {
-        return;
-    }
+/// The services of the deployment's stack. They only serve for notes, so a failed request gives none.
+async fn specs(deployment: &DeploymentView, client: &Client) -> Vec<ServiceSpec> {
     let rows = client.stack_services(&deployment.stack).await.unwrap_or_default();
-    let mut specs: Vec<_> = rows.iter().map(|row| &row.service.spec).collect();
-    if deployment.state == DeploymentState::Completed {
-        let locations = volumes::locations(&specs, client).await.unwrap_or_default();
-        locations.iter().for_each(|location| out.note(location));
-    }
-    specs.retain(|spec| deployment.services.iter().any(|it| it.name == spec.annotations.name));
-    volumes::warn_of_images(&specs, client, out).await;
+    rows.into_iter().map(|row| row.service.spec).collect()
+}
+
+async fn locate_volumes(specs: &[ServiceSpec], client: &Client, out: &mut Printer) {
+    let locations = volumes::locations(&Vec::from_iter(specs), client).await.unwrap_or_default();
+    locations.iter().for_each(|location| out.note(location));
 }
 
 /// Prints the result of a deployment, or returns it as the error if it has failed.

@@ -35,8 +35,9 @@ fn has_fixed_name(mount: &Mount) -> bool {
         && driver.is_none_or(|driver| driver.options.is_empty())
 }
 
-/// Warns of each `VOLUME` of an image at which its service mounts nothing. Skips images that this
-/// node does not have, and services whose anonymous volumes outlive their tasks.
+/// Warns of each `VOLUME` of an image at which its service mounts nothing, before there is a task whose
+/// node could say so. Skips images that this node does not have, and services whose anonymous volumes
+/// outlive their tasks.
 pub(super) async fn warn_of_images(specs: &[&ServiceSpec], client: &Client, out: &mut Printer) {
     for spec in specs.iter().filter(|spec| !spec.annotations.labels.contains_key(RULES_LABEL)) {
         let Some(container) = spec.task.container() else { continue };

@@ -188,6 +188,11 @@ volumes: {{shared: {{}}}}"
         assert!(deployed.stderr.lines().any(warns), "{service}: {deployed}");
     }
     assert_eq!(rig.started("t_shared", 1), "w2");
+    // The task's node warns too, because the manager may not have the image.
+    let awaited = rig.swarm("stack status --wait t");
+    let warns =
+        |line: &str| line.contains("t_image: node ") && line.contains("ends with each task");
+    assert!(awaited.stderr.lines().any(warns), "{awaited}");
 }
 
 #[test]
