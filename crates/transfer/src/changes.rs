@@ -69,6 +69,8 @@ pub(crate) struct Changes {
     /// Files with holes, which an update in place would fill.
     pub(crate) sparse: Option<File>,
     pub(crate) folders: Arc<Folders>,
+    /// Number of regular files, folders and links, changed or not.
+    count: u64,
     /// Set if the walk may have missed files, for example because a folder vanished.
     pub(crate) error: Option<Error>,
 }
@@ -84,7 +86,13 @@ pub(crate) async fn scan(
 
 /// Fails with [`Error::TrustedAttribute`] if a copy of `part` of `source` would lose one.
 pub(crate) async fn check_attributes(source: &Path, part: &Path) -> Result<(), Error> {
-    walk(source, part, None).await.map(drop)
+    check_and_count(source, part).await.map(drop)
+}
+
+/// As [`check_attributes`]. Returns the number of regular files, folders and links. Each hard link
+/// counts.
+pub(crate) async fn check_and_count(source: &Path, part: &Path) -> Result<u64, Error> {
+    Ok(walk(source, part, None).await?.count)
 }
 
 async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Changes, Error> {
@@ -106,11 +114,12 @@ async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Chan
 
 fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Result<Changes, Error> {
     let (mut dense, mut sparse, mut folders) = (List::default(), List::default(), Folders::new());
-    let mut names = vec![0; XATTR_LIST_MAX];
+    let (mut names, mut count) = (vec![0; XATTR_LIST_MAX], 0);
     for record in BufReader::new(output).split(0) {
         let record = record.map_err(Error::io(ACTION))?;
         let entry = Entry::parse(&record).ok_or(io::ErrorKind::InvalidData.into());
         let entry = entry.map_err(Error::io(ACTION))?;
+        count += u64::from(!entry.is_special);
         if entry.is_folder {
             folders.insert(entry.identity());
             if folders.len() > MAX_FOLDERS {
@@ -131,7 +140,7 @@ fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Resu
         }
     }
     let (dense, sparse) = (dense.into_file()?, sparse.into_file()?);
-    Ok(Changes { dense, sparse, folders: Arc::new(folders), error: None })
+    Ok(Changes { dense, sparse, folders: Arc::new(folders), count, error: None })
 }
 
 /// Writes a list of [`Changes`].
@@ -170,6 +179,8 @@ fn refuse_trusted_attributes(source: &Path, path: &Path, names: &mut [u8]) -> Re
 /// A record of `find`. Times are in seconds since the epoch.
 struct Entry<'a> {
     is_folder: bool,
+    /// A socket, a pipe or a device.
+    is_special: bool,
     /// More than a sixteenth of the file is holes.
     is_sparse: bool,
     depth: usize,
@@ -188,6 +199,7 @@ impl<'a> Entry<'a> {
         let (ctime, mtime) = (text()?, text()?);
         Some(Self {
             is_folder: kind == "d",
+            is_special: !matches!(kind, "f" | "d" | "l"),
             is_sparse: kind == "f" && blocks.saturating_mul(512) < size - size / 16,
             depth: depth.parse().ok()?,
             inode: inode.parse().ok()?,

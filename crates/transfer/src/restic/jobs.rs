@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use serde_json::Value;
 
 use super::run::{self, Access, Run};
-use super::snapshot::{self, BACKUP_TAG, BYTES_TAG};
+use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG};
 use super::{BackupOptions, DATA, Keep, Repository, Snapshot, folder};
 use crate::sandbox::Sandbox;
 use crate::{Error, changes};
@@ -22,7 +22,8 @@ const CLUSTER_DEPTH: usize = 1;
 impl Repository {
     /// Saves `folder` as `/data`, or a part of it as `/data/PATH`. Creates a missing repository.
     ///
-    /// `on_progress` gets the number of bytes that were read so far.
+    /// Without a path, `folder` must not change during the backup. `on_progress` gets the number of
+    /// bytes that were read so far.
     ///
     /// # Errors
     ///
@@ -42,7 +43,10 @@ impl Repository {
             Some(path) => folder::resolve(folder, path).await?,
             None => DATA.into(),
         };
-        changes::check_attributes(folder, Path::new(options.path.unwrap_or_default())).await?;
+        let part = Path::new(options.path.unwrap_or_default());
+        let files = changes::check_and_count(folder, part).await?;
+        // A part is read from the live volume, where files may vanish.
+        let files_tag = options.path.is_none().then(|| format!("--tag={FILES_TAG}{files}"));
         self.unlock_or_create(VOLUME_DEPTH).await?;
         let rate_limit = options.rate_limit.map(|rate| rate.div_ceil(1024));
         let run = self
@@ -50,6 +54,7 @@ impl Repository {
             .args(BACKUP)
             .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
             .args([format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{}", options.id, options.bytes)])
+            .args(files_tag)
             .args([target]);
         self.save(run, options.id, on_progress).await
     }
@@ -164,33 +169,46 @@ impl Repository {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the folder is not empty. [`Error::NoSnapshot`] if the id is not that
-    /// of a volume's snapshot. [`Error::Program`] if a file cannot be written. Otherwise as
-    /// [`Self::check`]. The folder may then hold a part of the files.
+    /// [`Error::Invalid`] if the folder is not empty, or if the snapshot is of a failed backup and
+    /// lacks files. [`Error::NoSnapshot`] if the id is not that of a volume's snapshot.
+    /// [`Error::Program`] if a file cannot be written. Otherwise as [`Self::check`]. The folder may
+    /// then hold a part of the files.
     pub async fn restore(&self, snapshot: &str, folder: &Path) -> Result<(), Error> {
         crate::archive::require_empty(folder).await?;
-        self.require_volume(snapshot).await?;
+        let expected = self.require_volume(snapshot).await?;
         let sparse = run::restores_holes(self).await?.then_some("--sparse");
         let run = self.restic(Sandbox::default().write(folder, DATA), Access::Read)?;
-        run.args(["restore", "--target=/", snapshot]).args(sparse).finish().await
+        run.args(["restore", "--target=/", snapshot]).args(sparse).finish().await?;
+        let files = changes::check_and_count(folder, Path::new("")).await?;
+        if files >= expected {
+            return Ok(());
+        }
+        let reason = format!(
+            "{snapshot:.12} has only {files} of {expected} files, because its backup failed; choose \
+             an older one with `swarm volume restore --snapshot`"
+        );
+        Err(Error::invalid("snapshot", reason))
     }
 
     /// Requires `/data` as the only top folder. Other files would be restored into the memory of
-    /// the sandbox, and the volume would stay empty.
-    async fn require_volume(&self, snapshot: &str) -> Result<(), Error> {
+    /// the sandbox, and the volume would stay empty. Returns the number in [`FILES_TAG`], or zero.
+    async fn require_volume(&self, snapshot: &str) -> Result<u64, Error> {
         require_id(snapshot)?;
         self.check_folder().await?;
-        let (mut has_data, mut has_other) = (false, false);
+        let (mut has_data, mut has_other, mut files) = (false, false, None::<u64>);
         let run = self.restic(Sandbox::default(), Access::Read)?;
         let listed = run.args(["ls", "--json", snapshot, "/"]).lines(|line| {
             let entry: Value = serde_json::from_str(line).unwrap_or_default();
             let is_data = entry["path"] == DATA && entry["type"] == "dir";
             has_data |= is_data;
             has_other |= !is_data && entry["path"].is_string();
+            let mut tags = entry["tags"].as_array().into_iter().flatten();
+            let tagged = tags.find_map(|tag| tag.as_str()?.strip_prefix(FILES_TAG)?.parse().ok());
+            files = files.or(tagged);
         });
         listed.await?;
         if has_data && !has_other {
-            return Ok(());
+            return Ok(files.unwrap_or(0));
         }
         let reason = format!("{snapshot} is missing or is not a backup of {DATA}; choose another");
         Err(Error::NoSnapshot { reason })

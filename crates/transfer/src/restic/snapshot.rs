@@ -9,6 +9,9 @@ use crate::Error;
 
 pub(super) const BACKUP_TAG: &str = "swarm.backup=";
 pub(super) const BYTES_TAG: &str = "swarm.bytes=";
+/// The number of files that a snapshot of a whole volume must have. If restic cannot read a file, it
+/// saves the snapshot without that file, and with no sign of the failure.
+pub(super) const FILES_TAG: &str = "swarm.files=";
 
 /// One saved state of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -127,6 +128,28 @@ async fn backup_unreadable_file_leaves_no_snapshot() {
 
     assert!(error.contains("cannot save all files"), "{error}");
     assert_eq!(fixture.count("snapshots"), 0);
+}
+
+#[tokio::test]
+async fn restore_of_snapshot_that_lacks_a_file_fails() {
+    let fixture = Fixture::with_repository();
+    // restic saves no socket, and that is no failure.
+    let _socket = UnixListener::bind(fixture.folders.source.join("socket")).unwrap();
+    let complete = fixture.backup("b1", None).await.unwrap();
+    fixture.restore(&complete).await.unwrap();
+    // The volume had one more file than restic has saved.
+    let password = String::from_utf8(fixture.repository.env_file()).unwrap();
+    let script = format!(
+        "export {password}
+         files=$(restic --no-cache -r . snapshots --json | grep -o 'swarm.files=[0-9]*' | tr -dc 0-9)
+         restic --no-cache -r . tag --set swarm.files=$((files + 1))"
+    );
+    sh(fixture.repository.address().as_ref(), &script);
+    let incomplete = fixture.repository.snapshots().await.unwrap().remove(0);
+
+    let error = fixture.restore(&incomplete).await.unwrap_err().to_string();
+
+    assert!(error.contains("because its backup failed"), "{error}");
 }
 
 #[tokio::test]
