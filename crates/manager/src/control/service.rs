@@ -376,6 +376,27 @@ mod tests {
     }
 
     #[test]
+    fn label_sets_stop_after_disconnect_until_it_is_removed() {
+        let valid =
+            |spec: ServiceSpec| validate(spec, &mut IdSource::system()).unwrap().into_inner();
+        let seconds =
+            |spec: &ServiceSpec| spec.task.container().unwrap().stop_after_disconnect.as_secs();
+        let mut spec = ServiceSpec::default();
+        spec.annotations.labels.insert("swarm.stop-after-disconnect".to_owned(), "20s".to_owned());
+        if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+            "db:1".clone_into(&mut container.image);
+        }
+
+        let stored = valid(spec);
+        let mut update = stored.clone();
+        update.annotations.labels.clear();
+        drop_times_of_labels(&stored, &mut update);
+
+        assert_eq!([seconds(&stored), seconds(&valid(update))], [20, 0]);
+        assert!(disconnect::check(&stored, Duration::from_secs(7)).is_err());
+    }
+
+    #[test]
     fn a_delay_ends_with_its_label() {
         let spec = |labels: &[&str], seconds| {
             let mut spec = ServiceSpec::default();

@@ -114,9 +114,27 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.has_row(other, "pg", "saved");
     rig.has_row(other, "wal", "saved");
     rig.has_row(other, "pg.stale-1", "six");
+    only_the_folder_of_the_dump_is_saved(&rig, other);
     for node in [home, other] {
         rig.has_no_staging(node);
         let log = fs::read_to_string(rig.cluster.dir().join(node).join("daemon.log")).unwrap();
         assert!(!log.contains("correct-horse") && !log.contains("RESTIC_PASSWORD"));
     }
+}
+
+/// `db` has been restarted on `node`, where `pg` has the row "saved".
+fn only_the_folder_of_the_dump_is_saved(rig: &Rig, node: &str) {
+    rig.shows("service ps --filter desired-state=running --format {{.CurrentState}} db", "Running");
+    rig.set_label(
+        "swarm.backup.before=mkdir /data/dumps && echo dump of $(cat /data/row) >/data/dumps/all",
+    );
+    rig.set_label("swarm.backup.path=dumps");
+    rig.run("volume backup pg");
+
+    rig.refuses("volume restore pg", "it has only the folder dumps");
+    rig.run("volume restore --as dump pg");
+
+    let restored = fs::read_dir(rig.file(node, "dump", "")).unwrap();
+    assert_eq!(Vec::from_iter(restored.map(|it| it.unwrap().file_name())), ["dumps"]);
+    assert_eq!(fs::read_to_string(rig.file(node, "dump", "dumps/all")).unwrap(), "dump of saved\n");
 }
