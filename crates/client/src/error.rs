@@ -6,8 +6,6 @@ use strsim::damerau_levenshtein;
 use swarm_proto::{DecodeError, RefusalCode};
 use tonic::{Code, Status};
 
-use crate::RemoteError;
-
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -78,6 +76,34 @@ pub enum ClientError {
     /// The local archive could not be read.
     #[error("read the archive")]
     Archive(#[source] std::io::Error),
+}
+
+/// Why there is no connection to another host.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// No manager answers. The text has each address with its error.
+    #[error("cannot reach a manager: {0}")]
+    Unreachable(String),
+    /// A manager refuses the user. The text says what to do.
+    #[error("{0}")]
+    Refused(String),
+    /// The key or the certificate cannot be used.
+    #[error("the context is damaged: {0}; remove it, and create it with a new token")]
+    Damaged(String),
+    /// The certificate of a CI job has expired.
+    #[error("the certificate has expired: an OIDC login lasts 15 minutes; log in again")]
+    Expired,
+    /// `ssh` or the remote command failed.
+    #[error(
+        "cannot reach {host} by ssh: {why}; check that `ssh` logs in there, and that this login can \
+         run `swarm info`"
+    )]
+    Ssh {
+        /// The host.
+        host: String,
+        /// The failure.
+        why: String,
+    },
 }
 
 impl ClientError {

@@ -66,7 +66,7 @@ pub use container_lookup::pick_container;
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,
 };
-pub use error::ClientError;
+pub use error::{ClientError, RemoteError};
 pub use history::HistoryEntry;
 pub use images::{Image, ImageRemoval, RemovedImage};
 pub use local::{
@@ -80,7 +80,7 @@ pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdi
 pub use payload::PayloadApi;
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use progress::{PullPhase, PullProgress};
-pub use remote::{InvalidSshHost, RemoteError, SshHost, UserContext, UserProof};
+pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
     DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, RemoteError};
 pub use context::{UserContext, UserProof};
 pub use ssh::{InvalidSshHost, SshHost};
 
@@ -24,34 +24,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 const REOPEN_AFTER: Duration = Duration::from_secs(2);
 /// Position and value of the type in the first frame of an HTTP/2 server, which is SETTINGS.
 const FIRST_FRAME: (usize, u8) = (3, 4);
-
-/// Why there is no connection to another host.
-#[derive(Debug, thiserror::Error)]
-pub enum RemoteError {
-    /// No manager answers. The text has each address with its error.
-    #[error("cannot reach a manager: {0}")]
-    Unreachable(String),
-    /// A manager refuses the user. The text says what to do.
-    #[error("{0}")]
-    Refused(String),
-    /// The key or the certificate cannot be used.
-    #[error("the context is damaged: {0}; remove it, and create it with a new token")]
-    Damaged(String),
-    /// The certificate of a CI job has expired.
-    #[error("the certificate has expired: an OIDC login lasts 15 minutes; log in again")]
-    Expired,
-    /// `ssh` or the remote command failed.
-    #[error(
-        "cannot reach {host} by ssh: {why}; check that `ssh` logs in there, and that this login can \
-         run `swarm info`"
-    )]
-    Ssh {
-        /// The host.
-        host: String,
-        /// The failure.
-        why: String,
-    },
-}
 
 impl Client {
     /// Resolves with the refusal when the user is removed, expires, or gets another key or other rights.

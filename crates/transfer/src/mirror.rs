@@ -6,14 +6,12 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::changes::{self, Changes, Timestamp};
 use crate::process::blocking;
 use crate::rsync::Sender;
-use crate::{Checkpoint, Destination, Error, Pass, Writers, sync};
+use crate::{Checkpoint, Destination, Error, Pass, Progress, Writers, sync};
 
 /// File systems round a ctime down, some to whole seconds.
 const CTIME_MARGIN: Duration = Duration::from_secs(2);
@@ -27,23 +25,6 @@ pub enum Baseline {
     Unknown,
     /// The source as of the [`Mirror::finish`] that returned this checkpoint.
     Since(Checkpoint),
-}
-
-/// Counts the bytes of the files that a copy has processed. Clones share the counter.
-#[derive(Clone, Default, Debug)]
-pub struct Progress(Arc<AtomicU64>);
-
-impl Progress {
-    /// The bytes so far. Holes count, and a file counts again in each pass that reads it.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Adds to the counter.
-    pub fn add(&self, bytes: u64) {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-    }
 }
 
 /// Makes a destination equal to a source folder.

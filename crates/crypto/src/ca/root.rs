@@ -20,7 +20,7 @@ use x509_parser::prelude::FromDer;
 
 use super::base36::{DIGEST_LEN, base36};
 use super::certificate::{ROOT_NAME, from_seconds};
-use super::{Fingerprint, Identity, NodeKey, from_pem, to_pem};
+use super::{CaError, Fingerprint, Identity, NodeKey, from_pem, to_pem};
 
 /// Life of a root: 20 years.
 const ROOT_LIFE: Duration = Duration::from_secs(630_720_000);
@@ -31,28 +31,6 @@ const CSR_LIMIT: usize = 8 * 1024;
 
 /// Length of an uncompressed point on the curve P-256.
 const POINT_LEN: usize = 65;
-
-/// Why the authority refused a request or failed.
-#[derive(Debug, thiserror::Error)]
-pub enum CaError {
-    /// The request is invalid. The client should see this error.
-    #[error("the certificate request is refused: {0}")]
-    BadRequest(&'static str),
-    /// The root cannot be used.
-    #[error("the root certificate cannot be used: {0}")]
-    BadRoot(&'static str),
-    /// The text is not one P-256 key in PKCS#8 PEM.
-    #[error(
-        "not a P-256 key in PKCS#8 PEM, as `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256` makes it"
-    )]
-    BadKey,
-    /// The key is not that of the certificate.
-    #[error("the key does not belong to the certificate")]
-    Mismatch,
-    /// Signing failed.
-    #[error("sign a certificate")]
-    Sign(#[source] rcgen::Error),
-}
 
 /// A root with its key: the authority of a cluster.
 pub struct RootCa {
