@@ -112,7 +112,7 @@ impl NetworkSettings {
             Ok(size) if size <= 29 => size,
             _ => {
                 return Err(format!(
-                    "a mask length of {subnet_size} leaves no room: use 29 at most"
+                    "a mask length of {subnet_size} leaves too few addresses: use 29 at most"
                 ));
             }
         };

@@ -176,7 +176,7 @@ pub enum ProposeError {
     /// The disk of the leader is full; nothing was written.
     #[error(
         "the disk of node {node}, which leads the managers, is full: nothing can be added until \
-         there is room; remove tasks, images or logs there, or free space by other means"
+         space is free; remove tasks, images, logs or other files there"
     )]
     DiskFull {
         /// The leader's node.

@@ -286,7 +286,7 @@ fn has_room(table: &Table, queue: &mpsc::Receiver<Request>) -> bool {
     let mut logged = false;
     while table.room() == FreeSpace::None {
         if !std::mem::replace(&mut logged, true) {
-            warn!("the disk is full: changes of tasks wait until there is room");
+            warn!("the disk is full: changes of tasks wait until space is free");
         }
         if queue.is_closed() {
             return false;

@@ -102,7 +102,7 @@ impl Table {
         let fresh = !path.exists() && !mark_path.exists();
         let key =
             if fresh { KeyFile::load_or_create(&key_path)? } else { KeyFile::load(&key_path)? };
-        StoreReserve::release_for_start(&tree).map_err(io("make room in", &tree))?;
+        StoreReserve::release_for_start(&tree).map_err(io("free space in", &tree))?;
         let db = open_tree(&tree).map_err(|error| damaged(dir, error))?;
         let reserve = StoreReserve::open(&tree, RESERVE).map_err(io("open", &path))?;
         let file = File::open(&path).map_err(io("open", &path))?;

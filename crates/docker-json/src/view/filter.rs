@@ -157,8 +157,8 @@ impl Filters {
     /// Whether Docker prunes an object with these labels. It keeps only objects that have all of `label!`.
     #[must_use]
     pub fn prunes(&self, labels: &BTreeMap<String, String>) -> bool {
-        let is_kept = self.0.contains_key("label!") && self.labels("label!", labels);
-        self.labels("label", labels) && !is_kept
+        let is_excluded = self.0.contains_key("label!") && self.labels("label!", labels);
+        self.labels("label", labels) && !is_excluded
     }
 
     /// Whether all labels asked for under `key` are there.

@@ -100,7 +100,7 @@ impl SledStore {
     /// Opens or creates the tree. sled may panic on a damaged file.
     pub(crate) fn open(dir: &Path, disk: Disk, seal: Seal) -> Result<Self, OpenError> {
         let path = dir.join("db");
-        StoreReserve::release_for_start(dir).map_err(OpenError::io("make room in", dir))?;
+        StoreReserve::release_for_start(dir).map_err(OpenError::io("free space in", dir))?;
         let config = sled::Config::new().path(dir).cache_capacity(8 << 20);
         // sled collects garbage in its periodic flusher only.
         let config = config.flush_every_ms(Some(1000));

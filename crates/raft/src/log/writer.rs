@@ -272,7 +272,7 @@ impl Writer {
             let file = self.tree.path().display();
             match (*before == free_space, free_space) {
                 (true, _) => {}
-                (_, FreeSpace::Enough) => tracing::info!(%file, "the disk has room again"),
+                (_, FreeSpace::Enough) => tracing::info!(%file, "the disk has free space again"),
                 (_, FreeSpace::Short | FreeSpace::None) => {
                     tracing::warn!(%file, room = ?free_space, "the disk is full: the store uses its reserve");
                 }

@@ -52,7 +52,7 @@ impl Compactor {
                 Ok(true) => {}
                 Ok(false) => {
                     tracing::warn!(
-                        "the disk has no room for a snapshot: the log continues to grow"
+                        "the disk has no space for a snapshot: the log continues to grow"
                     );
                     drop(snapshot_lock);
                     sleep(PAUSE).await;

@@ -68,15 +68,15 @@ pub fn image(image: &Image, images: &[Image]) -> Value {
 /// `GET /images/{name}/json`: [`image`] and what `document`, its configuration, says. `version` is
 /// the second number of the API's version.
 pub fn image_with(it: &Image, images: &[Image], document: &Value, version: u16) -> Value {
-    let mut shown = image(it, images);
+    let mut rendered = image(it, images);
     let last = document["history"].as_array().and_then(|steps| steps.last());
     if version < 52 {
         for key in ["Author", "Comment", "DockerVersion", "Parent"] {
-            shown[key] = "".into();
+            rendered[key] = "".into();
         }
     }
     if version < 44 {
-        shown["VirtualSize"] = it.size_bytes.into();
+        rendered["VirtualSize"] = it.size_bytes.into();
     }
     for (key, value) in [
         ("Architecture", &document["architecture"]),
@@ -87,10 +87,10 @@ pub fn image_with(it: &Image, images: &[Image], document: &Value, version: u16) 
         ("Variant", &document["variant"]),
     ] {
         if !value.is_null() && value != "" {
-            shown[key] = value.clone();
+            rendered[key] = value.clone();
         }
     }
-    if version < 52 && shown["Config"].is_object() {
+    if version < 52 && rendered["Config"].is_object() {
         let mut defaults = json!({
             "Cmd": null, "Entrypoint": null, "Env": null, "Labels": null, "OnBuild": null, "User": "",
             "Volumes": null, "WorkingDir": "",
@@ -109,12 +109,12 @@ pub fn image_with(it: &Image, images: &[Image], document: &Value, version: u16) 
         for (key, value) in document["config"].as_object().into_iter().flatten() {
             defaults[key] = value.clone();
         }
-        shown["Config"] = defaults;
+        rendered["Config"] = defaults;
     }
-    shown["Metadata"] = json!({ "LastTagTime": super::no_time() });
-    shown["RootFS"] = json!({ "Type": "layers", "Layers": document["rootfs"]["diff_ids"] });
-    shown["GraphDriver"] = json!({ "Name": "overlayfs", "Data": Value::Null });
-    shown
+    rendered["Metadata"] = json!({ "LastTagTime": super::no_time() });
+    rendered["RootFS"] = json!({ "Type": "layers", "Layers": document["rootfs"]["diff_ids"] });
+    rendered["GraphDriver"] = json!({ "Name": "overlayfs", "Data": Value::Null });
+    rendered
 }
 
 /// `GET /images/{name}/history`: newest step first. Sizes are those of the stored layers.
@@ -123,13 +123,13 @@ pub fn image_history(it: &Image, images: &[Image], document: &Value) -> Value {
     let steps = document["history"].as_array().map_or(&[][..], Vec::as_slice);
     let mut layers = it.layers.iter().map(|layer| layer.size_bytes);
     let mut size = |step: &Value| if step["empty_layer"] == true { None } else { layers.next() };
-    let mut shown: Vec<Value> = steps.iter().map(|it| step(it, size(it).unwrap_or(0))).collect();
-    shown.reverse();
-    if let Some(newest) = shown.first_mut() {
+    let mut rendered: Vec<Value> = steps.iter().map(|it| step(it, size(it).unwrap_or(0))).collect();
+    rendered.reverse();
+    if let Some(newest) = rendered.first_mut() {
         newest["Id"] = it.digest.as_str().into();
         newest["Tags"] = json!(tags);
     }
-    shown.into()
+    rendered.into()
 }
 
 fn step(step: &Value, size: u64) -> Value {
@@ -177,16 +177,16 @@ mod tests {
             of("docker.io/library/other:1", "b"),
         ];
 
-        let shown = serde_json::to_value(VisibleJson(&image(&images[0], &images))).unwrap();
+        let rendered = serde_json::to_value(VisibleJson(&image(&images[0], &images))).unwrap();
 
-        assert_eq!(shown["Id"], images[0].digest.as_str());
+        assert_eq!(rendered["Id"], images[0].digest.as_str());
         let pinned = format!("web:1@{}", images[3].digest);
         let ids = [("web:1", 0), ("r.io:5000/web:2", 0), (&pinned, 3)];
         assert!(ids.iter().all(|(name, at)| image_id(name, &images) == images[*at].digest));
         assert_eq!(image_id("web:3", &images), "");
-        assert_eq!(shown["RepoTags"], json!(["r.io:5000/web:2", "web:1"]));
-        assert_eq!(shown["RepoDigests"], json!([format!("web@{}", images[0].digest)]));
-        assert_eq!(shown["Created"], "1970-01-01T00:00:01Z");
-        assert_eq!(shown["Config"], json!({ "Labels": { "a": "b" } }));
+        assert_eq!(rendered["RepoTags"], json!(["r.io:5000/web:2", "web:1"]));
+        assert_eq!(rendered["RepoDigests"], json!([format!("web@{}", images[0].digest)]));
+        assert_eq!(rendered["Created"], "1970-01-01T00:00:01Z");
+        assert_eq!(rendered["Config"], json!({ "Labels": { "a": "b" } }));
     }
 }

@@ -80,14 +80,14 @@ pub fn info(info: &Info, expires: Option<Timestamp>) -> Value {
 /// a template can tell an empty field from an unknown one.
 #[derive(Default)]
 struct Fields {
-    shown: Map<String, Value>,
+    visible: Map<String, Value>,
     unset: Map<String, Value>,
 }
 
 impl Fields {
     /// A key that is always there.
     fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
-        self.shown.insert(key.to_owned(), value.into());
+        self.visible.insert(key.to_owned(), value.into());
         self
     }
 
@@ -102,7 +102,7 @@ impl Fields {
             Value::Array(items) => items.is_empty(),
             Value::Object(fields) => fields.is_empty(),
         };
-        let fields = if empty { &mut self.unset } else { &mut self.shown };
+        let fields = if empty { &mut self.unset } else { &mut self.visible };
         fields.insert(key.to_owned(), value);
         self
     }
@@ -131,7 +131,7 @@ impl Fields {
 
 impl From<Fields> for Value {
     fn from(fields: Fields) -> Self {
-        let mut object = fields.shown;
+        let mut object = fields.visible;
         object.insert(swarm_template::UNSET.to_owned(), Self::Object(fields.unset));
         Self::Object(object)
     }

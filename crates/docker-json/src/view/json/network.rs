@@ -50,22 +50,22 @@ pub fn network(network: &Network) -> Value {
 /// A network that exists only on this node.
 pub fn local_network(local: &Network) -> Value {
     let local = Network { vnis: Vec::new(), ..local.clone() };
-    let mut shown = network(&local);
-    shown["Scope"] = "local".into();
-    shown
+    let mut rendered = network(&local);
+    rendered["Scope"] = "local".into();
+    rendered
 }
 
 fn subnet(config: &IpamConfig) -> Value {
-    let mut shown = Map::new();
-    shown.insert("Subnet".to_owned(), config.subnet.to_string().into());
+    let mut rendered = Map::new();
+    rendered.insert("Subnet".to_owned(), config.subnet.to_string().into());
     if let Some(range) = &config.range {
-        shown.insert("IPRange".to_owned(), range.to_string().into());
+        rendered.insert("IPRange".to_owned(), range.to_string().into());
     }
     if let Some(gateway) = &config.gateway {
-        shown.insert("Gateway".to_owned(), gateway.to_string().into());
+        rendered.insert("Gateway".to_owned(), gateway.to_string().into());
     }
     if !config.reserved.is_empty() {
-        shown.insert("AuxiliaryAddresses".to_owned(), json!(config.reserved));
+        rendered.insert("AuxiliaryAddresses".to_owned(), json!(config.reserved));
     }
-    Value::Object(shown)
+    Value::Object(rendered)
 }

@@ -212,15 +212,15 @@ mod tests {
         it.spec = ServiceSpec::default();
         it.spec.task.networks = vec![Default::default()];
 
-        let shown = serde_json::to_value(VisibleJson(&service(&it))).unwrap();
+        let rendered = serde_json::to_value(VisibleJson(&service(&it))).unwrap();
 
-        assert_eq!(shown["Version"]["Index"], 7);
-        assert_eq!(shown["CreatedAt"], "1970-01-01T00:00:00Z");
-        assert_eq!(shown["Spec"]["Mode"], json!({ "Replicated": { "Replicas": 1 } }));
-        assert_eq!(shown["Spec"]["TaskTemplate"]["RestartPolicy"]["Delay"], 5_000_000_000_u64);
-        assert_eq!(shown["Spec"]["TaskTemplate"]["Networks"], json!([{ "Target": "host" }]));
-        assert!(shown.get("PreviousSpec").is_none());
-        assert!(shown["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env").is_none());
+        assert_eq!(rendered["Version"]["Index"], 7);
+        assert_eq!(rendered["CreatedAt"], "1970-01-01T00:00:00Z");
+        assert_eq!(rendered["Spec"]["Mode"], json!({ "Replicated": { "Replicas": 1 } }));
+        assert_eq!(rendered["Spec"]["TaskTemplate"]["RestartPolicy"]["Delay"], 5_000_000_000_u64);
+        assert_eq!(rendered["Spec"]["TaskTemplate"]["Networks"], json!([{ "Target": "host" }]));
+        assert!(rendered.get("PreviousSpec").is_none());
+        assert!(rendered["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env").is_none());
     }
 
     #[test]
@@ -229,12 +229,12 @@ mod tests {
         it.endpoint.ports.clear();
         it.spec.endpoint.ports = fixture::host_ports();
 
-        let shown = serde_json::to_value(VisibleJson(&service(&it))).unwrap();
+        let rendered = serde_json::to_value(VisibleJson(&service(&it))).unwrap();
 
         let port = json!({
             "Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "host"
         });
-        assert_eq!(shown["Endpoint"]["Ports"], json!([port]));
+        assert_eq!(rendered["Endpoint"]["Ports"], json!([port]));
     }
 
     #[test]

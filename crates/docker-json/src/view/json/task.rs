@@ -87,12 +87,12 @@ fn network(network: &Network) -> Fields {
     let driver = |options: Value| {
         Fields::default().with("Name", spec.driver.name.as_str()).with_some("Options", options)
     };
-    let asked = spec.ipam.as_ref().map(|ipam| Value::from(subnets(&ipam.configs)));
-    let shown = Fields::default()
+    let requested_subnets = spec.ipam.as_ref().map(|ipam| Value::from(subnets(&ipam.configs)));
+    let rendered_spec = Fields::default()
         .with("Name", spec.annotations.name.as_str())
         .with("Labels", json!(spec.annotations.labels))
         .with("DriverConfiguration", driver(json!(spec.driver.options)))
-        .with_some("IPAMOptions", asked)
+        .with_some("IPAMOptions", requested_subnets)
         .with_some("IPv6Enabled", spec.ipv6)
         .with_some("Internal", spec.internal)
         .with_some("Attachable", spec.attachable)
@@ -101,7 +101,7 @@ fn network(network: &Network) -> Fields {
     Fields::default()
         .with("ID", network.id.as_str())
         .with_meta(&network.meta)
-        .with("Spec", shown)
+        .with("Spec", rendered_spec)
         .with("DriverState", driver(json!(network.driver_options)))
         .with("IPAMOptions", subnets(&network.ipam))
 }
