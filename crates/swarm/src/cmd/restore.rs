@@ -103,11 +103,13 @@ async fn from_repository(
     let (file, name) = source.download(args.from.snapshot.as_deref(), out).await?;
     let restored = restore_state(args, (file, &name), client, out).await?;
     let volumes = async {
+        let recorded = volumes::volumes(client).await;
         source.store_settings(client).await.context("store the backup settings")?;
         if args.from.no_volumes {
             return Ok(());
         }
-        volumes::restore(source.root(), restored.node, args.from.wait_for_nodes, client, out).await
+        let wait = args.from.wait_for_nodes;
+        volumes::restore(source.root(), &recorded?, restored.node, wait, client, out).await
     };
     let volumes = volumes.await;
     next_steps(&restored, out)?;

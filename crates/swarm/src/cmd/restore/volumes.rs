@@ -33,15 +33,17 @@ struct Lost<'v> {
     snapshots: Vec<Snapshot>,
 }
 
-/// Restores each lost volume on the node `here`, and says why it skips others.
+/// Restores each lost volume on the node `here`, and says why it skips others. `recorded` are the
+/// volumes from before a change of the repository's address.
 pub(super) async fn restore(
     root: &Root,
+    recorded: &[ClusterVolume],
     here: NodeId,
     wait: Duration,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    if volumes(client).await?.is_empty() {
+    if recorded.is_empty() {
         return Ok(());
     }
     out.note(format_args!(
@@ -49,7 +51,8 @@ pub(super) async fn restore(
         format_duration(wait)
     ));
     let nodes = wait_for_nodes(here, wait, client).await?;
-    let (volumes, local) = (volumes(client).await?, client.volumes().await?);
+    let volumes = with_backups_of(recorded, volumes(client).await?);
+    let local = client.volumes().await?;
     let (mut lost, mut failed) = (Vec::new(), Vec::new());
     for listed in &volumes {
         let name = listed.volume.name();
@@ -98,11 +101,25 @@ async fn run(
 }
 
 /// The `single` volumes, without those that a user has reset.
-async fn volumes(client: &Client) -> anyhow::Result<Vec<ClusterVolume>> {
+pub(super) async fn volumes(client: &Client) -> anyhow::Result<Vec<ClusterVolume>> {
     let mut volumes = client.cluster_volumes(Linearizable).await?.value;
     volumes.retain(|it| it.volume.scope == VolumeScope::Single);
     volumes.retain(|it| it.volume.copy != CurrentCopy::Empty);
     Ok(volumes)
+}
+
+/// Managers forget the backups when the repository gets another address. Here it has only moved, and its
+/// backups still tell whether a standby copy is outdated.
+fn with_backups_of(
+    recorded: &[ClusterVolume],
+    mut volumes: Vec<ClusterVolume>,
+) -> Vec<ClusterVolume> {
+    for ClusterVolume { volume, .. } in &mut volumes {
+        if let Some(before) = recorded.iter().find(|it| it.volume.id == volume.id) {
+            volume.activity.last_backup.clone_from(&before.volume.activity.last_backup);
+        }
+    }
+    volumes
 }
 
 /// Returns the nodes when `here` is ready, and all former nodes have reported or `wait` is over.
