@@ -126,9 +126,16 @@ impl Repository {
         if rules.is_empty() {
             return Err(Error::invalid("retention", "it keeps no snapshot; set at least one rule"));
         }
-        self.unlock().await?;
-        let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
-        run.args(["forget", "--prune", "--group-by=paths"]).args(rules).finish().await
+        let forget = || async {
+            let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
+            run.args(["forget", "--prune", "--group-by=paths"]).args(&rules).finish().await
+        };
+        // The backup before it has removed stale locks, so one call is usually enough.
+        match forget().await {
+            Err(Error::Program { .. }) => self.unlock().await?,
+            ended => return ended,
+        }
+        forget().await
     }
 
     /// Checks the structure of the repository, and reads a random 5 % of its data.
