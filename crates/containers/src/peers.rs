@@ -71,6 +71,8 @@ pub(crate) async fn serve(
         .max_concurrent_streams(MAX_PEER_CALLS)
         .initial_stream_window_size(PEER_CALL_WINDOW)
         .initial_connection_window_size(PEER_CALL_WINDOW * MAX_PEER_CALLS)
+        // With the default of 16 KiB, each piece of a volume would take nine frames and writes.
+        .max_frame_size(PEER_CALL_WINDOW / 4)
         .timeout(ANSWER_TIMEOUT)
         .add_service(InterceptedService::new(peers, authenticate))
         .serve_with_incoming(connections.map(Ok::<_, Infallible>));
