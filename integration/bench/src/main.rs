@@ -18,6 +18,7 @@ mod figure;
 mod library;
 mod networks;
 mod process;
+mod remote;
 mod stacks;
 mod start;
 mod tasks;
@@ -47,7 +48,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 17] = [
+const BENCHES: [Bench; 18] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -64,6 +65,7 @@ const BENCHES: [Bench; 17] = [
     Bench { name: "raft", run: library::raft },
     Bench { name: "planner", run: library::planner },
     Bench { name: "stacks", run: stacks::run },
+    Bench { name: "remote", run: remote::run },
     Bench { name: "sim", run: library::sim },
 ];
 

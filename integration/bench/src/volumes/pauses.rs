@@ -22,9 +22,9 @@ const DEFAULT_MAX_PAUSE: f64 = 2.0;
 const RESOLUTION: Duration = Duration::from_millis(5);
 
 pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
-    let (rounds, scales): (usize, &[u32]) = match effort {
-        Effort::Full => (3, &[4, 8, 16, 32, 64]),
-        Effort::Smoke => (1, &[1]),
+    let (rounds, scales, moved_scale): (usize, &[u32], u32) = match effort {
+        Effort::Full => (3, &[16, 64, 128, 256], 64),
+        Effort::Smoke => (1, &[1], 1),
     };
     let _ = Disk::attach(&rig.cluster, "w3", FileSystem::Xfs, 4 << 30);
     rig.run("node update --availability pause w3");
@@ -47,6 +47,7 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
         None => note("volumes: no size exceeds the default limit of a standby round"),
     }
 
+    database.fill(moved_scale);
     let (mut pauses, mut gaps) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let (source, target) = (rig.home(VOLUME), rig.other_worker(VOLUME));
