@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use swarm_compose::IMAGE_LABEL;
 use swarm_proto::v1;
 use swarm_types::Sensitive;
+use swarm_types::host_powers::service_host_powers;
 use swarm_types::image::ImageRef;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -109,7 +110,7 @@ impl Client {
             let Some(image) = named(spec) else { return Ok(None) };
             set(spec, image.to_string(), Vec::new());
             let same =
-                stored.filter(|stored| when != ResolveImage::Always && are_alike(spec, stored));
+                stored.filter(|stored| when != ResolveImage::Always && may_keep(spec, stored));
             if let Some((stored, container)) = same.and_then(|it| Some((it, it.task.container()?)))
             {
                 set(spec, container.image.clone(), stored.task.placement.platforms.clone());
@@ -208,10 +209,13 @@ fn set(spec: &mut ServiceSpec, image: String, platforms: Vec<Platform>) {
     }
 }
 
-/// Whether the compose file has the same image for both.
-fn are_alike(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
+/// Whether `spec` may keep the image of `stored`: the compose file has the same image for both. A service
+/// that gets its first host power keeps none, because a deployer may have chosen that image.
+fn may_keep(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let label = |it: &ServiceSpec| it.annotations.labels.get(IMAGE_LABEL).cloned();
-    label(spec).is_some() && label(spec) == label(stored)
+    let gains_powers =
+        service_host_powers(stored).is_empty() && !service_host_powers(spec).is_empty();
+    label(spec).is_some() && label(spec) == label(stored) && !gains_powers
 }
 
 /// The image with its tag and digest. An image that already has a digest does not change.

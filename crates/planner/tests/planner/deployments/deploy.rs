@@ -35,6 +35,22 @@ fn rig_with_mesh() -> Rig {
 }
 
 #[test]
+fn service_that_gets_its_first_host_power_keeps_no_digest() {
+    for (was_privileged, expected) in [(false, "a:1"), (true, "a:1@sha256:1")] {
+        let mut rig = Rig::new(1);
+        let mut files = stack([service("a", "a:1@sha256:1")]);
+        container(&mut files.services[0].spec).privileged = was_privileged;
+        rig.deploy(&files);
+        let mut files = stack([service("a", "a:1")]);
+        container(&mut files.services[0].spec).privileged = true;
+
+        rig.deploy(&files);
+
+        assert_eq!(rig.service("a").spec.image(), expected);
+    }
+}
+
+#[test]
 fn unchanged_stack_writes_nothing_and_keeps_digest_scale_and_forced_restart() {
     let mut rig = Rig::new(1);
     assert_eq!(actions(&mut rig, &stack([service("a", "a:1")])), [Create]);

@@ -10,8 +10,10 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use swarm_client::{Client, Consistency, Image};
-use swarm_compose::{Build, IMAGE_LABEL, Stack};
+use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
+use swarm_types::host_powers::service_host_powers;
 use swarm_types::image::ImageRef;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use tokio::process::Command;
 
@@ -79,13 +81,16 @@ pub(super) async fn mark(
     if builds.is_empty() {
         return Ok(());
     }
-    let untagged = match untagged {
-        Some(built) => built,
-        None => deployed(stack, client).await?,
-    };
+    let rows = client.services(Consistency::Linearizable).await?.value;
     let images = client.images().await?;
-    for build in builds {
-        let pinned = untagged.get(&build.image).map(String::as_str);
+    for service in &mut stack.services {
+        let Some(build) = builds.iter().find(|it| it.image == service.spec.image()) else {
+            continue;
+        };
+        let pinned = match &untagged {
+            Some(built) => built.get(&build.image).map(String::as_str),
+            None => rows.iter().find_map(|row| kept_build(service, &row.service.spec)),
+        };
         let Some(digest) = pinned.or_else(|| digest(&images, &build.image)) else {
             if build.is_named {
                 continue;
@@ -96,35 +101,31 @@ pub(super) async fn mark(
                 build.image
             );
         };
-        for service in &mut stack.services {
-            if let TaskRuntime::Container(container) = &mut service.spec.task.runtime
-                && container.image == build.image
-            {
-                container.labels.insert(LABEL.to_owned(), digest.to_owned());
-                if pinned.is_some() {
-                    container.image = format!("{}@{digest}", build.image);
-                    // `--resolve-image changed` compares this label, and would keep the last build.
-                    let labels = &mut service.spec.annotations.labels;
-                    labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
-                }
-            }
+        let TaskRuntime::Container(container) = &mut service.spec.task.runtime else { continue };
+        container.labels.insert(LABEL.to_owned(), digest.to_owned());
+        if pinned.is_some() {
+            container.image = format!("{}@{digest}", build.image);
+            // `--resolve-image changed` compares this label, and would keep the last build.
+            let labels = &mut service.spec.annotations.labels;
+            labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
         }
     }
     Ok(())
 }
 
-/// The builds without a tag that the services of the stack have now.
-async fn deployed(stack: &Stack, client: &Client) -> anyhow::Result<Digests> {
-    let rows = client.services(Consistency::Linearizable).await?.value;
-    let pinned = stack.services.iter().filter_map(|service| {
-        let (name, image) = (&service.spec.annotations.name, service.spec.image());
-        let stored = rows.iter().find(|row| row.service.spec.annotations.name == *name)?;
-        let stored = stored.service.spec.task.container()?;
-        let digest = stored.labels.get(LABEL)?;
-        let expected: ImageRef = format!("{image}@{digest}").parse().ok()?;
-        (stored.image.parse() == Ok(expected)).then(|| (image.to_owned(), digest.clone()))
-    });
-    Ok(pinned.collect())
+/// The digest of the build without a tag that `service` takes over from `stored`. A deployer made that
+/// build, so it goes to no other service, and to none with host powers.
+fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
+    if stored.annotations.name != service.spec.annotations.name
+        || service.networks.iter().any(|it| it.network == "host")
+        || !service_host_powers(&service.spec).is_empty()
+    {
+        return None;
+    }
+    let stored = stored.task.container()?;
+    let digest = stored.labels.get(LABEL)?;
+    let expected: ImageRef = format!("{}@{digest}", service.spec.image()).parse().ok()?;
+    (stored.image.parse() == Ok(expected)).then_some(digest.as_str())
 }
 
 /// The digest of an image that was loaded. One from a registry is looked up there.

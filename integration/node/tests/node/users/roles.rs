@@ -148,6 +148,13 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
         assert!(dora.swarm("exec blog_app env").ok().contains("BUILT_BY=dora"), "{up}");
     }
     assert_eq!(tagged(), before);
+
+    // The admin's file gives the service a host power, and names the admin's tag.
+    fs::write(at("built.yaml"), format!("{BUILT}\n    ipc: host")).unwrap();
+    let up = format!("up -d --file {} --project-name blog", at("built.yaml").display());
+    let _ = manager.swarm(&words(&up)).ok();
+    let inspect = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} blog_app";
+    assert_eq!(manager.swarm(&words(inspect)).ok(), "busybox:test");
 }
 
 fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {
