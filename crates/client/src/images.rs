@@ -97,7 +97,7 @@ pub struct RemovedImage {
 
 impl Client {
     pub(crate) fn image_store(&self) -> ImagesClient<tonic::transport::Channel> {
-        ImagesClient::new(self.channel.clone())
+        ImagesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
     /// Loads the images in a tar archive, which has the format docker-archive or OCI layout. If the

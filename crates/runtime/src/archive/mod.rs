@@ -22,6 +22,7 @@ use std::path::PathBuf;
 
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncRead;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Error;
 use crate::disk_space::FreeSpace;
@@ -149,15 +150,19 @@ pub(crate) struct Blob {
 pub(crate) struct Contents {
     pub(crate) bundles: Vec<Bundle>,
     _spool: spool::Spool,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Reads a whole archive. `name` replaces the name of the only image in it. If there are several
 /// images, it is the name of the only one without a name.
+///
+/// The thread that checks the archive holds `permit`, because it runs on after its caller has hung up.
 pub(crate) async fn read(
     source: impl AsyncRead + Send + Unpin,
     name: Option<String>,
     dir: &FreeSpace,
     limits: ArchiveLimits,
+    permit: Option<OwnedSemaphorePermit>,
 ) -> Result<Contents, Error> {
     let spool = spool::receive(source, dir, limits).await?;
     let read = tokio::task::spawn_blocking(move || {
@@ -169,7 +174,7 @@ pub(crate) async fn read(
             return Err(BadArchive::NotImage);
         };
         layer::check_sizes(&bundles, limits.bytes)?;
-        Ok(Contents { bundles, _spool: spool })
+        Ok(Contents { bundles, _spool: spool, _permit: permit })
     });
     Ok(read.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))??)
 }

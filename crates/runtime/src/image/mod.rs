@@ -7,6 +7,7 @@
 //! - `store`: writes blobs, snapshots and records.
 //! - [`Runtime::load`]: loads images from an archive. A failed load removes its parts. If its future is
 //!   dropped, the lease expires later.
+//! - `by_digest`: loads the archive of a deployer.
 //! - `pull`: downloads an image from a registry. An interrupted pull keeps its parts for the next
 //!   attempt.
 //! - `push`: uploads an image to a registry.
@@ -17,6 +18,7 @@
 //! - `save`: writes archives and adds names.
 //! - `shared`: the locks that these functions share.
 
+mod by_digest;
 mod commit;
 mod config;
 mod digest;
@@ -28,14 +30,14 @@ mod shared;
 mod store;
 mod unused;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use containerd_client::services::v1::{GetImageRequest, Image as Record, ListImagesRequest};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
-use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::{OwnedRwLockReadGuard, OwnedSemaphorePermit};
 
 use crate::archive::{self, Bundle, Contents, Manifest};
 use crate::container::IMAGE;
@@ -128,36 +130,18 @@ impl Runtime {
         archive: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
     ) -> Result<Vec<Image>, Error> {
-        self.store_archive(&self.read_archive(archive, name).await?).await
-    }
-
-    /// As [`Self::load`], but names each image `REPOSITORY@DIGEST` with the digest of its manifest. So
-    /// every name on this node keeps its meaning, whatever names the archive has.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::load`].
-    pub async fn load_by_digest(
-        &self,
-        archive: impl AsyncRead + Send + Unpin,
-        name: Option<&str>,
-    ) -> Result<Vec<Image>, Error> {
-        let mut contents = self.read_archive(archive, name).await?;
-        for Bundle { names, manifest_digest, .. } in &mut contents.bundles {
-            let repositories: BTreeSet<&str> = names.iter().map(|it| repository(it)).collect();
-            *names = repositories.iter().map(|it| format!("{it}@{manifest_digest}")).collect();
-        }
-        self.store_archive(&contents).await
+        self.store_archive(&self.read_archive(archive, name, None).await?).await
     }
 
     async fn read_archive(
         &self,
         archive: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Contents, Error> {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);
-        archive::read(archive, name.map(str::to_owned), &spool, *limits).await
+        archive::read(archive, name.map(str::to_owned), &spool, *limits, permit).await
     }
 
     async fn store_archive(&self, contents: &Contents) -> Result<Vec<Image>, Error> {

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::Image;
@@ -15,6 +16,9 @@ use crate::disk_space::DiskSpace;
 use crate::locks::Locks;
 use crate::rpc::Link;
 use crate::{Auth, Error, Options, Platform, RegistryError};
+
+/// Each load holds a thread of the blocking pool for as long as its sender likes.
+const MAX_LOADS_BY_DIGEST: usize = 8;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -29,6 +33,8 @@ pub(crate) struct Shared {
     pub(super) facts: Arc<Known>,
     /// Records, by name: shared while a container is made of one, locked while it changes or goes.
     pub(super) records: Arc<Locks<()>>,
+    /// A permit per load by digest.
+    pub(super) loads_by_digest: Arc<Semaphore>,
     pub(crate) disk: Arc<DiskSpace>,
 }
 
@@ -40,6 +46,7 @@ impl Shared {
             layers: Arc::default(),
             facts: Arc::default(),
             records: Arc::default(),
+            loads_by_digest: Arc::new(Semaphore::new(MAX_LOADS_BY_DIGEST)),
             disk: Arc::new(DiskSpace::find(link, options).await?),
         })
     }
