@@ -21,9 +21,11 @@ use swarm_client::Client;
 
 use crate::output::Printer;
 
-pub(super) use deploy::{OnFailure, conclude, dry_run, submit};
-pub(super) use input::{Images, load, prepare};
+pub(super) use deploy::{OnFailure, conclude, submit};
+pub(super) use input::{Images, prepare};
 pub(super) use rm::remove;
+#[cfg(feature = "daemon")]
+pub(super) use {deploy::dry_run, input::load};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
