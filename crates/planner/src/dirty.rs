@@ -26,8 +26,8 @@ pub enum Scope {
     All,
     /// One service. It may have been removed.
     Service(ServiceId),
-    /// All services with tasks on a node, all global services, and every task that waits for a
-    /// node.
+    /// All services with tasks on a node, all global services, paused jobs, and every task that
+    /// waits for a node.
     Node(NodeId),
 }
 
@@ -400,6 +400,9 @@ impl Dirty {
                 work.slots.extend(globals.iter().map(|service| (*service, node)));
                 view.tasks_on_node(&node).for_each(|task| work.add(view, task));
             }
+            // A job whose update found no node has no waiting task that the scheduler would retry.
+            let paused = view.services().filter(|it| it.spec.mode.is_job() && it.is_paused());
+            work.services.extend(paused.map(|job| job.id));
         }
         for task in std::mem::take(&mut self.tasks) {
             view.task(&task).into_iter().for_each(|task| work.add(view, task));
