@@ -90,8 +90,8 @@ pub(super) fn service(
     }
 }
 
-/// Removes the slots from `unfit` whose tasks serve on: one for each of the `suitable` slots that has no
-/// stable task yet.
+/// Removes the slots from `unfit` whose tasks serve on: one for each of the `suitable` slots that the
+/// update has added, and that has no stable task yet. An update that only excludes nodes spares no task.
 fn spare_displaced<'s, 't: 's>(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
@@ -99,15 +99,17 @@ fn spare_displaced<'s, 't: 's>(
     suitable: impl Iterator<Item = &'s Slot<'t>>,
 ) {
     let (view, now, id) = (builder.view, builder.now, desired.service.id);
-    let serves = |slot: &Slot<'_>| {
-        let mut running = slot.wanted().filter(|task| task.status.state == TaskState::Running);
-        running.any(|task| no_node::is_displaced(view, desired, task))
+    let serves = |task: &Task| {
+        task.status.state == TaskState::Running && no_node::is_displaced(view, desired, task)
     };
-    if !unfit.iter().any(serves) || is_meant_to_end(view, desired.service) {
-        return;
-    }
+    let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| serves(task));
+    let old = displaced.map(Task::spec_version).max();
+    let Some(old) = old.filter(|_| !is_meant_to_end(view, desired.service)) else { return };
+    // A rollback returns to a lower version.
+    let present = desired.service.meta.spec_version;
+    let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;
     let (monitor, mut lacking) = (desired.config().monitor, 0_usize);
-    for slot in suitable {
+    for slot in suitable.filter(|slot| !slot.wanted().any(is_old)) {
         let good_at = slot.wanted().filter_map(|task| good_at(task, monitor)).min();
         if !good_at.is_some_and(|at| is_over(at, monitor, now)) {
             lacking += 1;
@@ -116,7 +118,7 @@ fn spare_displaced<'s, 't: 's>(
         }
     }
     unfit.retain(|slot| {
-        let is_spared = lacking > 0 && serves(slot);
+        let is_spared = lacking > 0 && slot.wanted().any(serves);
         lacking -= usize::from(is_spared);
         !is_spared
     });

@@ -143,7 +143,6 @@ fn a_constraint_that_comes_later_ends_tasks_where_it_does_not_hold_and_keeps_the
     world.run();
     let retained = world.wanted(web).into_iter().find(|it| it.node == Some(node)).expect("it runs");
 
-    world.pass(Duration::from_secs(5));
     world.update(web, on_ssd);
     world.run();
 
