@@ -64,10 +64,8 @@ fn service_that_has_run_once_is_neither_stopped_nor_run_again_by_a_rollback() {
         rig.deploy(&with("init:1-ends", "app:1"));
         rig.submit(&files, DeployOptions { prune: true, ..DeployOptions::default() });
 
-        assert_eq!(
-            (rig.finish(), rig.roll_back(RollbackTarget::Previous)),
-            (RolledBack, Completed)
-        );
+        assert_eq!(rig.finish(), RolledBack);
+        assert_eq!(rig.plan_rollback(RollbackTarget::Previous).unwrap().changes, []);
 
         rig.pass(30);
         assert_eq!(rig.started("init:1").len(), 2);
