@@ -14,7 +14,7 @@ use swarm_types::{Node, Reason, Task};
 
 use super::desired::DesiredService;
 use super::global::{Eligibility, standing};
-use super::{stop, update};
+use super::{Slots, serve, stop, update};
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::filter;
@@ -60,12 +60,19 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) 
 }
 
 /// Fails the update of a job without a node, and resumes the job when it has one. Returns true if
-/// the job must not be planned now: that would stop the tasks of its earlier run.
+/// the job must not be planned now, also after the rollback of such an update: that would stop the tasks of
+/// its earlier run.
 pub(super) fn holds_job(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     tasks: &[Arc<Task>],
 ) -> bool {
+    if is_withdrawn(desired, tasks) {
+        // Completes the rollback.
+        serve(builder, desired, Slots { stay: &[], fill: &[], apart: &[], exchange: true });
+        stop_drained(builder, tasks);
+        return true;
+    }
     let (view, is_paused) = (builder.view, desired.is_paused());
     let is_excluded = || {
         tasks.iter().any(|task| is_displaced(view, desired, task))
@@ -78,16 +85,31 @@ pub(super) fn holds_job(
         (true, false) => return false,
         (true, true) => _ = update::begin(builder, desired),
         (false, false) => fail(builder, desired),
-        (false, true) => {
-            for task in tasks.iter().filter(|task| task.wanted() && task.may_run()) {
-                let node = task.node.and_then(|node| view.node(&node));
-                if let Some(node) = node.filter(|node| node.gives_up_tasks()) {
-                    stop(builder, task, Reason::NodeInvalid, vec![builder.unchanged(node.id)]);
-                }
-            }
-        }
+        (false, true) => stop_drained(builder, tasks),
     }
     true
+}
+
+/// Stops the tasks of a held job on nodes that give up their tasks.
+fn stop_drained(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {
+    let view = builder.view;
+    for task in tasks.iter().filter(|task| task.wanted() && task.may_run()) {
+        let node = task.node.and_then(|node| view.node(&node));
+        if let Some(node) = node.filter(|node| node.gives_up_tasks()) {
+            stop(builder, task, Reason::NodeInvalid, vec![builder.unchanged(node.id)]);
+        }
+    }
+}
+
+/// True if a user has rolled the job back before its present run got a task. That run would use the
+/// earlier spec, and a rollback starts no job.
+fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
+    let service = desired.service;
+    let (Some(job), Some(update)) = (service.job, &service.update_status) else { return false };
+    matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+        && update.started_at.is_some_and(|at| job.last_execution < at)
+        && !service.waits_for_schedule()
+        && tasks.iter().all(|task| task.job_iteration != desired.iteration())
 }
 
 /// True if an update has given the job constraints that no node satisfies, and its run has not begun.

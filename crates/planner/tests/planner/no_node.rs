@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use swarm_planner::Scope;
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::Platform;
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
+use swarm_types::{Change, NodeId, ServiceId, TaskId, TaskState};
 
 use crate::update::{SECOND, image};
 use crate::world::World;
@@ -140,6 +140,29 @@ fn paused_job_runs_when_a_node_gets_the_label() {
         let mut nodes = Vec::from_iter(serving(&world, job).iter().map(|it| world.task(*it).node));
         nodes.dedup();
         assert_eq!(nodes, [Some(node)], "{mode:?} {end}");
+    }
+}
+
+#[test]
+fn rollback_of_a_paused_job_neither_stops_nor_repeats_its_earlier_run() {
+    let ids = |world: &World, job| Vec::from_iter(world.wanted(job).iter().map(|task| task.id));
+    for mode in [ServiceMode::GlobalJob, JOB] {
+        let (mut world, job) = started(mode, FailureAction::Pause);
+        let earlier = ids(&world, job);
+        world.update(job, |spec| constrain(spec, &[TYPO]));
+        assert_eq!(world.finish(job), Some(UpdateState::Paused), "{mode:?}");
+        world.pass(SECOND);
+        let (state, started_at) = (UpdateState::RollbackStarted, Some(world.now));
+        let status = UpdateStatus { state, started_at, ..UpdateStatus::swapped() };
+
+        world.change(Change::RollbackService(job, Box::new(status)));
+
+        assert_eq!(world.finish(job), Some(UpdateState::RollbackCompleted), "{mode:?}");
+        assert_eq!(ids(&world, job), earlier, "{mode:?}");
+        world.update(job, |spec| spec.task.force_update += 1);
+        world.run();
+        let ordered = serving(&world, job);
+        assert!(ordered.len() == 2 && !earlier.contains(&ordered[0]), "{mode:?}");
     }
 }
 
