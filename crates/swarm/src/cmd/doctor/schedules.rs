@@ -24,7 +24,8 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
     // The user of `swarm run --like` has seen the result.
     let is_attached = |it: &&Service| it.spec.task.container().is_some_and(|it| it.attached);
     let jobs = facts.services.iter().filter(move |service| !is_attached(service));
-    let of_jobs = jobs.flat_map(|job| [failed(job, facts.now), hanging(job, facts.now)]);
+    let of_jobs =
+        jobs.flat_map(|job| [failed(job, facts.now), hanging(job, facts.now), paused(job)]);
     of_jobs.chain([clock(facts.clock_ahead)]).flatten()
 }
 
@@ -57,6 +58,16 @@ fn hanging(service: &Service, now: Timestamp) -> Option<Finding> {
     Some(finding(false, problem, fix))
 }
 
+/// A job starts no run while its update is paused. No run fails, so no other finding shows that.
+fn paused(service: &Service) -> Option<Finding> {
+    let update = service.update_status.as_ref();
+    let update = update.filter(|_| service.job.is_some() && service.is_paused())?;
+    let name = &service.spec.annotations.name;
+    let problem = format!("job {name} starts no run: {}", update.message);
+    let fix = format!("correct its placement, or run `swarm service rollback {name}`");
+    Some(finding(service.spec.is_scheduled(), problem, fix))
+}
+
 fn clock(ahead: Duration) -> Option<Finding> {
     let whole = |time: Duration| format_duration(Duration::from_secs(time.as_secs()));
     (ahead > MAX_CLOCK_AHEAD).then(|| {
@@ -74,7 +85,7 @@ fn clock(ahead: Duration) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use swarm_types::object::job::{RunOutcome, RunResult};
-    use swarm_types::object::service::JobStatus;
+    use swarm_types::object::service::{JobStatus, UpdateState, UpdateStatus};
     use swarm_types::schedule::SCHEDULE_LABEL;
     use swarm_types::spec::service::ServiceMode;
 
@@ -117,5 +128,19 @@ mod tests {
 
         let ahead = found(running, true, Duration::from_secs(5 * 3600));
         assert!(ahead[0].1.starts_with("the cluster's clock is 5h"), "{ahead:?}");
+    }
+
+    #[test]
+    fn paused_update_is_reported_only_for_a_job() {
+        let (state, message) = (UpdateState::Paused, "update paused".to_owned());
+        let mut backup = service("backup", 1);
+        backup.update_status = Some(UpdateStatus { state, message, ..UpdateStatus::swapped() });
+        assert!(paused(&backup).is_none());
+
+        backup.job = Some(JobStatus::default());
+
+        let facts = Facts { services: vec![backup], ..Facts::default() };
+        let problems = Vec::from_iter(findings(&facts).map(|it| it.problem));
+        assert_eq!(problems, ["job backup starts no run: update paused"]);
     }
 }
