@@ -21,7 +21,7 @@ const CHOICES: [(&str, &[&str]); 6] = [
     ("{name} COMMAND", &["{name} info"]),
 ];
 /// These texts repeat a command that the user has typed, or that a lookup in the definition has found.
-const COMPUTED: [&str; 3] = ["{command}", "{typed}", "{inner}"];
+const COMPUTED: [&str; 4] = ["{command}", "{typed}", "{inner}", "{word}"];
 
 /// Adds the Rust files below `dir`, without those of tests.
 fn sources(dir: &Path, files: &mut Vec<PathBuf>) {
