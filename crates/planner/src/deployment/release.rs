@@ -181,7 +181,11 @@ impl<'v> Release<'v> {
         plan.target_revision = header.target_revision.unwrap_or_default();
         let last = newest(view, stack);
         let is_settled = last.is_some_and(|it| match it.status.state {
-            DeploymentState::RolledBack => header.target_revision.is_some(),
+            DeploymentState::RolledBack => {
+                let mut services = it.status.services.iter();
+                header.target_revision.is_some()
+                    && services.all(|service| service.state != RolloutState::Retained)
+            }
             state => state == DeploymentState::Completed,
         });
         if is_same && is_settled || services_of(&after, stack).is_empty() {

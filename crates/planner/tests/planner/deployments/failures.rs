@@ -281,6 +281,23 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
 }
 
 #[test]
+fn rollback_completes_a_partial_one_whose_service_was_returned_by_hand() {
+    let writes: Edit = |it| {
+        let (source, target) = ("pg".to_owned(), "/data".to_owned());
+        container(&mut it.spec).mounts = vec![Mount { source, target, ..Mount::default() }];
+        it.spec.mode = ServiceMode::Replicated { replicas: 1 };
+    };
+    let mut rig = Rig::new(1);
+    rig.deploy(&release("app:7", "db:16", writes));
+    assert_eq!(rig.deploy(&release("app:7", "db:crash", writes)), RolledBack);
+    assert_eq!(rig.state_of("worker"), RolloutState::Retained);
+    rig.world.update(rig.service("worker").id, |it| container(it).image = "db:16".into());
+    rig.pass(60);
+
+    assert_eq!(rig.roll_back(swarm_planner::RollbackTarget::Previous), Completed);
+}
+
+#[test]
 fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
     let files = |version: u8| {
         let mut files =
