@@ -250,6 +250,11 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     );
     assert!(back.refusal().ends_with("was rolled back: see `swarm service logs s_web`"), "{back}");
     assert_eq!(folder.swarm(&["stack", "status", "--wait", "s"]).code, Some(1));
+    let _ = back.follow("service logs", |words| folder.swarm(words)).ok();
+    let again = folder.swarm(&["stack", "rollback", "s"]);
+    assert!(again.ok().is_empty() && again.stderr.contains("already runs revision 2"), "{again}");
+    let revisions = again.follow("stack status --all", |words| folder.swarm(words));
+    assert_eq!(revisions.ok().lines().count(), 4, "a header and three revisions: {revisions}");
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
 
     let create = ["service", "create", "--name", "loop", "--timeout", "4s"];
