@@ -60,8 +60,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             of_managers(node, &facts.managers, &mut add);
             of_node(node, check, clock, &mut add);
             silent_managers(check, facts, &mut add);
+            stale_copies(node, facts, &mut add);
         }
-        stale_copies(node, &facts.volumes, &mut add);
     }
     found.extend(between(facts));
     found.extend(facts.volumes.iter().filter_map(|volume| of_volume(volume, facts)));
@@ -139,12 +139,15 @@ fn without_backup(volumes: &[ClusterVolume]) -> Option<Finding> {
     })
 }
 
-/// Adds a warning for the copies of volumes on a node that no task will use.
-fn stale_copies(facts: &NodeFacts, volumes: &[ClusterVolume], add: Add<'_>) {
-    let Some(node) = &facts.node else { return };
+/// Adds a warning for the copies of volumes on a node that no task will use. Only a node that
+/// answers can remove them.
+fn stale_copies(of: &NodeFacts, facts: &Facts, add: Add<'_>) {
+    let Some(node) = &of.node else { return };
+    let (volumes, nodes) =
+        (&facts.volumes, || facts.nodes.iter().filter_map(|it| it.node.as_ref()));
     for copy in node.volumes.iter().filter(|it| is_stale_copy(volumes, node.id, &it.name, it.mark))
     {
-        let (name, host) = (&copy.name, &facts.name);
+        let (name, host) = (&copy.name, node.reference(nodes()));
         let fix = format!(
             "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
         );

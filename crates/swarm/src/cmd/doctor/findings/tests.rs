@@ -346,4 +346,11 @@ fn stale_copy_is_a_warning() {
 
     assert_eq!((found.len(), found[0].is_fault), (1, false));
     assert!(found[0].fix.contains("swarm volume rm --node n3 pg"), "{found:?}");
+
+    // A host that has joined again is listed twice.
+    facts.nodes[0].node.as_mut().unwrap().description.hostname = "n3".to_owned();
+    let by_id = format!("swarm volume rm --node {} pg", facts.nodes[2].node.as_ref().unwrap().id);
+    assert!(findings(&facts).iter().any(|it| it.fix.contains(&by_id)));
+    facts.nodes[2].check = Err("no answer".to_owned());
+    assert!(findings(&facts).iter().all(|it| !it.fix.contains("volume rm")));
 }
