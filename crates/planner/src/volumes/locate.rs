@@ -235,7 +235,6 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
 /// Why the node of a volume takes no tasks; `None` if it does.
 pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<Fault> {
     let (name, host) = (volume.name(), hostname(node));
-    let activate = || format!("run `swarm node update --availability active {host}`");
     let start = || {
         let ways_out = ways_out(view, volume, Some(node.id));
         format!(
@@ -245,14 +244,20 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
     let (cause, remedy) = match (node.status.state, node.spec.availability) {
         _ if node.takes_tasks() => return None,
         (NodeState::Down, _) => ("which is down", start()),
-        (_, Availability::Drain) => ("which is drained", activate()),
-        (_, Availability::Pause) => ("which is paused", activate()),
+        (_, Availability::Drain) => ("which is drained", activation(view, node)),
+        (_, Availability::Pause) => ("which is paused", activation(view, node)),
         _ if node.status.host_stops => ("whose host shuts down", start()),
         (NodeState::Disconnected, _) => ("whose daemon is stopped", start()),
         (NodeState::Unknown | NodeState::Ready, _) => ("which is not connected", start()),
     };
     let message = format!("volume {name} is on {host}, {cause}: {remedy}");
     Some(Fault { state: VolumeState::Unavailable, message })
+}
+
+/// The advice for a node that is drained or paused.
+pub(crate) fn activation(view: &Snapshot, node: &Node) -> String {
+    let node = node.reference(view.nodes().map(Arc::as_ref));
+    format!("run `swarm node update --availability active {node}`")
 }
 
 /// A service whose constraints exclude the node of its volume, as after a change of the node's labels.

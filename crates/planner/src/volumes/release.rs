@@ -71,7 +71,7 @@ pub fn release_volume(
     if is_stale && removal == Removal::Prune {
         return Err(format!(
             "volume {name} is not the current copy, and may have data that no other copy has: \
-             remove it with `swarm volume rm {name}`"
+             remove it with `swarm volume rm --node self {name}`"
         ));
     }
     let is_last = |volume: &Volume| {

@@ -92,6 +92,15 @@ fn changed_scopes<'v>(
     view.volumes().filter_map(|volume| changed(volume)).collect()
 }
 
+/// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
+fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> String {
+    let (problem, name) = (on_different_nodes(first, second), second.0);
+    match view.volume_by_name(name) {
+        Some(_) => problem,
+        None => format!("{problem}; before that, run a service that mounts only volume {name}"),
+    }
+}
+
 #[derive(Default)]
 struct Findings {
     errors: Vec<String>,
@@ -123,7 +132,7 @@ impl Findings {
                 if let Some(node) = node {
                     let first = *first.get_or_insert((&mount.name, node));
                     if first.1.id != node.id {
-                        findings.errors.push(on_different_nodes(first, (&mount.name, node)));
+                        findings.errors.push(split_group(view, first, (&mount.name, node)));
                     }
                 }
                 if !seen.insert(mount.name.clone()) {
@@ -139,7 +148,7 @@ impl Findings {
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
                 findings.warnings.extend(missing_repository(view, &mount.name, &mount.labels));
                 match scope {
-                    VolumeScope::Single => findings.single(&mounter, spec, mount, node, slot),
+                    VolumeScope::Single => findings.single(view, &mounter, spec, mount, node, slot),
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
                 }
             }
@@ -181,6 +190,7 @@ impl Findings {
 
     fn single(
         &mut self,
+        view: &Snapshot,
         mounter: &Mounter<'_>,
         spec: &ServiceSpec,
         mount: &TrackedMount,
@@ -197,10 +207,14 @@ impl Findings {
         };
         if let Some(node) = node.filter(|it| !constraint::met(&spec.task.placement.constraints, it))
         {
+            let empty = match view.volume_by_name(name) {
+                Some(_) => format!("run `swarm volume reset {name}`"),
+                None => "give the volume another name".to_owned(),
+            };
             self.errors.push(format!(
                 "the constraints exclude {}, which has the data of volume {name}: allow both \
                  nodes, run `swarm volume move {name} NODE`, and then set these constraints; to \
-                 start empty, run `swarm volume reset {name}`",
+                 start empty, {empty}",
                 hostname(node)
             ));
         }

@@ -17,7 +17,7 @@ use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::{holders, locate};
+use crate::volumes::locate::{activation, holders, locate};
 use crate::volumes::standby::standby_problem;
 use crate::volumes::{hostname, node_name};
 
@@ -309,10 +309,13 @@ pub(super) fn check_target(
 ) -> Result<(), String> {
     let node = ready(view, id)?;
     let host = hostname(node);
-    if !node.takes_tasks() {
+    if node.status.host_stops {
         return Err(format!(
-            "node {host} takes no tasks: run `swarm node update --availability active {host}`"
+            "node {host} takes no tasks: its host shuts down; choose another node"
         ));
+    }
+    if !node.takes_tasks() {
+        return Err(format!("node {host} takes no tasks: {}", activation(view, node)));
     }
     if node.peer_addr().is_none() {
         return Err(format!("node {host} has no port for peers: `swarm doctor` says why"));
