@@ -113,7 +113,7 @@ fn rebalance_explains_and_moves_tasks_to_returning_node() {
     );
     assert!(cluster.swarm("m1", &["rebalance"]).refusal().contains("--dry-run"));
 
-    let _ = cluster.swarm("m1", &["update", "--rebalance", "1"]).ok();
+    let _ = planned.follow("--rebalance", |words| cluster.swarm("m1", words)).ok();
 
     until("each node runs two tasks", || {
         let counts = ["m1", "w1"].map(|node| cluster.tasks(node).len());

@@ -289,12 +289,12 @@ fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
 }
 
 fn access_expires(manager: &Node, tom: &Laptop<'_>) {
-    until("the user expires", || {
+    let expired = until("the user expires", || {
         let ran = tom.swarm("node ls");
-        if ran.stderr.contains("user tom has expired") { Ok(()) } else { Err(ran.to_string()) }
+        if ran.stderr.contains("user tom has expired") { Ok(ran) } else { Err(ran.to_string()) }
     });
 
-    let _ = manager.swarm(&words("user update tom --expires 90d")).ok();
+    let _ = expired.follow("user update", |words| manager.swarm(words)).ok();
 
     // The expired certificate is renewed.
     let _ = tom.swarm("node ls").ok();

@@ -126,7 +126,7 @@ fn a_worker_is_drained_leaves_is_removed_and_joins_anew() {
 
     let removal = manager.swarm(&["node", "rm", &id]);
     assert!(removal.refusal().contains("is not down and can't be removed"), "{removal}");
-    assert_eq!(worker.swarm(&["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(removal.follow("leave", |words| worker.swarm(words)).ok(), "Node left the swarm.");
     assert!(worker.containers().is_empty());
     assert!(worker.swarm(&["info"]).ok().contains("Swarm: inactive"));
     listed(&manager, &id, "Down");

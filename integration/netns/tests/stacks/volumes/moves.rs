@@ -51,7 +51,7 @@ fn move_takes_the_group_along_and_a_failed_move_changes_nothing() {
     rig.run(&format!("volume move --detach pg {other}"));
     rig.shows("volume ls", "moving");
     rig.refuses("volume reset --force files", "is busy");
-    rig.run("volume cancel files");
+    let _ = rig.follow("volume reset --force files", "volume cancel files", &[]).ok();
     rig.has_no_staging(other);
     assert_eq!(rig.started("pg", 1), home);
     rig.run("volume update --label-rm swarm.volume.rate-limit files");
