@@ -1,0 +1,114 @@
+//! Provokes messages that advise a command, runs that command as it was printed, and checks that the
+//! problem is gone. Situations that other tests reach anyway are followed there.
+
+#![cfg(test)]
+
+mod nodes;
+mod services;
+mod volumes;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use netns_test::Cluster;
+use node_test::Ran;
+
+/// Longer than a minute, which a schedule may take to be due.
+const DEADLINE: Duration = Duration::from_secs(75);
+const PAUSE: Duration = Duration::from_millis(200);
+/// Creates a service whose tasks start and stop quickly.
+const CREATE: &str = "service create -d --network host --stop-signal KILL --restart-delay 0s";
+const SLEEP: &str = "busybox:test sleep 1000000";
+
+/// A name, and a function that panics if the advice does not help.
+type Situation = (&'static str, fn(&Rig));
+
+/// A cluster with the image `busybox:test`. Spaces separate the words of its command lines.
+struct Rig(Cluster);
+
+impl Rig {
+    /// Plays all situations on one cluster, also those after a failure.
+    fn play(workers: u8, situations: &[Situation]) {
+        let rig = Self(Cluster::up(workers));
+        rig.0.load_image();
+        let fails = |it: &&Situation| catch_unwind(AssertUnwindSafe(|| (it.1)(&rig))).is_err();
+        let failed = Vec::from_iter(situations.iter().filter(fails).map(|it| it.0));
+        assert!(failed.is_empty(), "these situations failed, as shown above: {failed:?}");
+    }
+
+    fn on(&self, node: &str, line: &str) -> Ran {
+        self.0.swarm(node, &Vec::from_iter(line.split_whitespace()))
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) {
+        let _ = self.on("m1", line).ok();
+    }
+
+    /// Repeats a command until its result is as wanted.
+    #[track_caller]
+    fn until(&self, node: &str, line: &str, is_wanted: impl Fn(&Ran) -> bool) -> Ran {
+        let start = Instant::now();
+        loop {
+            let ran = self.on(node, line);
+            if is_wanted(&ran) {
+                return ran;
+            }
+            assert!(start.elapsed() < DEADLINE, "not as wanted within {DEADLINE:?}: {ran}");
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Repeats `line` until it advises a command that contains `part`, and runs that on the same node.
+    #[track_caller]
+    fn follow(&self, node: &str, line: &str, part: &str, values: &[(&str, &str)]) {
+        let advising = self.until(node, line, |ran| ran.advice(part).is_some());
+        let _ = self.obey(node, &advising, part, values).ok();
+    }
+
+    /// Runs the advised command that contains `part`. `values` replace its words.
+    #[track_caller]
+    fn obey(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
+        advising.follow(part, |words| {
+            let value = |word| values.iter().find(|(it, _)| *it == word).map_or(word, |it| it.1);
+            self.on(node, &words.iter().copied().map(value).collect::<Vec<_>>().join(" "))
+        })
+    }
+
+    /// Waits until the task of a service runs on a node whose name starts with `node`.
+    #[track_caller]
+    fn runs(&self, service: &str, node: &str) {
+        let ps = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
+        let runs = |ran: &Ran| ran.stdout.starts_with(node) && ran.stdout.contains(":Running");
+        self.until("m1", &format!("{ps} {service}"), runs);
+    }
+
+    /// Creates a service for the workers, with the volume of the same name.
+    #[track_caller]
+    fn mount(&self, name: &str) {
+        self.run(&format!(
+            "{CREATE} --name {name} --constraint node.role==worker --update-monitor 100ms \
+             --mount source={name},target=/data {SLEEP}"
+        ));
+    }
+
+    #[track_caller]
+    fn create_volume(&self, name: &str, node: &str) {
+        let _ = self.on(node, &format!("volume create {name}")).ok();
+    }
+
+    /// As [`Self::mount`], and waits until the task runs with its volume on `node`.
+    #[track_caller]
+    fn start(&self, name: &str, node: &str) {
+        self.create_volume(name, node);
+        self.mount(name);
+        self.runs(name, node);
+    }
+
+    #[track_caller]
+    fn join(&self, node: &str) {
+        let token = self.on("m1", "join-token -q worker");
+        let line = format!("join --token {} {}:2377", token.ok(), self.0.address("m1"));
+        let _ = self.on(node, &line).ok();
+    }
+}

@@ -1,0 +1,182 @@
+//! Advice about volumes.
+
+use std::fs;
+
+use node_test::Ran;
+
+use crate::{CREATE, Rig, SLEEP};
+
+#[test]
+fn advice_about_volumes_ends_the_problem() {
+    Rig::play(
+        2,
+        &[
+            ("one of several copies", one_of_several_copies),
+            ("scopes", scopes),
+            ("lost volume", lost_volume),
+            ("files restored by hand", files_restored_by_hand),
+            ("volumes on two nodes", volumes_on_two_nodes),
+            ("excluded node", excluded_node),
+            ("stale copy on a manager", stale_copy_on_a_manager),
+            ("backups", backups),
+            ("paused target", paused_target),
+            ("host that has joined again", host_that_has_joined_again),
+        ],
+    );
+}
+
+fn mount_ambiguous(rig: &Rig, name: &str) {
+    rig.create_volume(name, "w1");
+    rig.create_volume(name, "w2");
+    rig.mount(name);
+}
+
+fn one_of_several_copies(rig: &Rig) {
+    mount_ambiguous(rig, "twice");
+    rig.follow("m1", "doctor", "volume adopt twice", &[("NODE", "w2")]);
+    rig.runs("twice", "w2");
+}
+
+fn scopes(rig: &Rig) {
+    mount_ambiguous(rig, "cache");
+    rig.follow("m1", "doctor", "--scope per-node cache", &[]);
+    rig.runs("cache", "w");
+
+    rig.follow("m1", "volume reset --force cache", "--scope single", &[]);
+    rig.run("volume reset --force cache");
+
+    rig.run("volume update --label-add swarm.backup.keep=last=1 cache");
+    rig.follow("m1", "volume update --scope per-node cache", "--label-rm", &[]);
+    rig.run("volume update --scope per-node cache");
+}
+
+/// Deletes the copy on a node while the service of the same name is stopped.
+fn wipe(rig: &Rig, name: &str, node: &str) {
+    rig.run(&format!("service scale {name}=0"));
+    let is_unused = |ran: &Ran| ran.stdout.lines().any(|it| it == name);
+    rig.until(node, "volume ls -q --filter dangling=true", is_unused);
+    fs::remove_dir_all(rig.0.volume_dir(node).join(name)).unwrap();
+    rig.run(&format!("service scale -d {name}=1"));
+}
+
+fn files_restored_by_hand(rig: &Rig) {
+    rig.start("copied", "w1");
+    wipe(rig, "copied", "w1");
+    let doctor = rig.until("m1", "doctor", |ran| ran.advice("volume adopt copied").is_some());
+    rig.create_volume("copied", "w2");
+
+    let _ = rig.obey("m1", &doctor, "volume adopt copied", &[("NODE", "w2")]).ok();
+
+    rig.runs("copied", "w2");
+}
+
+fn lost_volume(rig: &Rig) {
+    rig.start("wiped", "w1");
+    wipe(rig, "wiped", "w1");
+
+    rig.follow("m1", "doctor", "volume reset wiped", &[]);
+    rig.runs("wiped", "w");
+}
+
+fn volumes_on_two_nodes(rig: &Rig) {
+    rig.start("left", "w1");
+    rig.create_volume("right", "w2");
+    let mounts = "--mount source=left,target=/l --mount source=right,target=/r";
+    let create = format!("{CREATE} --name both {mounts} {SLEEP}");
+    let refused = rig.on("m1", &create);
+    assert!(refused.refusal().contains("a service that mounts only volume right"), "{refused}");
+
+    rig.mount("right");
+    rig.runs("right", "w2");
+    let _ = rig.obey("m1", &refused, "volume move", &[]).ok();
+
+    rig.run(&create);
+    rig.runs("both", "w1");
+}
+
+fn excluded_node(rig: &Rig) {
+    rig.create_volume("pinned", "w1");
+    let mount = "--constraint node.hostname==w2 --mount source=pinned,target=/data";
+    let unknown = rig.on("m1", &format!("{CREATE} --name pinned {mount} {SLEEP}"));
+    assert!(unknown.refusal().contains("give the volume another name"), "{unknown}");
+    rig.mount("pinned");
+    rig.runs("pinned", "w1");
+
+    let update = "service update -d --constraint-add node.hostname==w2 pinned";
+    rig.follow("m1", update, "volume move", &[("NODE", "w2")]);
+
+    rig.run(update);
+    rig.runs("pinned", "w2");
+}
+
+fn stale_copy_on_a_manager(rig: &Rig) {
+    rig.start("unused", "w1");
+    rig.run("service rm unused");
+    for line in ["volume rm unused", "volume prune -af"] {
+        rig.create_volume("unused", "m1");
+
+        let _ = rig.obey("m1", &rig.on("m1", line), "volume rm", &[("NODE", "m1")]).ok();
+
+        let copies = ["m1", "w1"].map(|node| rig.0.volume_dir(node).join("unused").exists());
+        assert_eq!(copies, [false, true], "{line}");
+    }
+}
+
+fn backups(rig: &Rig) {
+    rig.start("saved", "w1");
+    let row = |node: &str| rig.0.volume_dir(node).join("saved/_data/row");
+    let [repository, env] =
+        ["repository", "env"].map(|it| rig.0.dir().join(it).display().to_string());
+    fs::create_dir(&repository).unwrap();
+    fs::write(&env, "RESTIC_PASSWORD=correct-horse\n").unwrap();
+    fs::write(row("w1"), "one").unwrap();
+
+    let refused = rig.on("m1", "volume backup saved");
+    let values = [("ADDRESS", repository.as_str()), ("SECRET", "first")];
+    let set_up = || rig.obey("m1", &refused, "--backup-repository", &values);
+    let _ = rig.obey("m1", &set_up(), "secret create", &[("FILE", env.as_str())]).ok();
+    let _ = set_up().ok();
+    rig.run("volume backup saved");
+
+    rig.follow("m1", "volume failover saved", "volume restore", &[("NODE", "w2")]);
+    rig.runs("saved", "w2");
+    assert_eq!(fs::read_to_string(row("w2")).unwrap(), "one");
+
+    wipe(rig, "saved", "w2");
+    rig.follow("m1", "doctor", "volume restore saved", &[("NODE", "w2")]);
+    rig.runs("saved", "w2");
+    assert_eq!(fs::read_to_string(row("w2")).unwrap(), "one");
+
+    rig.run(&format!("secret create second {env}"));
+    let values = [("--backup-secret", "--backup-secret second")];
+    rig.follow("m1", "secret rm first", "--backup-secret", &values);
+    rig.run("secret rm first");
+}
+
+fn paused_target(rig: &Rig) {
+    rig.start("moved", "w1");
+    rig.run("node update --availability pause w2");
+
+    rig.follow("m1", "volume move moved w2", "--availability active", &[]);
+
+    rig.run("volume move moved w2");
+}
+
+/// Two nodes are called w2 from here on.
+fn host_that_has_joined_again(rig: &Rig) {
+    rig.start("former", "w2");
+    rig.create_volume("former", "w1");
+    rig.run("volume adopt --force former w1");
+    rig.runs("former", "w1");
+    let _ = rig.on("w2", "leave --force").ok();
+    rig.join("w2");
+    let ready = |ran: &Ran| ran.stdout.matches("Ready").count() == 3;
+    rig.until("m1", "node ls --format {{.Status}}", |ran| {
+        ready(ran) && ran.stdout.contains("Down")
+    });
+
+    rig.follow("m1", "doctor", " former", &[]);
+
+    let copies = ["w1", "w2"].map(|node| rig.0.volume_dir(node).join("former").exists());
+    assert_eq!(copies, [true, false]);
+}
