@@ -68,7 +68,11 @@ pub enum DevError {
     #[error("no subnet of 198.18.0.0/16 is free: remove a cluster, or the routes that overlap it")]
     NoSubnet,
     /// A newer version wrote the record, or it is damaged.
-    #[error("{} cannot be read: {why}; `swarm dev down` removes the cluster", path.display())]
+    #[error(
+        "{} cannot be read: {why}; `swarm dev down --name {}` removes the cluster",
+        path.display(),
+        path.parent().and_then(std::path::Path::file_name).unwrap_or_default().to_string_lossy()
+    )]
     Record {
         /// The record.
         path: PathBuf,
@@ -86,7 +90,7 @@ pub enum DevError {
         seen: String,
     },
     /// An object cannot be removed safely.
-    #[error("{} is still mounted: unmount it, then run `swarm dev down` again", .0.display())]
+    #[error("{} is still mounted: unmount it, then repeat this command", .0.display())]
     Mounted(PathBuf),
     /// A node returned an error or did not answer.
     #[error("{action}")]

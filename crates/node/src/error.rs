@@ -62,7 +62,8 @@ pub enum NodeError {
     },
     /// The node is part of a cluster already.
     #[error(
-        "this node is already part of a swarm: use `swarm leave` to leave it and join another one"
+        "this node is already part of a swarm (`swarm info` says which): first run `swarm leave`, or \
+         on a manager `swarm leave --force`; the state of a swarm is lost with its last manager"
     )]
     Member,
     /// The node is part of no cluster.

@@ -134,7 +134,7 @@ impl Runtime {
         full.map(|DiskFull { limit, dir, .. }| {
             format!(
                 "the disk is full: less than {limit} are free in {}; remove images (`swarm image \
-                 prune`), volumes or services, or use a larger disk",
+                 prune --all`), volumes or services, or use a larger disk",
                 dir.display()
             )
         })

@@ -10,7 +10,7 @@ use crate::registry::RegistryError;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "not enough disk space: {what} would leave less than {limit} free in {}; remove unused \
-     images (swarm image prune) or use a larger disk",
+     images (`swarm image prune --all`) or use a larger disk",
     .dir.display()
 )]
 pub struct DiskFull {

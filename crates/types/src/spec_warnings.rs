@@ -68,8 +68,9 @@ pub fn changed_volumes(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
         .collect();
     let warning = |name: String| {
         format!(
-            "volume {name} keeps its former options on nodes that have it: save its files, remove it there \
-             with `swarm volume rm {name}`, and deploy again; or give the volume another name"
+            "volume {name} keeps its former options on nodes that have it: give it another name; or save \
+             its files, remove the services that mount it, run `swarm volume rm {name}` on those nodes, \
+             and deploy again"
         )
     };
     changed.into_iter().map(warning).collect()

@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free
           description: >
-            The disk holds {{ $labels.path }}. Remove images (`swarm image prune`) or volumes
+            The disk holds {{ $labels.path }}. Remove images (`swarm image prune --all`) or volumes
             (`swarm volume prune`), or use a larger disk.
 
   - name: managers

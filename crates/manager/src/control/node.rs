@@ -197,9 +197,12 @@ fn not_found(id: NodeId) -> Status {
 fn removable(snapshot: &Snapshot, node: &Node, force: bool) -> Result<(), Status> {
     let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
     if node.is_manager() {
+        let is_last = snapshot.nodes().all(|it| it.id == node.id || !it.is_manager());
+        let first =
+            if is_last { "add a manager with `swarm node promote NODE`, then " } else { "" };
         return Err(Status::failed_precondition(format!(
             "node {name} is a cluster manager and is a member of the raft cluster. It must be \
-             demoted to worker before removal: run `swarm node demote {name}`"
+             demoted to worker before removal: {first}run `swarm node demote {name}`"
         )));
     }
     // If only the daemon has stopped, the node's containers may still run.

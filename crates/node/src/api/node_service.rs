@@ -463,10 +463,8 @@ fn refused(error: &NodeError) -> Status {
 fn status_of(error: &NodeError) -> Status {
     let text = with_causes(error);
     match error {
-        NodeError::Member => {
-            Status::failed_precondition(format!("{text} (`swarm info` says which)"))
-        }
-        NodeError::NoMember
+        NodeError::Member
+        | NodeError::NoMember
         | NodeError::NoManager
         | NodeError::HasQuorum
         | NodeError::Locked

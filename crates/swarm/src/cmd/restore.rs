@@ -78,7 +78,8 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
     );
     ensure!(
         client.info().await?.state == LocalState::Inactive,
-        "this node is already part of a swarm: restore on another host, or run `swarm leave` first"
+        "this node is already part of a swarm: restore on another host, or first run `swarm leave`, \
+         on a manager `swarm leave --force`; the state of a swarm is lost with its last manager"
     );
     if let (Some(address), Some(env_file)) = (&args.from.repository, &args.from.env_file) {
         return from_repository(&args, &Source::open(address, env_file)?, client, out).await;

@@ -211,8 +211,9 @@ fn restorable<'v>(
     }
     if snapshots.is_empty() && has_data {
         out.warn(format_args!(
-            "volume {name} is not restored: it has no backup; its tasks wait until you run `swarm \
-             volume import {name}` or `swarm volume reset {name}`"
+            "volume {name} is not restored: it has no backup; its tasks wait until you remove its \
+             former node and run `swarm volume import --node NODE -i FILE {name}` or `swarm volume \
+             reset {name}`"
         ));
     }
     Some(Lost { listed, snapshots })
