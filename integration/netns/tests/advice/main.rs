@@ -3,15 +3,21 @@
 
 #![cfg(test)]
 
+mod dev;
 mod nodes;
+mod restore;
 mod services;
+mod stacks;
+mod users;
 mod volumes;
 
+use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use netns_test::Cluster;
-use node_test::Ran;
+use node_test::{Ran, program};
 
 /// Longer than a minute, which a schedule may take to be due.
 const DEADLINE: Duration = Duration::from_secs(75);
@@ -19,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Creates a service whose tasks start and stop quickly.
 const CREATE: &str = "service create -d --network host --stop-signal KILL --restart-delay 0s";
 const SLEEP: &str = "busybox:test sleep 1000000";
+/// In place of a node: the machine of the test, with contexts of its own.
+const HOST: &str = "host";
 
 /// A name, and a function that panics if the advice does not help.
 type Situation = (&'static str, fn(&Rig));
@@ -37,7 +45,37 @@ impl Rig {
     }
 
     fn on(&self, node: &str, line: &str) -> Ran {
-        self.0.swarm(node, &Vec::from_iter(line.split_whitespace()))
+        self.with_input(node, line, Stdio::null())
+    }
+
+    fn with_input(&self, node: &str, line: &str, input: Stdio) -> Ran {
+        let mut command = if node == HOST {
+            let mut command = Command::new(program());
+            command.env("SWARM_CONFIG", self.path("config")).env_remove("SWARM_SOCKET");
+            command
+        } else {
+            self.0.command(&["exec", node, "--", "swarm"])
+        };
+        let output = command.args(line.split_whitespace()).stdin(input).output().unwrap();
+        Ran::new(format!("{node}: swarm {line}"), &output)
+    }
+
+    /// A path that all nodes can use, and that is removed with the cluster.
+    fn path(&self, name: &str) -> String {
+        self.0.dir().join(name).display().to_string()
+    }
+
+    /// Writes the file [`Self::path`], and returns its path.
+    fn write(&self, name: &str, text: &str) -> String {
+        let path = self.path(name);
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    /// Repeats a command until it succeeds.
+    #[track_caller]
+    fn retry(&self, node: &str, line: &str) -> Ran {
+        self.until(node, line, |ran| ran.code == Some(0))
     }
 
     #[track_caller]
@@ -69,10 +107,7 @@ impl Rig {
     /// Runs the advised command that contains `part`. `values` replace its words.
     #[track_caller]
     fn obey(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
-        advising.follow(part, |words| {
-            let value = |word| values.iter().find(|(it, _)| *it == word).map_or(word, |it| it.1);
-            self.on(node, &words.iter().copied().map(value).collect::<Vec<_>>().join(" "))
-        })
+        self.on(node, &advised(advising, part, values))
     }
 
     /// Waits until the task of a service runs on a node whose name starts with `node`.
@@ -111,4 +146,18 @@ impl Rig {
         let line = format!("join --token {} {}:2377", token.ok(), self.0.address("m1"));
         let _ = self.on(node, &line).ok();
     }
+}
+
+/// The advised command line that contains `part`. `values` replace its words.
+#[track_caller]
+fn advised(advising: &Ran, part: &str, values: &[(&str, &str)]) -> String {
+    let Some(mut words) = advising.advice(part) else {
+        panic!("no advice with `{part}`: {advising}")
+    };
+    for word in &mut words {
+        if let Some((_, value)) = values.iter().find(|it| it.0 == word.as_str()) {
+            *word = (*value).to_owned();
+        }
+    }
+    words.join(" ")
 }

@@ -13,18 +13,26 @@ fn advice_about_nodes_ends_the_problem() {
             ("manager", manager),
             ("removed node", removed_node),
             ("member of another cluster", member_of_another_cluster),
+            ("manager of another cluster", manager_of_another_cluster),
+            ("invalid token", invalid_token),
+            ("backup on a worker", backup_on_a_worker),
+            ("worker as leader", worker_as_leader),
+            ("last manager", last_manager),
         ],
     );
 }
 
 #[test]
-fn advice_of_doctor_ends_the_loss_of_the_majority() {
-    let rig = Rig(Cluster::of(2, 0));
-    let _ = rig.0.dev(&["kill", "m1"]).ok();
+fn advice_ends_the_loss_of_the_majority() {
+    let update = "update --task-history-limit 2";
+    for line in ["doctor", update] {
+        let rig = Rig(Cluster::of(2, 0));
+        let _ = rig.0.dev(&["kill", "m1"]).ok();
 
-    rig.follow("m2", "doctor", "--force-new-cluster", &[]);
+        rig.follow("m2", line, "--force-new-cluster", &[]);
 
-    let _ = rig.on("m2", "update --task-history-limit 2").ok();
+        let _ = rig.on("m2", update).ok();
+    }
 }
 
 fn node_with_a_volume(rig: &Rig) {
@@ -35,7 +43,7 @@ fn node_with_a_volume(rig: &Rig) {
 
     rig.runs("db", "w2");
     let _ = rig.obey("w1", &rig.on("m1", "node rm w1"), "leave", &[]).ok();
-    rig.until("m1", "node rm w1", |ran| ran.code == Some(0));
+    rig.retry("m1", "node rm w1");
 }
 
 fn manager(rig: &Rig) {
@@ -67,4 +75,64 @@ fn member_of_another_cluster(rig: &Rig) {
     rig.follow("w3", "init", "leave", &[]);
     rig.follow("w3", "service ls", "init", &[]);
     let _ = rig.on("w3", "service ls").ok();
+}
+
+fn manager_of_another_cluster(rig: &Rig) {
+    rig.follow("w3", "init", "leave --force", &[]);
+    let _ = rig.on("w3", "init").ok();
+
+    let files = backup_files(rig, "w3.backup");
+    let _ = rig.on("w3", &format!("backup {files}")).ok();
+    rig.follow("w3", &format!("restore {files}"), "leave --force", &[]);
+    let _ = rig.on("w3", &format!("restore {files}")).ok();
+}
+
+/// The arguments of `backup` and `restore`.
+fn backup_files(rig: &Rig, name: &str) -> String {
+    let key = rig.write("passphrase", "correct horse battery staple");
+    format!("--key-file {key} {}", rig.path(name))
+}
+
+fn invalid_token(rig: &Rig) {
+    let replaced = rig.on("m1", "join-token -q worker");
+    rig.run("join-token --rotate worker");
+    let manager = rig.0.address("m1");
+    let join = |token: &str| rig.on("w1", &format!("join --token {token} {manager}:2377"));
+    for token in ["SWMTKN-1-short", replaced.ok()] {
+        let _ = rig.on("w1", "leave --force");
+
+        let printed = rig.obey("m1", &join(token), "join-token", &[]);
+
+        let token = printed.ok().split_whitespace().find(|it| it.starts_with("SWMTKN"));
+        let _ = join(token.unwrap()).ok();
+    }
+}
+
+fn backup_on_a_worker(rig: &Rig) {
+    let backup = format!("backup {}", backup_files(rig, "m1.backup"));
+    let _ = rig.obey("m1", &rig.on("w2", &backup), "backup", &[("backup", backup.as_str())]).ok();
+    assert!(rig.0.dir().join("m1.backup").exists());
+}
+
+/// w2 is the only manager from here on.
+fn last_manager(rig: &Rig) {
+    let refused = rig.on("m1", "node rm --force m1");
+
+    let _ = rig.obey("m1", &refused, "node promote", &[("NODE", "w2")]).ok();
+    let ls = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
+    rig.until("m1", ls, |ran| ran.stdout.contains("w2:Reachable"));
+    let _ = rig.obey("m1", &refused, "node demote", &[]).ok();
+
+    rig.retry("w2", "node rm --force m1");
+}
+
+fn worker_as_leader(rig: &Rig) {
+    rig.follow("m1", "node lead w2", "node promote", &[]);
+    rig.retry("m1", "node lead w2");
+
+    rig.retry("m1", "node lead m1");
+    rig.retry("m1", "node demote w2");
+    let ls = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
+    rig.until("m1", ls, |ran| ran.stdout.lines().any(|it| it.trim_end() == "w2:"));
+    rig.until("w2", "node ls", |ran| ran.stderr.contains("worker nodes can't"));
 }

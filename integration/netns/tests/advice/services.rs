@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::{CREATE, Rig, SLEEP};
+use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
 fn advice_about_services_ends_the_problem() {
@@ -13,6 +13,9 @@ fn advice_about_services_ends_the_problem() {
             ("running job", running_job),
             ("failed job", failed_job),
             ("hanging job", hanging_job),
+            ("rollback of a job", rollback_of_a_job),
+            ("network for services only", network_for_services_only),
+            ("settings of a forced cluster", settings_of_a_forced_cluster),
             ("short disconnect", short_disconnect),
             ("no autolock", no_autolock),
         ],
@@ -91,4 +94,32 @@ fn short_disconnect(rig: &Rig) {
 fn no_autolock(rig: &Rig) {
     rig.follow("m1", "unlock-key --rotate", "--autolock", &[]);
     rig.run("unlock-key --rotate");
+}
+
+fn rollback_of_a_job(rig: &Rig) {
+    rig.run("service create --name once --network host --mode replicated-job busybox:test true");
+    rig.run("service update --env-add A=1 once");
+    let tasks = || rig.on("m1", "service ps -q once").ok().lines().count();
+    let rolled_back = rig.on("m1", "service rollback once");
+    let before = tasks();
+
+    rig.run(&advised(&rolled_back, "service run", &[]));
+
+    assert_eq!(tasks(), before + 1);
+}
+
+fn network_for_services_only(rig: &Rig) {
+    rig.run("network create -d overlay closed");
+    let run = |network: &str| format!("run --rm --network {network} busybox:test true");
+
+    rig.follow("m1", &run("closed"), "--attachable", &[("--attachable", "--attachable open")]);
+
+    rig.run(&run("open"));
+}
+
+fn settings_of_a_forced_cluster(rig: &Rig) {
+    let values = [("update", "update --task-history-limit 7")];
+    rig.follow("m1", "init --force-new-cluster --task-history-limit 7", "update", &values);
+    let format = "{{.Swarm.Cluster.Spec.Orchestration.TaskHistoryRetentionLimit}}";
+    assert_eq!(rig.on("m1", &format!("info --format {format}")).ok(), "7");
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use node_test::Ran;
 
-use crate::{CREATE, Rig, SLEEP};
+use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
 fn advice_about_volumes_ends_the_problem() {
@@ -19,8 +19,14 @@ fn advice_about_volumes_ends_the_problem() {
             ("excluded node", excluded_node),
             ("stale copy on a manager", stale_copy_on_a_manager),
             ("backups", backups),
+            ("dump", dump),
+            ("older copy", older_copy),
+            ("copy on each node", copy_on_each_node),
+            ("label of a volume without a service", label_without_a_service),
+            ("changed options", changed_options),
             ("paused target", paused_target),
             ("host that has joined again", host_that_has_joined_again),
+            ("removed node", removed_node),
         ],
     );
 }
@@ -179,4 +185,90 @@ fn host_that_has_joined_again(rig: &Rig) {
 
     let copies = ["w1", "w2"].map(|node| rig.0.volume_dir(node).join("former").exists());
     assert_eq!(copies, [true, false]);
+}
+
+/// Needs the repository of [`backups`].
+fn dump(rig: &Rig) {
+    rig.start("dumped", "w1");
+    let dumps = rig.0.volume_dir("w1").join("dumped/_data/dumps");
+    fs::create_dir(&dumps).unwrap();
+    fs::write(dumps.join("all"), "rows").unwrap();
+    rig.run("volume update --label-add swarm.backup.before=true dumped");
+    rig.run("volume update --label-add swarm.backup.path=dumps dumped");
+    rig.run("volume backup dumped");
+    wipe(rig, "dumped", "w1");
+
+    rig.follow("m1", "doctor", "--as dumped-dump", &[("NODE", "w2")]);
+
+    let dump = rig.0.volume_dir("w2").join("dumped-dump/_data/dumps/all");
+    assert_eq!(fs::read_to_string(dump).unwrap(), "rows");
+}
+
+fn older_copy(rig: &Rig) {
+    rig.start("older", "w1");
+    rig.create_volume("older", "w2");
+    wipe(rig, "older", "w1");
+    let offer = "different copy (w2) with `swarm volume adopt older";
+    let doctor = rig.until("m1", "doctor", |ran| ran.stdout.contains(offer));
+
+    let _ = rig.obey("m1", &doctor, "volume adopt older", &[("NODE", "w2")]).ok();
+
+    rig.runs("older", "w2");
+}
+
+fn copy_on_each_node(rig: &Rig) {
+    let tar = rig.path("volume.tar");
+    for (name, line) in [
+        ("imported", format!("volume import -i {tar} imported")),
+        ("shipped", "volume move shipped w2".to_owned()),
+    ] {
+        rig.start(name, "w1");
+        let _ = fs::remove_file(&tar);
+        rig.run(&format!("volume export -o {tar} {name}"));
+        rig.run(&format!("volume update --scope per-node {name}"));
+
+        rig.follow("m1", &line, "--scope single", &[]);
+
+        rig.retry("m1", &line);
+    }
+}
+
+fn changed_options(rig: &Rig) {
+    rig.start("tuned", "w1");
+    let mount = "source=tuned,target=/data,volume-driver=local,volume-opt=type=tmpfs,\
+                 volume-opt=device=tmpfs";
+    let warned = rig.on("m1", &format!("service update -d --mount-add {mount} tuned"));
+
+    rig.run("service rm tuned");
+    // The task ends a moment after its service.
+    rig.retry("w1", &advised(&warned, "volume rm tuned", &[]));
+
+    rig.run(&format!(
+        "{CREATE} --name tuned --constraint node.hostname==w1 --mount {mount} {SLEEP}"
+    ));
+    rig.runs("tuned", "w1");
+    assert!(rig.on("w1", "volume inspect tuned").ok().contains("tmpfs"));
+}
+
+fn removed_node(rig: &Rig) {
+    rig.start("orphan", "w1");
+    let removal = rig.on("m1", "node rm --force w1");
+    rig.follow("w1", "info", "leave", &[]);
+    rig.join("w1");
+
+    // The node reports its volumes a moment after it has joined.
+    rig.retry("m1", &advised(&removal, "volume adopt", &[("VOLUME", "orphan")]));
+
+    rig.runs("orphan", "w1");
+}
+
+fn label_without_a_service(rig: &Rig) {
+    let label = "swarm.backup.keep=all";
+    let refused = rig.on("m1", &format!("volume create --label {label} labeled"));
+    rig.start("labeled", "w1");
+
+    let add = format!("--label-add {label} labeled");
+    let _ = rig.obey("m1", &refused, "--label-add", &[("--label-add", add.as_str())]).ok();
+
+    assert!(rig.on("m1", "volume inspect labeled").ok().contains("swarm.backup.keep"));
 }

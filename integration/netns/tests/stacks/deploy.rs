@@ -106,6 +106,8 @@ fn what_happened_is_known(folder: &Folder) {
     assert!(lines.contains(&"  service s_api: created"), "{history}");
     let of_stack = folder.swarm(&["history", "s"]);
     assert!(of_stack.stderr.contains("use `swarm stack history s`"), "{of_stack}");
+    let deploys = of_stack.follow("stack history", |words| folder.swarm(words));
+    assert!(deploys.ok().contains("stack deploy"), "{deploys}");
     let filter = ["--filter", "service=s_api", "--filter", "type=service"];
     let past = [&["events", "--since", "1d", "--until", "0s"], &filter[..]].concat();
     let events = folder.swarm(&past);
