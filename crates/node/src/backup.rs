@@ -14,7 +14,7 @@ use swarm_crypto::ca::{NodeCertificate, NodeKey};
 use swarm_proto::records::{RecordEncoder, records};
 use swarm_proto::{DecodeError, v1};
 use swarm_state::{RestoreError, Snapshot, State};
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::JobStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::text::with_causes;
 use swarm_types::{Change, Cluster, Entry, Group, IdSource, LEVEL, Timestamp};

@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use crate::object::cluster::Cluster;
 use crate::object::deployment::{Deployment, DeploymentStatus};
+use crate::object::job::JobStatus;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::secret::{Config, Secret};
-use crate::object::service::{Endpoint, JobStatus, Service, UpdateStatus};
+use crate::object::service::{Endpoint, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, Task, TaskStatus};
 use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
@@ -30,8 +31,8 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    ClusterId, ConfigId, DeploymentId, ID_LEN, NetworkId, NodeId, OperationId, Origin, Reason,
-    RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId, VolumeId,
+    ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId, Origin, Reason, RequestId,
+    SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId, VolumeId,
 };
 
 /// One entry of the log.
@@ -135,31 +136,6 @@ pub enum Expected {
     Decided(u64),
     /// The object is a service, and none of its tasks runs or has the order to start.
     Idle,
-}
-
-/// An object of any kind.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum ObjectId {
-    /// The cluster.
-    Cluster(ClusterId),
-    /// A node.
-    Node(NodeId),
-    /// A service.
-    Service(ServiceId),
-    /// A task.
-    Task(TaskId),
-    /// A network.
-    Network(NetworkId),
-    /// A secret.
-    Secret(SecretId),
-    /// A config.
-    Config(ConfigId),
-    /// A volume.
-    Volume(VolumeId),
-    /// A deployment.
-    Deployment(DeploymentId),
-    /// A user.
-    User(UserId),
 }
 
 /// One change. `Create*` carry whole objects whose `meta` is ignored; `apply` stamps it.
@@ -580,34 +556,4 @@ pub enum Refusal {
     /// Applying it failed in a way that should not happen; reported, not retried.
     #[error("internal error while applying the change: {0}")]
     Panicked(String),
-}
-
-impl ObjectId {
-    /// The kind of the object, as in `service`.
-    #[must_use]
-    pub const fn kind(&self) -> &'static str {
-        self.parts().0
-    }
-
-    const fn parts(&self) -> (&'static str, &[u8; ID_LEN]) {
-        match self {
-            Self::Cluster(id) => ("cluster", id.bytes()),
-            Self::Node(id) => ("node", id.bytes()),
-            Self::Service(id) => ("service", id.bytes()),
-            Self::Task(id) => ("task", id.bytes()),
-            Self::Network(id) => ("network", id.bytes()),
-            Self::Secret(id) => ("secret", id.bytes()),
-            Self::Config(id) => ("config", id.bytes()),
-            Self::Volume(id) => ("volume", id.bytes()),
-            Self::Deployment(id) => ("deployment", id.bytes()),
-            Self::User(id) => ("user", id.bytes()),
-        }
-    }
-}
-
-impl std::fmt::Display for ObjectId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (kind, id) = self.parts();
-        write!(f, "{kind} {}", std::str::from_utf8(id).unwrap_or_default())
-    }
 }

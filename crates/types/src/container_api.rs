@@ -1,11 +1,8 @@
 //! The rights of a container that mounts a socket of its node's APIs.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use crate::Role;
-use crate::spec::container::ContainerSpec;
-use crate::spec::mount::MountKind;
 
 /// Label of a service or container that limits these rights: see [`role`].
 pub const LABEL: &str = "swarm.api";
@@ -35,25 +32,6 @@ pub fn role(value: &str) -> Option<Role> {
 pub fn role_of(labels: &[&BTreeMap<String, String>]) -> Option<Role> {
     let values = labels.iter().filter_map(|labels| labels.get(LABEL));
     values.map(|value| role(value).unwrap_or(Role::Viewer)).min()
-}
-
-/// A sentence on the rights of a container; `None` if it mounts no socket from a usual path.
-#[must_use]
-pub fn describe(service: &str, container: &ContainerSpec) -> Option<String> {
-    let is_socket = |source: &str| {
-        DOCKER_SOCKETS.iter().chain(&SWARM_SOCKETS).any(|it| Path::new(it) == Path::new(source))
-    };
-    let mut binds = container.mounts.iter().filter(|it| it.kind == MountKind::Bind);
-    let source = &binds.find(|it| is_socket(&it.source))?.source;
-    let rights = match container.api_role {
-        Some(Role::Viewer) => "a viewer of all stacks",
-        Some(Role::Deployer) => "a deployer of its stack",
-        Some(Role::Admin) | None => {
-            "an admin of its node, and on a manager of the cluster (the label swarm.api=read or \
-             swarm.api=deploy gives less)"
-        }
-    };
-    Some(format!("{source} makes service {service} {rights}; `:ro` limits nothing"))
 }
 
 #[cfg(test)]

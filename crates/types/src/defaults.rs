@@ -191,3 +191,23 @@ impl Default for ClusterSpec {
         }
     }
 }
+
+impl ClusterSpec {
+    /// How long a node with a stopped daemon keeps its tasks.
+    #[must_use]
+    pub fn node_stop_grace(&self) -> Duration {
+        match self.node_stop_grace {
+            Duration::ZERO => NODE_STOP_GRACE,
+            grace => grace,
+        }
+    }
+
+    /// Time between two keys of encrypted networks.
+    #[must_use]
+    pub fn network_key_period(&self) -> Duration {
+        match self.network_key_period {
+            Duration::ZERO => NETWORK_KEY_PERIOD,
+            period => period,
+        }
+    }
+}

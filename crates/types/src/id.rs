@@ -226,6 +226,61 @@ impl IdSource {
     }
 }
 
+/// An object of any kind.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum ObjectId {
+    /// The cluster.
+    Cluster(ClusterId),
+    /// A node.
+    Node(NodeId),
+    /// A service.
+    Service(ServiceId),
+    /// A task.
+    Task(TaskId),
+    /// A network.
+    Network(NetworkId),
+    /// A secret.
+    Secret(SecretId),
+    /// A config.
+    Config(ConfigId),
+    /// A volume.
+    Volume(VolumeId),
+    /// A deployment.
+    Deployment(DeploymentId),
+    /// A user.
+    User(UserId),
+}
+
+impl ObjectId {
+    /// The kind of the object, as in `service`.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        self.parts().0
+    }
+
+    const fn parts(&self) -> (&'static str, &[u8; ID_LEN]) {
+        match self {
+            Self::Cluster(id) => ("cluster", id.bytes()),
+            Self::Node(id) => ("node", id.bytes()),
+            Self::Service(id) => ("service", id.bytes()),
+            Self::Task(id) => ("task", id.bytes()),
+            Self::Network(id) => ("network", id.bytes()),
+            Self::Secret(id) => ("secret", id.bytes()),
+            Self::Config(id) => ("config", id.bytes()),
+            Self::Volume(id) => ("volume", id.bytes()),
+            Self::Deployment(id) => ("deployment", id.bytes()),
+            Self::User(id) => ("user", id.bytes()),
+        }
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, id) = self.parts();
+        write!(f, "{kind} {}", std::str::from_utf8(id).unwrap_or_default())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -42,12 +42,13 @@ pub mod volume_policy;
 
 pub use change::{
     AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL, NewTemplate,
-    Object, ObjectId, ObserveTask, OpenSession, Refusal, act_as_level, known_level,
+    Object, ObserveTask, OpenSession, Refusal, act_as_level, known_level,
 };
 pub use history::{Origin, PastChange};
 pub use id::{
     ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId,
-    NodeId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, UserId, VolumeId,
+    NodeId, ObjectId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, UserId,
+    VolumeId,
 };
 pub use object::Meta;
 pub use object::cluster::Cluster;
@@ -56,13 +57,14 @@ pub use object::network::Network;
 pub use object::node::{Node, StopNotice};
 pub use object::secret::{Config, Payload, Secret};
 pub use object::service::Service;
-pub use object::task::{ContainerRef, Task, TaskStatus, Template};
+pub use object::task::{Task, TaskStatus, Template};
 pub use object::user::User;
 pub use object::volume::Volume;
 pub use principal::{ContainerPrincipal, Principal, Rights, Role, Stacks};
 pub use reason::Reason;
 pub use record::{Record, RememberedRequest, SnapshotHeader};
 pub use sensitive::Sensitive;
+pub use spec::task::ContainerRef;
 pub use start_failure::StartFailure;
 pub use task_state::TaskState;
 pub use time::Timestamp;

@@ -11,8 +11,7 @@ use jiff::ZonedDateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use crate::Timestamp;
-use crate::object::job::Gap;
-use crate::object::service::JobStatus;
+use crate::object::job::{Gap, JobStatus};
 
 /// Label with a cron line of five fields: minute, hour, day of the month, month, day of the week.
 pub const SCHEDULE_LABEL: &str = "swarm.schedule";

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::ServiceSpec;
-use crate::{container_api, log};
+use crate::{Role, log};
 
 /// Where a Docker Engine keeps its files.
 pub const ENGINE_DIR: &str = "/var/lib/docker";
@@ -24,7 +25,7 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
         }
     }
     let Some(container) = spec.task.container() else { return spec_warnings };
-    spec_warnings.extend(container_api::describe(&spec.annotations.name, container));
+    spec_warnings.extend(socket_rights(&spec.annotations.name, container));
     for mount in container.mounts.iter().filter(|mount| is_of_engine(mount)) {
         spec_warnings.push(format!(
             "{}: a node without a Docker Engine shows an empty folder there; tools find containers, \
@@ -104,6 +105,24 @@ fn mount_of<'a>(container: &'a ContainerSpec, path: &str) -> Option<&'a Mount> {
         path != target && path.starts_with(target)
     });
     around.max_by_key(|mount| Path::new(&mount.target).components().count())
+}
+
+/// A sentence on the rights of a container; `None` if it mounts no socket from a usual path.
+fn socket_rights(service: &str, container: &ContainerSpec) -> Option<String> {
+    let is_socket = |source: &str| {
+        DOCKER_SOCKETS.iter().chain(&SWARM_SOCKETS).any(|it| Path::new(it) == Path::new(source))
+    };
+    let mut binds = container.mounts.iter().filter(|it| it.kind == MountKind::Bind);
+    let source = &binds.find(|it| is_socket(&it.source))?.source;
+    let rights = match container.api_role {
+        Some(Role::Viewer) => "a viewer of all stacks",
+        Some(Role::Deployer) => "a deployer of its stack",
+        Some(Role::Admin) | None => {
+            "an admin of its node, and on a manager of the cluster (the label swarm.api=read or \
+             swarm.api=deploy gives less)"
+        }
+    };
+    Some(format!("{source} makes service {service} {rights}; `:ro` limits nothing"))
 }
 
 #[cfg(test)]

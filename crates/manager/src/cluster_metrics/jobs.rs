@@ -1,7 +1,7 @@
 //! Metrics of the runs of jobs.
 
 use prometheus::proto::{MetricFamily, MetricType};
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::JobStatus;
 use swarm_types::schedule::Schedule;
 use swarm_types::{Service, Timestamp};
 

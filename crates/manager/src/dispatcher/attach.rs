@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use swarm_proto::{field, v1};
 use swarm_raft::Lane;
 use swarm_state::Snapshot;
-use swarm_types::object::task::ContainerRef;
 use swarm_types::spec::node::NodeRole;
-use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec};
+use swarm_types::spec::task::{
+    ContainerRef, NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec,
+};
 use swarm_types::{
     Change, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task, TaskId,
     TaskState, Timestamp,

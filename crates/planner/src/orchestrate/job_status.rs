@@ -2,8 +2,7 @@
 //!
 //! The result is stored because the tasks of a run are soon deleted as history.
 
-use swarm_types::object::job::{RunOutcome, RunResult};
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::schedule::Schedule;
 use swarm_types::{Change, ObjectId, Reason, Service, Timestamp};
 

@@ -8,8 +8,7 @@
 //! at their times. Runs that started while it was ahead do not start again.
 
 use swarm_types::Timestamp;
-use swarm_types::object::job::Gap;
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::{Gap, JobStatus};
 use swarm_types::schedule::{Overlap, Schedule};
 
 /// Maximum number of missed runs to count: those of a week, with one run per minute.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_types::object::job::RunOutcome;
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::{JobStatus, RunOutcome};
 use swarm_types::schedule::{OVERLAP_LABEL, SCHEDULE_LABEL, TIMEOUT_LABEL};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Reason, ServiceId, TaskState, Timestamp};

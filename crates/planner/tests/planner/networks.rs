@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::node::NodeDescription;
-use swarm_types::object::task::ContainerRef;
 use swarm_types::spec::network::{ENCRYPTED, IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::service::{
     EndpointMode, PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec,
 };
-use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec};
+use swarm_types::spec::task::{
+    ContainerRef, NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec,
+};
 use swarm_types::{
     Change, CreateTask, IdSource, NetworkId, NewTemplate, NodeId, Reason, ServiceId, TaskId,
     TaskState, Timestamp,

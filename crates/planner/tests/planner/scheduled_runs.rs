@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_planner::{Dirty, Scope};
-use swarm_types::object::service::JobStatus;
+use swarm_types::object::job::JobStatus;
 use swarm_types::schedule::{OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{ServiceId, TaskState, Timestamp};

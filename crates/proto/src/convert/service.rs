@@ -1,10 +1,8 @@
 //! Services.
 
 use swarm_types::Service;
-use swarm_types::object::job::{Gap, RunOutcome, RunResult};
-use swarm_types::object::service::{
-    Endpoint, JobStatus, PreviousSpec, UpdateState, UpdateStatus, VirtualIp,
-};
+use swarm_types::object::job::{Gap, JobStatus, RunOutcome, RunResult};
+use swarm_types::object::service::{Endpoint, PreviousSpec, UpdateState, UpdateStatus, VirtualIp};
 use swarm_types::spec::service::{
     Dependency, DependencyCondition, EndpointMode, EndpointSpec, FailureAction, PortConfig,
     Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,

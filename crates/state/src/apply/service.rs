@@ -1,7 +1,7 @@
 //! Services. Users write the spec, and the planner writes the rest of the object.
 
-use swarm_types::object::job::Gaps;
-use swarm_types::object::service::{Endpoint, JobStatus, PreviousSpec, UpdateStatus};
+use swarm_types::object::job::{Gaps, JobStatus};
+use swarm_types::object::service::{Endpoint, PreviousSpec, UpdateStatus};
 use swarm_types::schedule::LABELS;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};

@@ -55,8 +55,8 @@ pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::object::job::JobStatus;
     use swarm_types::object::job::{RunOutcome, RunResult};
-    use swarm_types::object::service::JobStatus;
 
     use super::*;
     use crate::view::fixture;

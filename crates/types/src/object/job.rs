@@ -1,6 +1,51 @@
 //! Parts of the status of a job: results of runs, and times for which no run started.
 
+use std::time::Duration;
+
 use crate::Timestamp;
+
+/// Where a job stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct JobStatus {
+    /// Grows with every run: an update of the service, or a time of its schedule.
+    pub iteration: u64,
+    /// When the run began, by the cluster's clock; 0 while a job with a schedule has not run.
+    pub last_execution: Timestamp,
+    /// All runs that were due up to this time are decided on; 0 if the job had no schedule since its last run.
+    pub scheduled_until: Timestamp,
+    /// A run is due, and starts when the one before has ended.
+    pub queued: bool,
+    /// Number of runs that did not start because the one before had not ended.
+    pub skipped: u64,
+    /// Number of runs that did not start because no manager led when they were due.
+    pub missed: u64,
+    /// When the last run was due that did not start.
+    pub last_missed: Timestamp,
+    /// Number of tasks that the present run has to complete, if the job was updated since the run began. 0
+    /// otherwise: the spec has the number.
+    pub completions: u64,
+    /// How far the cluster's clock was ahead of the wall clock at `last_execution`.
+    pub clock_ahead: Duration,
+    /// The last run that has ended.
+    pub last_run: Option<RunResult>,
+    /// Spans before `scheduled_until` in which no run started.
+    pub gaps: Gaps,
+}
+
+impl JobStatus {
+    /// When the present run began, by the wall clock; `None` before the first run.
+    #[must_use]
+    pub fn started_at(&self) -> Option<Timestamp> {
+        let has_run = self.last_execution != Timestamp::default();
+        has_run.then(|| self.last_execution.before(self.clock_ahead))
+    }
+
+    /// How the present run ended; `None` until it has.
+    #[must_use]
+    pub fn outcome(&self) -> Option<RunOutcome> {
+        self.last_run.filter(|run| run.iteration == self.iteration).map(|run| run.outcome)
+    }
+}
 
 /// How a run of a job ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -287,13 +287,6 @@ pub struct ContainerStatus {
     pub out_of_memory: bool,
 }
 
-/// A container made by someone else.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ContainerRef {
-    /// The container's id.
-    pub id: String,
-}
-
 /// A task's addresses on a network.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetworkAttachment {

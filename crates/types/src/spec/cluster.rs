@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Annotations, Driver};
-use crate::defaults;
 
 /// Settings of the whole cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,10 +17,10 @@ pub struct ClusterSpec {
     /// Time between a node's heartbeats.
     pub heartbeat_period: Duration,
     /// How long a node with a stopped daemon keeps its tasks; zero means
-    /// [`defaults::NODE_STOP_GRACE`]. Use [`Self::node_stop_grace`] to read it.
+    /// [`crate::defaults::NODE_STOP_GRACE`]. Use [`Self::node_stop_grace`] to read it.
     pub node_stop_grace: Duration,
     /// Time between two keys of encrypted networks; zero means
-    /// [`defaults::NETWORK_KEY_PERIOD`]. Use [`Self::network_key_period`] to read it.
+    /// [`crate::defaults::NETWORK_KEY_PERIOD`]. Use [`Self::network_key_period`] to read it.
     pub network_key_period: Duration,
     /// Number of running tasks that may move at the same time, so that nodes have equal numbers of
     /// tasks; 0 moves none.
@@ -34,26 +33,6 @@ pub struct ClusterSpec {
     pub autolock: bool,
     /// Where backups go; `None` before a user has set that.
     pub backup: Option<BackupConfig>,
-}
-
-impl ClusterSpec {
-    /// How long a node with a stopped daemon keeps its tasks.
-    #[must_use]
-    pub fn node_stop_grace(&self) -> Duration {
-        match self.node_stop_grace {
-            Duration::ZERO => defaults::NODE_STOP_GRACE,
-            grace => grace,
-        }
-    }
-
-    /// Time between two keys of encrypted networks.
-    #[must_use]
-    pub fn network_key_period(&self) -> Duration {
-        match self.network_key_period {
-            Duration::ZERO => defaults::NETWORK_KEY_PERIOD,
-            period => period,
-        }
-    }
 }
 
 /// The destination of the backups of volumes and of the cluster.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Driver;
 use super::container::ContainerSpec;
-use crate::{ConfigId, ContainerRef, NetworkId, ObjectId, SecretId};
+use crate::{ConfigId, NetworkId, ObjectId, SecretId};
 
 /// Settings of a task: its container, resources, placement and restart policy.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -43,6 +43,13 @@ pub enum TaskRuntime {
         /// Passed to it as it is.
         payload: Vec<u8>,
     },
+}
+
+/// A container made by someone else.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ContainerRef {
+    /// The container's id.
+    pub id: String,
 }
 
 impl Default for TaskRuntime {

@@ -1,7 +1,8 @@
 //! A service as `GET /services/{id}` shows it.
 
 use serde_json::{Value, json};
-use swarm_types::object::service::{JobStatus, UpdateStatus};
+use swarm_types::object::job::JobStatus;
+use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::service::{PortConfig, ServiceMode, ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::{
     GenericResource, Placement, PlacementPreference, Resources, RestartPolicy, TaskSpec,

@@ -1,6 +1,5 @@
 //! Specs.
 
-use swarm_types::ContainerRef;
 use swarm_types::spec::cluster::*;
 use swarm_types::spec::container::*;
 use swarm_types::spec::mount::*;

@@ -84,8 +84,8 @@ fn clock(ahead: Duration) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::object::job::{RunOutcome, RunResult};
-    use swarm_types::object::service::{JobStatus, UpdateState, UpdateStatus};
+    use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
+    use swarm_types::object::service::{UpdateState, UpdateStatus};
     use swarm_types::schedule::SCHEDULE_LABEL;
     use swarm_types::spec::service::ServiceMode;
 
