@@ -29,8 +29,10 @@ pub use error::CaError;
 pub use joining::{forget_joining_key, joining_key};
 pub use node_key::{Fingerprint, NodeKey};
 pub(crate) use root::digest_of_der;
-pub use root::{RootCa, digest_of, requested_key, requested_name, root_expiry, tls_info};
-pub use rotation::{own_tls_info, wanted_tls_info};
+pub use root::{
+    RootCa, digest_of, own_tls_info, requested_key, requested_name, root_expiry, tls_info,
+};
+pub use rotation::wanted_tls_info;
 pub use sealed::{SealedCertificates, Unsealed};
 pub use store::{CertificateFiles, FilesError, NodeCertificate};
 pub use token::{InvalidToken, JoinToken};

@@ -64,6 +64,31 @@ pub fn tls_info(root_pem: &str) -> Result<TlsInfo, CaError> {
     })
 }
 
+/// Returns the root that a node trusts, and the issuer of the node's certificate: the root or
+/// another certificate of the chain.
+///
+/// # Errors
+///
+/// [`CaError`] when no certificate of the chain or root signed the node's certificate.
+pub fn own_tls_info(chain_pem: &str, root_pem: &str) -> Result<TlsInfo, CaError> {
+    let chain = from_pem(chain_pem).ok_or(CaError::BadRequest("the chain is not PEM"))?;
+    let (leaf, others) = chain.split_first().ok_or(CaError::BadRequest("the chain is empty"))?;
+    let (leaf, roots) = (parse(leaf)?, from_pem(root_pem).unwrap_or_default());
+    for issuer in others.iter().chain(&roots) {
+        let issuer = parse(issuer)?;
+        if issuer.subject().as_raw() == leaf.issuer().as_raw()
+            && leaf.verify_signature(Some(issuer.public_key())).is_ok()
+        {
+            return Ok(TlsInfo {
+                trust_root: root_pem.to_owned(),
+                issuer_subject: leaf.issuer().as_raw().to_vec(),
+                issuer_public_key: issuer.public_key().raw.to_vec(),
+            });
+        }
+    }
+    Err(CaError::BadRoot("it did not sign the node's certificate"))
+}
+
 pub(crate) fn digest_of_der(root: &[u8]) -> String {
     base36(&Sha256::digest(to_pem(root)), DIGEST_LEN)
 }

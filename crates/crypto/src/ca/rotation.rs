@@ -16,7 +16,7 @@ use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::x509::X509Name;
 
 use super::root::{params, parse, single};
-use super::{CaError, Identity, NodeKey, RootCa, from_pem, to_pem};
+use super::{CaError, Identity, NodeKey, RootCa, to_pem};
 use crate::tls::once_valid;
 
 /// Least time that a root given by a user must be valid for.
@@ -115,33 +115,6 @@ pub fn wanted_tls_info(root: &StoredRoot) -> Result<TlsInfo, CaError> {
     Ok(TlsInfo { trust_root: root.cert.clone(), ..super::tls_info(issuer)? })
 }
 
-/// Returns the root that a node trusts, and the issuer of the node's certificate: the root or
-/// another certificate of the chain.
-///
-/// # Errors
-///
-/// # Errors
-///
-/// [`CaError`] when no certificate of the chain or root signed the node's certificate.
-pub fn own_tls_info(chain_pem: &str, root_pem: &str) -> Result<TlsInfo, CaError> {
-    let chain = from_pem(chain_pem).ok_or(CaError::BadRequest("the chain is not PEM"))?;
-    let (leaf, others) = chain.split_first().ok_or(CaError::BadRequest("the chain is empty"))?;
-    let (leaf, roots) = (parse(leaf)?, from_pem(root_pem).unwrap_or_default());
-    for issuer in others.iter().chain(&roots) {
-        let issuer = parse(issuer)?;
-        if issuer.subject().as_raw() == leaf.issuer().as_raw()
-            && leaf.verify_signature(Some(issuer.public_key())).is_ok()
-        {
-            return Ok(TlsInfo {
-                trust_root: root_pem.to_owned(),
-                issuer_subject: leaf.issuer().as_raw().to_vec(),
-                issuer_public_key: issuer.public_key().raw.to_vec(),
-            });
-        }
-    }
-    Err(CaError::BadRoot("it did not sign the node's certificate"))
-}
-
 #[cfg(test)]
 mod tests {
     use rcgen::{GeneralSubtree, NameConstraints};
@@ -150,6 +123,7 @@ mod tests {
     use super::*;
     use crate::Credentials;
     use crate::ca::NodeCertificate;
+    use crate::ca::own_tls_info;
     use crate::testing::{DAY, identity, root};
 
     /// A node's certificate of that root, with the certificates that follow.
