@@ -7,8 +7,8 @@
 //!
 //! Old entries leave when there is a new one, so that every replica drops the same ones.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+pub(crate) mod entries;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,14 +19,12 @@ use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{
-    Change, Cluster, Config, Group, Network, Node, Object, ObjectId, Origin, PastChange, Secret,
-    Sensitive, Service, Timestamp, User,
+    Change, Cluster, Config, Group, Node, Object, ObjectId, Origin, PastChange, Secret, Sensitive,
+    Service, Timestamp, User,
 };
 
 use crate::event::Event;
 use crate::hash::Sum;
-use crate::index::Tables;
-use crate::kind::Stored;
 
 /// The first level whose entries are recorded.
 pub(crate) const FIRST_LEVEL: u32 = 2;
@@ -112,47 +110,6 @@ impl History {
             }
         }
     }
-}
-
-/// A past change with both objects as [`swarm_proto::records::decode_object`] reads them; empty where there
-/// was none.
-#[derive(Clone, Debug)]
-pub struct HistoryEntry<'a> {
-    /// The change, with the object before it.
-    pub change: &'a PastChange,
-    /// The object after it.
-    pub after: Cow<'a, [u8]>,
-}
-
-/// All past changes, the newest first.
-pub(crate) fn entries(tables: &Tables) -> Vec<HistoryEntry<'_>> {
-    let mut later = BTreeMap::<ObjectId, &[u8]>::new();
-    let changes: Vec<&Arc<PastChange>> = tables.history.iter().collect();
-    let mut entries = Vec::with_capacity(changes.len());
-    for change in changes.into_iter().rev() {
-        let after = match later.insert(change.object, &change.before) {
-            Some(after) => Cow::Borrowed(after),
-            None => Cow::Owned(present(tables, change.object).unwrap_or_default()),
-        };
-        entries.push(HistoryEntry { change, after });
-    }
-    entries
-}
-
-fn present(tables: &Tables, object: ObjectId) -> Option<Vec<u8>> {
-    fn find<T: Stored>(tables: &Tables, id: T::Id) -> Option<Object> {
-        T::find(tables, id).cloned().map(T::object)
-    }
-    encoded(&match object {
-        ObjectId::Cluster(id) => find::<Cluster>(tables, id),
-        ObjectId::Node(id) => find::<Node>(tables, id),
-        ObjectId::Service(id) => find::<Service>(tables, id),
-        ObjectId::Network(id) => find::<Network>(tables, id),
-        ObjectId::Secret(id) => find::<Secret>(tables, id),
-        ObjectId::Config(id) => find::<Config>(tables, id),
-        ObjectId::User(id) => find::<User>(tables, id),
-        ObjectId::Task(_) | ObjectId::Volume(_) | ObjectId::Deployment(_) => None,
-    }?)
 }
 
 fn origin_of(group: &Group) -> Origin {

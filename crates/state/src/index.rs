@@ -12,17 +12,17 @@ use immutable_chunkmap::map::Map;
 use immutable_chunkmap::set::Set;
 use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
+use swarm_types::spec::service::{Protocol, PublishMode};
 use swarm_types::{
-    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node,
-    NodeId, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task, TaskId, TaskState,
-    Template, User, UserId, Volume, VolumeId,
+    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Meta, Network, NetworkId, Node,
+    NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task, TaskId,
+    TaskState, Template, User, UserId, Volume, VolumeId,
 };
 
+use crate::claims::{Claim, Holdings, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
 use crate::history::History;
-use crate::kind::{Holdings, Stored};
 use crate::range::range;
 
 /// Elements per chunk: small enough that the copy a write needs is cheap, large enough that the
@@ -31,6 +31,22 @@ const CHUNK: usize = 32;
 
 pub(crate) type Table<K, V> = Map<K, Arc<V>, CHUNK>;
 pub(crate) type Keys<K> = Set<K, CHUNK>;
+
+/// An object of one kind, as the tables store it.
+pub(crate) trait Stored: Clone + 'static {
+    type Id: Copy;
+
+    fn id(&self) -> Self::Id;
+    fn object_id(id: Self::Id) -> ObjectId;
+    fn object(this: Arc<Self>) -> Object;
+    fn meta(&mut self) -> &mut Meta;
+    fn find(tables: &Tables, id: Self::Id) -> Option<&Arc<Self>>;
+    /// Writes the table only; [`Tables::set`] does the rest.
+    fn place(tables: &mut Tables, id: Self::Id, new: Option<Arc<Self>>);
+    fn holdings(&self) -> Holdings;
+    /// Indexes of this kind alone.
+    fn reindex(_: &mut Tables, _old: Option<&Self>, _new: Option<&Self>) {}
+}
 
 /// The replicated tables with their indexes and hash.
 #[derive(Clone, Default)]
@@ -73,96 +89,6 @@ pub(crate) type TemplateKey = (ServiceId, u64);
 pub(crate) struct SharedTemplate {
     pub(crate) template: Arc<Template>,
     pub(crate) tasks: u64,
-}
-
-/// A value that only one object may hold.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Claim {
-    /// A name within a kind, in ASCII lower case unless it is that of a volume.
-    Name(NameOf, String),
-    /// An address on a network.
-    Address(NetworkId, IpAddr),
-    /// A VXLAN network identifier.
-    Vni(u32),
-    /// Being the network of the routing mesh.
-    Ingress,
-    /// A revision of a stack.
-    Revision(String, u64),
-}
-
-/// Kinds whose names are unique.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum NameOf {
-    /// Host names.
-    Node,
-    Service,
-    Network,
-    Secret,
-    Config,
-    Volume,
-    User,
-}
-
-impl NameOf {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Service => "service",
-            Self::Network => "network",
-            Self::Secret => "secret",
-            Self::Config => "config",
-            Self::Volume => "volume",
-            Self::User => "user",
-        }
-    }
-}
-
-impl Claim {
-    /// The claim on a name.
-    pub(crate) fn name(kind: NameOf, name: &str) -> Self {
-        Self::Name(kind, name.to_ascii_lowercase())
-    }
-
-    /// The claim on the name of a volume. Names of folders differ by case, so these do too.
-    pub(crate) fn volume(name: &str) -> Self {
-        Self::Name(NameOf::Volume, name.to_owned())
-    }
-
-    fn refusal(&self, owner: ObjectId) -> Refusal {
-        match self {
-            Self::Name(kind, name) => {
-                Refusal::NameTaken { kind: kind.as_str().to_owned(), name: name.clone() }
-            }
-            Self::Address(network, address) => {
-                Refusal::Taken(format!("address {address} of network {network} is held by {owner}"))
-            }
-            Self::Vni(vni) => {
-                Refusal::Taken(format!("VXLAN network identifier {vni} is held by {owner}"))
-            }
-            Self::Revision(stack, revision) => {
-                Refusal::Invalid(format!("revision {revision} of stack {stack} is {owner}"))
-            }
-            Self::Ingress => {
-                Refusal::Invalid(format!("ingress network is already present: {owner}"))
-            }
-        }
-    }
-}
-
-/// A port a service publishes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct PortKey {
-    pub(crate) protocol: Protocol,
-    pub(crate) published: u16,
-    pub(crate) mode: PublishMode,
-    pub(crate) service: ServiceId,
-}
-
-impl PortKey {
-    pub(crate) fn of(service: ServiceId, port: &PortConfig) -> Self {
-        let PortConfig { protocol, published, mode, .. } = *port;
-        Self { protocol, published, mode, service }
-    }
 }
 
 /// A task in its slot; the newest of a slot comes last.

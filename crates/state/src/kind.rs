@@ -10,40 +10,8 @@ use swarm_types::{
     Volume, VolumeId,
 };
 
-use crate::index::{Claim, NameOf, PortKey, Tables};
-
-/// Claims and references of an object.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Holdings {
-    /// Values that only one object may hold.
-    pub(crate) claims: Vec<Claim>,
-    /// Objects that this one refers to. They cannot be removed while it exists.
-    pub(crate) links: Vec<ObjectId>,
-    /// Its published ports.
-    pub(crate) ports: Vec<PortKey>,
-}
-
-impl Holdings {
-    fn named(kind: NameOf, name: &str) -> Self {
-        Self { claims: vec![Claim::name(kind, name)], ..Self::default() }
-    }
-}
-
-/// An object of one kind, as the tables store it.
-pub(crate) trait Stored: Clone + 'static {
-    type Id: Copy;
-
-    fn id(&self) -> Self::Id;
-    fn object_id(id: Self::Id) -> ObjectId;
-    fn object(this: Arc<Self>) -> Object;
-    fn meta(&mut self) -> &mut Meta;
-    fn find(tables: &Tables, id: Self::Id) -> Option<&Arc<Self>>;
-    /// Writes the table only; [`Tables::set`] does the rest.
-    fn place(tables: &mut Tables, id: Self::Id, new: Option<Arc<Self>>);
-    fn holdings(&self) -> Holdings;
-    /// Indexes of this kind alone.
-    fn reindex(_: &mut Tables, _old: Option<&Self>, _new: Option<&Self>) {}
-}
+use crate::claims::{Claim, Holdings, NameOf, PortKey};
+use crate::index::{Stored, Tables};
 
 macro_rules! stored {
     ($($kind:ident $id:ident $table:ident { $($more:item)* })*) => {$(

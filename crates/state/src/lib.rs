@@ -16,6 +16,7 @@
 compile_error!("a panic while applying a group must refuse the group: panic=abort is not allowed");
 
 mod apply;
+mod claims;
 mod event;
 mod hash;
 mod history;
@@ -28,7 +29,8 @@ mod snapshot;
 mod state;
 
 pub use event::{Batch, Event};
-pub use history::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES, HistoryEntry};
+pub use history::entries::HistoryEntry;
+pub use history::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
 pub use request::{REQUEST_LIMIT, REQUEST_MEMORY, REQUEST_MIN_ENTRIES};
 pub use restore::RestoreError;
 pub use snapshot::Snapshot;

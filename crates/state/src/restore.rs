@@ -10,8 +10,7 @@ use swarm_types::{
 
 use crate::apply::{Txn, exists};
 use crate::event::Event;
-use crate::index::Tables;
-use crate::kind::Stored;
+use crate::index::{Stored, Tables};
 use crate::snapshot::state_hash;
 use crate::state::State;
 

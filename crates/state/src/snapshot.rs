@@ -17,10 +17,11 @@ use swarm_types::{
 };
 
 use crate::apply::{self, Txn, exists};
+use crate::claims::{Claim, NameOf, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
-use crate::history::{self, HistoryEntry};
-use crate::index::{Claim, NameOf, PortKey, Tables};
+use crate::history::entries::{HistoryEntry, entries};
+use crate::index::Tables;
 use crate::kind::service_references;
 use crate::request::Requests;
 
@@ -306,7 +307,7 @@ impl Snapshot {
     /// The past changes of specs that are kept, the newest first.
     #[must_use]
     pub fn history(&self) -> Vec<HistoryEntry<'_>> {
-        history::entries(&self.0.tables)
+        entries(&self.0.tables)
     }
 
     /// The updates of a service by the entry at `index` and by later ones, newest first. Each comes with

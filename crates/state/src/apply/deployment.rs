@@ -7,7 +7,7 @@ use swarm_types::{Deployment, DeploymentId, Object, ObjectId, Refusal};
 
 use super::{Txn, Writer, invalid};
 use crate::event::Event;
-use crate::kind::Stored;
+use crate::index::Stored;
 
 impl Txn {
     /// Refuses a revision that does not follow the newest one, so that of two deploys that were planned

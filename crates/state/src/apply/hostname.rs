@@ -12,7 +12,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::{Node, ObjectId, OpenSession, Refusal};
 
 use super::{Txn, Writer};
-use crate::index::{Claim, NameOf};
+use crate::claims::{Claim, NameOf};
 
 impl Txn {
     /// Whether another node keeps the host name that `node` reports. Takes the name from the entry

@@ -29,8 +29,7 @@ use swarm_types::{
 };
 
 use crate::event::Event;
-use crate::index::Tables;
-use crate::kind::Stored;
+use crate::index::{Stored, Tables};
 use open::Open;
 
 /// The tables while an entry is applied, and what happened to them so far.

@@ -11,7 +11,7 @@ use swarm_types::{Change, Object, ObjectId, Refusal, Task, TaskId};
 
 use super::{Txn, Writer};
 use crate::event::Event;
-use crate::kind::Stored;
+use crate::index::Stored;
 
 /// A task that is not in the tables as it is by now.
 pub(crate) struct Open {

@@ -5,7 +5,7 @@ use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Payload, Refusal};
 
 use super::{Txn, Writer, invalid};
-use crate::kind::Stored;
+use crate::index::Stored;
 
 impl Txn {
     pub(super) fn update_payload<P: Payload + Stored>(

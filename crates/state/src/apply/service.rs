@@ -8,7 +8,7 @@ use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
 
 use super::{Txn, Writer, invalid};
-use crate::index::Claim;
+use crate::claims::Claim;
 use crate::kind::service_references;
 
 impl Txn {
