@@ -21,9 +21,8 @@ use crate::leadership::lease::Lease;
 use crate::leadership::{Leadership, TransferState};
 use crate::log::Log;
 use crate::proposals::queue::ProposalQueue;
-use crate::reads::{LeaderContact, PendingRead};
+use crate::reads::shared::{LeaderContact, PendingRead};
 use crate::rpc::peers::Peers;
-use crate::rpc::server::{RaftService, Service};
 use crate::snapshot::Snapshots;
 use crate::state_machine::publisher::{Publisher, Watch};
 use crate::types::{Member, MemberId, Members, Types};
@@ -195,12 +194,6 @@ impl Raft {
     #[must_use]
     pub fn gather(&self) -> Vec<prometheus::proto::MetricFamily> {
         self.0.log.metrics().gather()
-    }
-
-    /// Answers other managers; to be mounted on the managers' port.
-    #[must_use]
-    pub fn service(&self) -> Service {
-        RaftService::server(self.clone())
     }
 
     /// Time without a leader after which the managers elect another: the cluster's setting, or

@@ -4,7 +4,9 @@
 //! and waits until it has applied the same entry. All waiting reads share one question. A read that
 //! arrives during a question needs the next one.
 
-use std::sync::{Arc, Mutex, PoisonError};
+pub(crate) mod shared;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,6 +17,7 @@ use swarm_types::NodeId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use self::shared::{LeaderContact, PendingRead};
 use crate::error::ReadError;
 use crate::fault::Fault;
 use crate::leadership::{Leadership, TransferState};
@@ -47,28 +50,6 @@ pub struct Stale {
     /// Time since the last contact with a leader that had a quorum; `None` if there was none since
     /// the start.
     pub age: Option<Duration>,
-}
-
-/// Time of the last contact with a leader that had a quorum.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LeaderContact(Arc<Mutex<Option<std::time::Instant>>>);
-
-impl LeaderContact {
-    fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(std::time::Instant::now());
-    }
-
-    fn age(&self) -> Option<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
-    }
-}
-
-/// A read that waits for its answer.
-pub(crate) enum PendingRead {
-    /// Returns the state.
-    State(oneshot::Sender<Result<Snapshot, ReadError>>),
-    /// Returns the entry up to which another member must apply the log. Only a leader answers it.
-    Index(oneshot::Sender<Result<Option<LogId>, ReadError>>),
 }
 
 /// Answers all waiting reads at once.

@@ -51,12 +51,16 @@ pub struct RaftService {
     waiting: Arc<Semaphore>,
 }
 
-impl RaftService {
-    pub(crate) fn server(raft: Raft) -> Service {
-        let server = RaftServer::new(Self::new(raft));
+impl Raft {
+    /// Answers other managers; to be mounted on the managers' port.
+    #[must_use]
+    pub fn service(&self) -> Service {
+        let server = RaftServer::new(RaftService::new(self.clone()));
         server.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
     }
+}
 
+impl RaftService {
     pub(crate) fn new(raft: Raft) -> Self {
         let snapshot_lock = raft.snapshot_lock();
         Self { raft, snapshot_lock, waiting: Arc::new(Semaphore::new(WAITING_REQUESTS)) }

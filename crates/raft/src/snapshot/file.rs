@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use prost::Message;
 use swarm_crypto::seal::{Kind, RecordPosition};
@@ -21,6 +21,7 @@ use swarm_proto::v1::SnapshotDescription;
 use swarm_state::{RestoreError, Snapshot, State};
 use tokio_util::sync::CancellationToken;
 
+use super::open_file::SnapshotFile;
 use crate::disk::Disk;
 use crate::log::Seal;
 use crate::records::{RecordError, SnapshotId, put_snapshot, snapshot, snapshot_id};
@@ -33,35 +34,6 @@ const CHUNK: usize = 1 << 20;
 pub(super) const CHUNK_LIMIT: usize = 64 << 20;
 /// Number of chunks according to all chunks but the last.
 const MORE: u32 = u32::MAX;
-
-/// An open snapshot file. It can still be read after it was replaced.
-#[derive(Clone, Debug)]
-pub(crate) struct SnapshotFile {
-    pub(crate) path: PathBuf,
-    pub(crate) file: Arc<File>,
-    /// The state in the file, if it was read before. Can be taken once.
-    pub(crate) state: Restored,
-}
-
-/// The state that was read from a file.
-#[derive(Clone, Default)]
-pub(crate) struct Restored(Arc<Mutex<Option<State>>>);
-
-impl Restored {
-    pub(super) fn put(&self, state: State) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(state);
-    }
-
-    pub(super) fn take(&self) -> Option<State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-impl std::fmt::Debug for Restored {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Restored")
-    }
-}
 
 /// Why a snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]

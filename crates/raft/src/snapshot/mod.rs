@@ -6,10 +6,12 @@
 
 mod compaction;
 mod file;
+mod open_file;
+mod partial;
 mod store;
 mod transfer;
 
 pub(crate) use self::compaction::Compactor;
-pub(crate) use self::file::SnapshotFile;
+pub(crate) use self::open_file::SnapshotFile;
 pub(crate) use self::store::Snapshots;
 pub(crate) use self::transfer::{IncomingSnapshot, TransferError};

@@ -15,8 +15,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::file::{self, Restored, SnapshotFile};
-use super::transfer::PartialSnapshot;
+use super::file;
+use super::open_file::{Restored, SnapshotFile};
+use super::partial::PartialSnapshot;
 use crate::disk::{Disk, Step, parent};
 use crate::error::{OpenError, StopReason};
 use crate::fault::panic_message;
@@ -194,6 +195,15 @@ impl Snapshots {
 
     pub(super) fn partial(&self) -> MutexGuard<'_, Option<PartialSnapshot>> {
         self.0.partial.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the chunks of an interrupted transfer.
+    pub(super) async fn discard_partial(&self) -> Result<(), StopReason> {
+        let partial = self.partial().take();
+        match partial {
+            Some(partial) if partial.path.exists() => self.remove(&partial.path).await,
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn parts(&self) -> (&Disk, &Seal, &Log) {

@@ -11,7 +11,6 @@
 
 use std::io;
 use std::mem;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use prost::Message;
@@ -21,7 +20,9 @@ use swarm_proto::v1::{SnapshotOffer, SnapshotPiece};
 use tokio::sync::mpsc;
 
 use super::Snapshots;
-use super::file::{self, CHUNK_LIMIT, Restored, SnapshotFile, SnapshotWriter};
+use super::file::{self, CHUNK_LIMIT, SnapshotWriter};
+use super::open_file::{Restored, SnapshotFile};
+use super::partial::PartialSnapshot;
 use crate::error::StopReason;
 use crate::log::manifest::SnapshotRef;
 use crate::records::{hex, put_snapshot, put_vote, snapshot_id};
@@ -143,38 +144,6 @@ impl Snapshots {
             }
         }
         Ok(incoming)
-    }
-
-    /// Removes the chunks of an interrupted transfer.
-    pub(super) async fn discard_partial(&self) -> Result<(), StopReason> {
-        let partial = self.partial().take();
-        match partial {
-            Some(partial) if partial.path.exists() => self.remove(&partial.path).await,
-            _ => Ok(()),
-        }
-    }
-}
-
-/// The chunks of a snapshot that have arrived.
-pub(super) struct PartialSnapshot {
-    meta: SnapshotMeta,
-    /// `None` after a failure.
-    out: Option<SnapshotWriter>,
-    path: PathBuf,
-    /// The beginning of the next chunk.
-    clear: Vec<u8>,
-    /// Covers the complete chunks.
-    digest: Sha256,
-    chunks: u32,
-}
-
-impl std::fmt::Debug for PartialSnapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { path, chunks, .. } = self;
-        f.debug_struct("PartialSnapshot")
-            .field("path", path)
-            .field("chunks", chunks)
-            .finish_non_exhaustive()
     }
 }
 
