@@ -14,7 +14,7 @@ use swarm_types::{
 };
 
 use crate::comparison::Comparison;
-use crate::orchestrate::ScaleUpCursor;
+use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
 use crate::plan_builder::task_of;
 use crate::schedule::{Failures, NodeSet, SchedulerContext};
 use crate::volumes::mounts::Mounter;

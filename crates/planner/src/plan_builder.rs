@@ -20,11 +20,11 @@ use swarm_types::{
     VolumeId,
 };
 
-use crate::allocate::Given;
+use crate::allocate::given::Given;
 use crate::deployment::jobs::must_not_start;
-use crate::orchestrate::{ScaleUpCursor, UnmetDependency};
+use crate::orchestrate::dependencies::UnmetDependency;
+use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
 use crate::volumes::mounts::TrackedMount;
-use crate::volumes::placement::NewBindings;
 use crate::{MAX_CHANGES, Plan, Why};
 
 /// A task without a node.
@@ -76,6 +76,9 @@ pub(crate) enum TargetGroup {
     /// A new group with this expectation.
     Own(Expect),
 }
+
+/// Volumes that the plan under construction binds to nodes, by name.
+pub(crate) type NewBindings = BTreeMap<String, NodeId>;
 
 /// A plan that is being built.
 pub(crate) struct PlanBuilder<'a> {

@@ -3,24 +3,13 @@
 //! The search starts at a random address and takes the next free one. So a released address is
 //! rarely reused while other nodes still forward to its previous owner.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_types::spec::network::IpamConfig;
-use swarm_types::spec::service::Protocol;
 use swarm_types::{Network, NetworkId};
 
 use crate::plan_builder::PlanBuilder;
-
-/// Allocations of the present plan, which are not in the snapshot yet.
-#[derive(Debug, Default)]
-pub(crate) struct Given {
-    pub(super) addresses: BTreeSet<(NetworkId, IpAddr)>,
-    pub(super) ports: BTreeSet<(Protocol, u16)>,
-    pub(super) subnets: Vec<Ipv4Network>,
-    pub(super) vnis: BTreeSet<u32>,
-}
 
 /// Takes a free address of the network, with the prefix length of its subnet.
 ///

@@ -25,7 +25,8 @@ use swarm_types::{
 };
 
 use super::health::{Health, Verdict};
-use super::{is_same_release, jobs, newest, rollback, service_of};
+use super::rollback_rules::rewrites_data;
+use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 
@@ -57,24 +58,6 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
         }
     }
     wakes.into_iter().min()
-}
-
-/// Whether a deployment decides on the rollback of a service whose update has failed. The update then
-/// pauses, and does not roll back by itself. That of a migration always pauses.
-pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
-    let annotations = &service.spec.annotations;
-    let running = newest(view, annotations.stack());
-    let running = running.filter(|it| it.status.state == DeploymentState::Running);
-    jobs::is_migration(view, service)
-        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, status)| {
-            let keeps_data = entry.before.as_ref().is_some_and(|before| {
-                status.is_irreversible || rollback::rewrites_data(view, service, before)
-            });
-            entry.action != DeployAction::Keep
-                && (entry.failure_action == FailureAction::Rollback
-                    || entry.workload == Workload::OneShot
-                    || keeps_data)
-        })
 }
 
 /// One look at a deployment.
@@ -182,7 +165,7 @@ impl<'v> Step<'v> {
                     health.any_fresh(Task::may_have_started)
                 }
                 Some(before) if !service.spec.mode.is_job() => {
-                    rollback::rewrites_data(self.view, service, before)
+                    rewrites_data(self.view, service, before)
                 }
                 _ => false,
             };

@@ -16,7 +16,7 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp, defaults};
+use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
 
 use super::jobs;
 use crate::orchestrate::{global_slots, is_over, replaced_tasks, unmet_dependency};
@@ -332,13 +332,7 @@ impl<'v> Health<'v> {
     }
 
     fn monitor(&self) -> Duration {
-        Self::monitor_of(self.service)
-    }
-
-    /// How long tasks must run before they count as stable.
-    pub(super) fn monitor_of(service: &Service) -> Duration {
-        let monitor = service.spec.update.as_ref().map(|update| update.monitor);
-        monitor.filter(|it| !it.is_zero()).unwrap_or(defaults::UPDATE_MONITOR)
+        jobs::monitor_of(self.service)
     }
 }
 

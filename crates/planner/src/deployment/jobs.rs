@@ -3,17 +3,18 @@
 //! Only a deploy orders a run. A rollback leaves their specs in place, and cancels the runs that the
 //! undone deployment ordered. A deploy never stops a migration halfway.
 
+use std::time::Duration;
+
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{RolloutState, Workload};
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{
-    Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, Timestamp,
+    Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, Timestamp, defaults,
 };
 
-use super::health::Health;
 use super::{is_same_release, newest, services_of};
-use crate::orchestrate::{UnmetDependency, is_meant_to_end};
+use crate::orchestrate::dependencies::{UnmetDependency, is_meant_to_end};
 
 /// Whether a deployment waits until the tasks of the service have completed.
 pub(super) fn must_complete(view: &Snapshot, service: &Service) -> bool {
@@ -37,7 +38,7 @@ pub(super) fn observed_workload(view: &Snapshot, service: &Service) -> Workload 
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref).filter(has_run);
     let last = tasks.max_by_key(|task| task.meta.spec_version);
     let Some(last) = last.filter(|_| !service.spec.mode.is_job()) else { return Workload::Unknown };
-    let is_stable = view.at().since(last.ran_at) >= Health::monitor_of(service);
+    let is_stable = view.at().since(last.ran_at) >= monitor_of(service);
     match (last.status.state, last.spec().restart.condition) {
         (TaskState::Complete, RestartCondition::Any) => Workload::Unknown,
         (TaskState::Complete, _) => Workload::OneShot,
@@ -118,4 +119,10 @@ fn removal_command(view: &Snapshot, node: &Node) -> String {
     let volumes = view.volumes().filter(|it| view.volume_node(it) == Some(node.id));
     let with_data = volumes.filter(|it| it.copy.has_data()).count();
     node.removal_command(view.nodes().map(AsRef::as_ref), with_data)
+}
+
+/// How long tasks must run before they count as stable.
+pub(super) fn monitor_of(service: &Service) -> Duration {
+    let monitor = service.spec.update.as_ref().map(|update| update.monitor);
+    monitor.filter(|it| !it.is_zero()).unwrap_or(defaults::UPDATE_MONITOR)
 }

@@ -15,6 +15,7 @@ mod later_changes;
 mod objects;
 mod release;
 mod rollback;
+pub(crate) mod rollback_rules;
 mod view;
 
 use std::collections::BTreeMap;

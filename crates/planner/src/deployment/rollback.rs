@@ -20,6 +20,7 @@ use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Task, Timest
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
+use super::rollback_rules::rewrites_data;
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release, jobs,
     service_of, services_of,
@@ -154,20 +155,6 @@ pub(super) fn pause(service: &Service, reason: &str) -> Option<Change> {
     }
     (status.state, status.message) = (UpdateState::Paused, format!("update paused: {reason}"));
     Some(Change::SetUpdateStatus(service.id, Box::new(status)))
-}
-
-/// Whether a task may have written to a `single` volume with another image than that of `earlier`.
-pub(super) fn rewrites_data(view: &Snapshot, service: &Service, earlier: &ServiceSpec) -> bool {
-    view.tasks_of_service(&service.id).any(|task| {
-        let Some(container) = task.spec().container() else { return false };
-        let is_read_only =
-            |target: &str| container.mounts.iter().any(|it| it.target == target && it.read_only);
-        let mut volumes = task.volumes.iter();
-        container.image == service.spec.image()
-            && container.image != earlier.image()
-            && task.may_have_started()
-            && volumes.any(|it| it.copy.is_some() && !is_read_only(&it.mount.target))
-    })
 }
 
 /// A [`RollbackTarget`] in terms of services.

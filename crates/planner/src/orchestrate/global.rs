@@ -9,34 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::object::node::NodeState;
-use swarm_types::spec::node::Availability;
-use swarm_types::{Node, NodeId, Reason, Service, Task, TaskState};
+use swarm_types::{NodeId, Reason, Service, Task, TaskState};
 
 use super::dependencies::is_meant_to_end;
 use super::desired::DesiredService;
+use super::eligibility::{Eligibility, standing};
 use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::slot::{Slot, nodes};
 use super::succession::{good_at, is_over};
 use super::{Served, Slots, no_node, remove, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::schedule::filter;
-
-/// Whether a node runs a task of the service.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Eligibility {
-    /// It should have a task.
-    Serves,
-    /// It keeps its task, but gets no new one.
-    Paused,
-    /// It does not satisfy the requirements of the service.
-    Unfit,
-    /// It loses its task, because it is drained or its host shuts down.
-    Out,
-    /// It was removed from the cluster.
-    Gone,
-}
 
 /// Plans one global service, on one node or on all.
 pub(super) fn service(
@@ -135,21 +118,6 @@ pub(crate) fn slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeI
     let serving: BTreeSet<NodeId> = with(Eligibility::Serves).map(|node| node.id).collect();
     let may_return = || with(Eligibility::Paused).any(|node| desired.constraints.met_by(node));
     (!serving.is_empty() || may_return()).then_some(serving)
-}
-
-pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
-    let Some(node) = node else { return Eligibility::Gone };
-    let platforms = &desired.template.spec.placement.platforms;
-    let suits =
-        desired.constraints.met_by(node) && filter::platform(platforms, &node.description.platform);
-    let is_down = node.status.state == NodeState::Down;
-    match node.spec.availability {
-        Availability::Active | Availability::Pause if is_down => Eligibility::Paused,
-        _ if node.gives_up_tasks() => Eligibility::Out,
-        _ if !suits => Eligibility::Unfit,
-        Availability::Active if node.status.state != NodeState::Disconnected => Eligibility::Serves,
-        _ => Eligibility::Paused,
-    }
 }
 
 /// Stops all tasks of the service on a node.

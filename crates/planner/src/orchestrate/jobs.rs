@@ -11,7 +11,7 @@ use swarm_types::object::job::RunOutcome;
 use swarm_types::{NodeId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::global::{Eligibility, standing};
+use super::eligibility::{Eligibility, standing};
 use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
 use super::slot::{Slot, nodes, slots};

@@ -5,8 +5,9 @@
 //! one on another node, to make the cluster more even.
 
 mod attached_jobs;
-mod dependencies;
+pub(crate) mod dependencies;
 mod desired;
+mod eligibility;
 mod global;
 mod job_status;
 mod jobs;
@@ -21,6 +22,7 @@ mod restart;
 mod restart_delay;
 mod scale_down;
 mod scale_up;
+pub(crate) mod scale_up_cursor;
 mod scheduled_runs;
 mod slot;
 mod succession;
@@ -28,12 +30,12 @@ mod update;
 
 pub use desired::replaced_tasks;
 
-pub(crate) use dependencies::{UnmetDependency, is_meant_to_end, unmet as unmet_dependency};
+pub(crate) use dependencies::unmet as unmet_dependency;
 pub(crate) use global::slots as global_slots;
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
 pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};
-pub(crate) use scale_up::{Filled, ScaleUpCursor, resume};
+pub(crate) use scale_up::{Filled, resume};
 pub(crate) use succession::is_over;
 
 use std::sync::Arc;

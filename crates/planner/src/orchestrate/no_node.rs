@@ -13,11 +13,11 @@ use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, Reason, Task};
 
 use super::desired::DesiredService;
-use super::global::{Eligibility, standing};
+use super::eligibility::{Eligibility, standing};
 use super::{Slots, serve, stop, update};
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::constraint::{self, Constraints};
-use crate::schedule::filter;
+use crate::schedule::constraint::{self, unmet_constraints};
+use crate::schedule::platform;
 
 /// True if the task suits its node, and only an update of its service has excluded that node. A user who
 /// changes the node afterwards wants the task to leave.
@@ -33,7 +33,7 @@ pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: 
 
 fn suits(spec: &TaskSpec, node: &Node) -> bool {
     constraint::met(&spec.placement.constraints, node)
-        && filter::platform(&spec.placement.platforms, &node.description.platform)
+        && platform::supports(&spec.placement.platforms, &node.description.platform)
 }
 
 /// True if a node runs a task of the global service with its present spec, or can start one.
@@ -119,20 +119,6 @@ fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>
         && matches!(desired.state(), None | Some(UpdateState::Updating))
         && tasks.iter().all(|task| task.job_iteration != desired.iteration())
         && unmet_constraints(view, spec).is_some()
-}
-
-/// Names the constraints that exclude all nodes; `None` if a node satisfies them.
-pub(super) fn unmet_constraints(view: &Snapshot, spec: &TaskSpec) -> Option<String> {
-    let is_met = |texts: &[String]| {
-        let constraints = Constraints::read(texts);
-        view.nodes().any(|node| constraints.met_by(node))
-    };
-    let all = &spec.placement.constraints;
-    match all.iter().find(|text| !is_met(std::slice::from_ref(text))) {
-        Some(text) => Some(format!("no node satisfies the constraint {text}")),
-        None if is_met(all) => None,
-        None => Some(format!("no node satisfies all constraints: {}", all.join(", "))),
-    }
 }
 
 /// Why the nodes that satisfy the constraints cannot run the spec.

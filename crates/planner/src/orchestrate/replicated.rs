@@ -11,7 +11,7 @@ use std::sync::Arc;
 use swarm_types::{ObjectId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::scale_up::ScaleUpCursor;
+use super::scale_up_cursor::ScaleUpCursor;
 use super::slot::{Slot, slots};
 use super::{Served, Slots, removal, remove, scale_down, serve};
 use crate::MAX_CHANGES;

@@ -10,21 +10,9 @@ use swarm_types::{Reason, Service, ServiceId};
 
 use super::desired::DesiredService;
 use super::new_task::NewTask;
+use super::scale_up_cursor::ScaleUpCursor;
 use super::slot::Slot;
 use crate::plan_builder::PlanBuilder;
-
-/// A range of new slots after all existing ones. They get their first tasks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ScaleUpCursor {
-    /// Version of the service for which this is valid.
-    version: u64,
-    /// The first slot that was filled.
-    first: u64,
-    /// The next slot to fill.
-    next: u64,
-    /// The last slot to fill.
-    last: u64,
-}
 
 impl ScaleUpCursor {
     /// The range of remaining slots after a full plan: those of `fill` from index `made`, and the
@@ -51,11 +39,6 @@ impl ScaleUpCursor {
             next,
             last: next.checked_add(left.checked_sub(1)?)?,
         })
-    }
-
-    /// True if an earlier plan has filled the slot.
-    pub(crate) fn has_made(&self, slot: u64) -> bool {
-        (self.first..self.next).contains(&slot)
     }
 }
 

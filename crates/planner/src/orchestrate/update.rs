@@ -17,14 +17,14 @@ use swarm_types::{Change, ObjectId, Reason, TaskId, TaskState, Timestamp};
 
 use super::dependencies;
 use super::desired::DesiredService;
-use super::no_node::unmet_constraints;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, is_busy, progress};
 use super::reconcile_slot::Turn;
 use super::slot::Slot;
 use super::succession::is_over;
-use crate::deployment::drive::decides_rollback;
+use crate::deployment::rollback_rules::decides_rollback;
 use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::schedule::constraint::unmet_constraints;
 
 /// Progress of the replacements in all slots of a service.
 pub(super) struct Rollout {

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
+use swarm_state::Snapshot;
 use swarm_types::Node;
 use swarm_types::constraint::{Constraint, Key, Op};
+use swarm_types::spec::task::TaskSpec;
 
 /// Parsed constraints, for checking many nodes.
 #[derive(Debug, Default)]
@@ -82,6 +84,20 @@ fn address_holds(constraint: &Constraint, found: &str) -> bool {
 /// The value of a label; empty when it is missing.
 pub(super) fn label<'n>(labels: &'n BTreeMap<String, String>, name: &str) -> &'n str {
     labels.get(name).map_or("", String::as_str)
+}
+
+/// Names the constraints that exclude all nodes; `None` if a node satisfies them.
+pub(crate) fn unmet_constraints(view: &Snapshot, spec: &TaskSpec) -> Option<String> {
+    let is_met = |texts: &[String]| {
+        let constraints = Constraints::read(texts);
+        view.nodes().any(|node| constraints.met_by(node))
+    };
+    let all = &spec.placement.constraints;
+    match all.iter().find(|text| !is_met(std::slice::from_ref(text))) {
+        Some(text) => Some(format!("no node satisfies the constraint {text}")),
+        None if is_met(all) => None,
+        None => Some(format!("no node satisfies all constraints: {}", all.join(", "))),
+    }
 }
 
 #[cfg(test)]

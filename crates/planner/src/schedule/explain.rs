@@ -13,7 +13,8 @@ use super::generic;
 use super::node_info::{NodeInfo, Port, host_ports};
 use super::requirements::Requirements;
 use super::{Failures, NodeSet};
-use crate::volumes::placement::{NewBindings, TaskVolumes};
+use crate::plan_builder::NewBindings;
+use crate::volumes::placement::TaskVolumes;
 
 /// Whether one node can run a task.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,12 +6,10 @@
 use std::fmt;
 
 use swarm_types::Node;
-use swarm_types::host::go_architecture;
-use swarm_types::spec::task::Platform;
 
-use super::generic;
 use super::node_info::{NodeInfo, Port};
 use super::requirements::{LOG, Needs, Requirements};
+use super::{generic, platform};
 use crate::volumes::placement::VolumeRule;
 
 /// The filters, in the order of their use.
@@ -73,9 +71,10 @@ impl Filter {
             Self::Resources => resources(task, node, info),
             Self::Plugin => task.plugins.iter().all(|needs| has_plugin(node, *needs)),
             Self::Constraint => task.constraints.met_by(node),
-            Self::Platform => {
-                platform(&task.template.spec.placement.platforms, &node.description.platform)
-            }
+            Self::Platform => platform::supports(
+                &task.template.spec.placement.platforms,
+                &node.description.platform,
+            ),
             Self::HostPort => task.ports.iter().all(|port| is_free(*port, node, info)),
             Self::MaxReplicas => {
                 let max = task.template.spec.placement.max_replicas;
@@ -220,19 +219,6 @@ pub(super) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
     of_kind.any(|plugin| plugin.name.strip_suffix(":latest").unwrap_or(&plugin.name) == needs.name)
 }
 
-/// Whether the image supports the node's platform.
-pub(crate) fn platform(supported: &[Platform], node: &Platform) -> bool {
-    let matches = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-    supported.is_empty()
-        || supported.iter().any(|platform| {
-            matches(&platform.os, &node.os)
-                && matches(
-                    go_architecture(&platform.architecture),
-                    go_architecture(&node.architecture),
-                )
-        })
-}
-
 #[cfg(test)]
 mod tests {
     use swarm_types::object::node::Plugin;
@@ -264,21 +250,6 @@ mod tests {
              max replicas per node limit exceed)"
         );
         assert_eq!(Refusals::default().to_string(), "no suitable node");
-    }
-
-    #[test]
-    fn platforms_match_under_both_of_their_names() {
-        let of = |os: &str, architecture: &str| Platform {
-            os: os.to_owned(),
-            architecture: architecture.to_owned(),
-        };
-
-        assert!(platform(&[], &of("linux", "x86_64")));
-        assert!(platform(&[of("linux", "amd64")], &of("linux", "x86_64")));
-        assert!(platform(&[of("linux", "aarch64")], &of("linux", "arm64")));
-        assert!(platform(&[of("linux", "s390x"), of("", "")], &of("linux", "x86_64")));
-        assert!(!platform(&[of("linux", "arm64")], &of("linux", "x86_64")));
-        assert!(!platform(&[of("windows", "amd64")], &of("linux", "x86_64")));
     }
 
     #[test]

@@ -9,22 +9,13 @@ use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::task::{GenericResource, Reservations};
-use swarm_types::{Node, NodeId, ServiceId, Task, TaskState};
+use swarm_types::{Node, NodeId, ServiceId, Task};
 
 use super::filter::{first_refusal, has_capacity as fits};
-use super::node_info::{NodeInfo, host_ports, used};
+use super::node_info::{NodeInfo, Overlap, host_ports, used, waits};
 use super::requirements::Requirements;
 use super::{PendingTask, given};
 use crate::volumes::placement::TaskVolumes;
-
-/// Resources that the node set counts twice for the tasks of one slot on a node.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) struct Overlap {
-    pub(super) service: Option<ServiceId>,
-    pub(super) nano_cpus: i64,
-    pub(super) memory_bytes: i64,
-    pub(super) wanted: u64,
-}
 
 /// The data of a task for computing the overlap.
 #[derive(Clone, Copy)]
@@ -33,12 +24,6 @@ struct Share<'t> {
     /// Whether it only starts after the remaining tasks have ended, or never.
     waits: bool,
     wanted: bool,
-}
-
-/// True for a task that waits for its predecessors, or that was stopped before it started.
-pub(crate) fn waits(task: &Task) -> bool {
-    let starts = matches!(task.desired, TaskState::Running | TaskState::Complete);
-    task.replaces.is_some() && task.may_run() && task.status.state < TaskState::Starting && !starts
 }
 
 impl Overlap {

@@ -15,6 +15,7 @@ pub(crate) mod filter;
 mod generic;
 mod in_place;
 mod node_info;
+pub(crate) mod platform;
 mod requirements;
 #[cfg(test)]
 mod testing;
@@ -32,8 +33,8 @@ pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
 pub use filter::Filter;
-pub(crate) use in_place::{has_capacity, waits};
-pub(crate) use node_info::NodeSet;
+pub(crate) use in_place::has_capacity;
+pub(crate) use node_info::{NodeSet, waits};
 pub(crate) use volumes::{best_node_for, group_refusal};
 
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
@@ -41,8 +42,8 @@ use crate::volumes::placement::may_have_volumes;
 use decision_tree::{Branch, Candidate, Level};
 use failures::Many;
 use filter::{Refusals, first_refusal, has_capacity as fits};
-use in_place::{InPlace, Overlap};
-use node_info::{NodeInfo, UNUSED, Use};
+use in_place::InPlace;
+use node_info::{NodeInfo, Overlap, UNUSED, Use};
 use requirements::Requirements;
 
 const ASSIGNED: &str = "scheduler assigned task to node";

@@ -13,9 +13,7 @@ use std::sync::Arc;
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::spec::task::GenericResource;
-use swarm_types::{NodeId, Object, ServiceId, Task, TaskId, Template};
-
-use super::in_place::{Overlap, waits};
+use swarm_types::{NodeId, Object, ServiceId, Task, TaskId, TaskState, Template};
 
 /// Resources in use on each node, at one log index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -24,6 +22,15 @@ pub(crate) struct NodeSet {
     nodes: BTreeMap<NodeId, NodeInfo>,
     /// Tasks that wait for their predecessors, which may be on the same node.
     waiting: BTreeSet<TaskId>,
+}
+
+/// Resources that the node set counts twice for the tasks of one slot on a node.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct Overlap {
+    pub(super) service: Option<ServiceId>,
+    pub(super) nano_cpus: i64,
+    pub(super) memory_bytes: i64,
+    pub(super) wanted: u64,
 }
 
 /// Resources in use on one node.
@@ -250,4 +257,10 @@ fn count<K: Ord + Copy>(counts: &mut BTreeMap<K, u64>, key: K, sign: i64) {
     if *count == 0 {
         counts.remove(&key);
     }
+}
+
+/// True for a task that waits for its predecessors, or that was stopped before it started.
+pub(crate) fn waits(task: &Task) -> bool {
+    let starts = matches!(task.desired, TaskState::Running | TaskState::Complete);
+    task.replaces.is_some() && task.may_run() && task.status.state < TaskState::Starting && !starts
 }

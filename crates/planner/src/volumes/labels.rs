@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
-use super::mounts::Mounter;
+use super::mounts::{Mounter, options};
 use super::operations::{NO_REPOSITORY, VolumeDecision};
 
 type Labels = BTreeMap<String, String>;
@@ -77,12 +77,6 @@ pub(super) fn follow_spec(
         }
     }
     Ok(changes)
-}
-
-/// The labels that are options, apart from the scope, which is a field of the volume.
-pub(super) fn options(labels: &Labels) -> Labels {
-    let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
-    options.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Backups and standby copies need one current copy.

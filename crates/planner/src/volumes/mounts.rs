@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
-use swarm_types::object::volume::{VolumeMount, has_compose_rules, is_volume_name};
+use swarm_types::object::volume::{
+    SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
+};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -252,6 +254,12 @@ fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
     // FNV-1a. The names are stored, so this function must never change.
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     format!("{name}.{:08x}", path.bytes().fold(0x811c_9dc5, mix))
+}
+
+/// The labels that are options, apart from the scope, which is a field of the volume.
+pub(super) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
+    options.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 #[cfg(test)]

@@ -16,11 +16,13 @@ use swarm_types::{
 };
 
 use super::hostname;
-use super::labels::options;
 use super::locate::{discover, holders, locate, unavailable};
-use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, services_by_volume};
+use super::mounts::{
+    Mounter, TrackedMount, concurrency, is_shared_by_slots, options, services_by_volume,
+};
+use crate::plan_builder::NewBindings;
 use crate::schedule::constraint::{self, Constraints};
-use crate::schedule::filter;
+use crate::schedule::platform;
 
 /// Level of the cluster from which the managers track volumes.
 const TRACKED_FROM: u32 = 2;
@@ -66,9 +68,6 @@ pub(crate) struct TaskVolumes {
     pub(crate) mounts: Vec<TrackedMount>,
     pub(crate) rule: VolumeRule,
 }
-
-/// Volumes that the plan under construction binds to nodes, by name.
-pub(crate) type NewBindings = BTreeMap<String, NodeId>;
 
 /// False if no task of the template has tracked volumes. This check is fast.
 pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
@@ -259,7 +258,7 @@ fn group<'v>(
 pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     let placement = &spec.task.placement;
     constraint::met(&placement.constraints, node)
-        && filter::platform(&placement.platforms, &node.description.platform)
+        && platform::supports(&placement.platforms, &node.description.platform)
 }
 
 /// True if a new task would write to a copy to which an old task writes.

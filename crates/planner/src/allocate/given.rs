@@ -1,0 +1,17 @@
+//! What the present plan has allocated.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnetwork::Ipv4Network;
+use swarm_types::NetworkId;
+use swarm_types::spec::service::Protocol;
+
+/// Allocations of the present plan, which are not in the snapshot yet.
+#[derive(Debug, Default)]
+pub(crate) struct Given {
+    pub(super) addresses: BTreeSet<(NetworkId, IpAddr)>,
+    pub(super) ports: BTreeSet<(Protocol, u16)>,
+    pub(super) subnets: Vec<Ipv4Network>,
+    pub(super) vnis: BTreeSet<u32>,
+}

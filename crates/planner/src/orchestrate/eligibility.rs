@@ -1,0 +1,38 @@
+//! Which nodes run a task of a global service or job.
+
+use swarm_types::Node;
+use swarm_types::object::node::NodeState;
+use swarm_types::spec::node::Availability;
+
+use super::desired::DesiredService;
+use crate::schedule::platform;
+
+/// Whether a node runs a task of the service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Eligibility {
+    /// It should have a task.
+    Serves,
+    /// It keeps its task, but gets no new one.
+    Paused,
+    /// It does not satisfy the requirements of the service.
+    Unfit,
+    /// It loses its task, because it is drained or its host shuts down.
+    Out,
+    /// It was removed from the cluster.
+    Gone,
+}
+
+pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
+    let Some(node) = node else { return Eligibility::Gone };
+    let platforms = &desired.template.spec.placement.platforms;
+    let suits = desired.constraints.met_by(node)
+        && platform::supports(platforms, &node.description.platform);
+    let is_down = node.status.state == NodeState::Down;
+    match node.spec.availability {
+        Availability::Active | Availability::Pause if is_down => Eligibility::Paused,
+        _ if node.gives_up_tasks() => Eligibility::Out,
+        _ if !suits => Eligibility::Unfit,
+        Availability::Active if node.status.state != NodeState::Disconnected => Eligibility::Serves,
+        _ => Eligibility::Paused,
+    }
+}
