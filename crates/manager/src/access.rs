@@ -16,6 +16,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
 use crate::Core;
+use crate::core::Freshness;
 
 /// Error for a caller that is not, or no longer, a manager.
 pub(crate) const NO_MANAGER: &str = "the caller is no manager of the cluster any more";
@@ -104,15 +105,6 @@ pub(crate) async fn dismissed(core: Arc<Core>, caller: Caller) -> Status {
 /// Admits every node of the cluster.
 pub(crate) fn node<T>(request: &Request<T>, snapshot: &Snapshot) -> Result<NodeId, Status> {
     member(request, snapshot).map(|(node, _)| node)
-}
-
-/// Whether a replica is up to date.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Freshness {
-    /// A leader with a quorum confirmed it a moment ago.
-    Fresh,
-    /// The replica may lag behind the cluster.
-    Unknown,
 }
 
 /// Admits managers to the calls between managers.

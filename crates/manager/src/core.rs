@@ -2,26 +2,30 @@
 //! cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use swarm_crypto::Credentials;
-use swarm_crypto::tls::InvalidAddress;
 use swarm_proto::{field, v1};
-use swarm_raft::{Leadership, Member, Raft};
+use swarm_raft::{Leadership, Raft};
 use swarm_types::{NodeId, Sensitive};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
-use tonic::transport::Channel;
 
-use crate::access::Freshness;
 use crate::clock;
 use crate::dispatcher::sessions::SessionRegistry;
 use crate::leader_contact::LeaderContact;
-use crate::manager_channel::manager_channel;
 use crate::metrics::Metrics;
+
+/// Whether a replica is up to date.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Freshness {
+    /// A leader with a quorum confirmed it a moment ago.
+    Fresh,
+    /// The replica may lag behind the cluster.
+    Unknown,
+}
 
 /// State that all parts of a manager share.
 #[derive(Debug)]
@@ -122,16 +126,6 @@ impl Core {
         let members = self.raft.members();
         let members = members.borrow();
         members.values().map(|member| (member.node, member.addr.clone())).collect()
-    }
-
-    /// A channel to the manager on a node; `None` if the node has none.
-    pub(crate) fn manager_channel(
-        &self,
-        node: NodeId,
-        credentials: &Credentials,
-    ) -> Option<Result<Channel, InvalidAddress>> {
-        let (to, raft) = (Member { node, addr: self.address_of(node)? }, self.raft.clone());
-        Some(manager_channel(&to, credentials, Arc::new(move || raft.snapshot())))
     }
 
     pub(crate) fn manager_addresses(&self) -> Vec<v1::ManagerAddress> {

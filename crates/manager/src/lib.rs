@@ -64,7 +64,8 @@ pub use ca::{Authority, sign as sign_certificate};
 pub use cluster_metrics::metric_family;
 use control::Control;
 /// The leader's decisions, for the simulator.
-pub use leader::control_loop::{Driver, Outcome};
+pub use leader::control_loop::Driver;
+pub use leader::outcome::Outcome;
 pub use manager_channel::{any_manager_channel, manager_channel};
 pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS};
 pub use users::UserConnection;
@@ -193,7 +194,7 @@ impl Manager {
         let address = options.listener.local_addr()?;
         let core = Arc::new(Core::new(options.node, options.raft));
         let mut loops = JoinSet::new();
-        loops.spawn(dispatcher::sessions::run(core.clone()));
+        loops.spawn(dispatcher::sessions::follow::run(core.clone()));
         loops.spawn(leader::control_loop::run(core.clone()));
         loops.spawn(leader::node_monitor::run(core.clone()));
         loops.spawn(leader::role_manager::run(core.clone()));

@@ -1,11 +1,14 @@
 //! Channels between managers.
 
+use std::sync::Arc;
+
 use swarm_crypto::Credentials;
 use swarm_crypto::tls::{self, InvalidAddress};
 use swarm_raft::{Member, StateReader};
+use swarm_types::NodeId;
 use tonic::transport::Channel;
 
-use crate::access;
+use crate::{Core, access};
 
 /// A channel to the manager of a member. It only connects to a server with a key that the
 /// replicated state has for this manager. A removed manager may have kept the authority's key, and
@@ -42,9 +45,20 @@ pub fn any_manager_channel(
     })
 }
 
+impl Core {
+    /// A channel to the manager on a node; `None` if the node has none.
+    pub(crate) fn manager_channel(
+        &self,
+        node: NodeId,
+        credentials: &Credentials,
+    ) -> Option<Result<Channel, InvalidAddress>> {
+        let (to, raft) = (Member { node, addr: self.address_of(node)? }, self.raft.clone());
+        Some(manager_channel(&to, credentials, Arc::new(move || raft.snapshot())))
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
     use swarm_crypto::Identity;

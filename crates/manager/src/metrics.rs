@@ -3,7 +3,7 @@
 use prometheus::proto::MetricFamily;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use crate::leader::control_loop::Outcome;
+use crate::leader::outcome::Outcome;
 
 /// Counters since the start of the manager.
 #[derive(Debug)]

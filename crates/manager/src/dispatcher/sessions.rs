@@ -6,12 +6,13 @@
 //! costs one comparison, but a missing entry would lose an assignment. So each stream has its own
 //! [`ChangeQueue`].
 
+pub(crate) mod follow;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarm_proto::{field, v1};
-use swarm_raft::WatchError;
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::NodeState;
 use swarm_types::{NetworkId, Node, NodeId, Object, SessionId, Task, TaskId, Volume};
@@ -25,7 +26,6 @@ use super::networks::NetworkTables;
 use super::report_rate_limit::ReportRateLimit;
 use super::session_check;
 use super::session_rate_limit::SessionRateLimit;
-use crate::Core;
 use crate::clock::boot_time;
 use crate::leader::node_liveness::Liveness;
 
@@ -493,37 +493,6 @@ impl SessionRegistry {
 
     fn everything_changed(&self) {
         lock(&self.sessions).values().for_each(|live| live.mark_all());
-    }
-}
-
-/// Queues the changes of each batch, until the manager stops.
-pub(crate) async fn run(core: Arc<Core>) {
-    let mut members = core.raft.members();
-    loop {
-        let (snapshot, mut watch) = core.raft.watch();
-        core.sessions.resync(&snapshot);
-        loop {
-            let batch = tokio::select! {
-                batch = watch.next() => batch,
-                changed = members.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    core.sessions.about_all_changed();
-                    continue;
-                }
-                () = core.stopping.cancelled() => return,
-            };
-            match batch {
-                Ok(batch) => {
-                    core.sessions.note(&batch);
-                    core.sessions.follow_networks(&batch, &core.raft.snapshot());
-                }
-                // Batches were missed. Start again from a new snapshot.
-                Err(WatchError::Lagged) => break,
-                Err(WatchError::Stopped(_)) => return,
-            }
-        }
     }
 }
 

@@ -22,6 +22,7 @@ use swarm_state::{Batch, Snapshot};
 use swarm_types::{Group, IdSource, Refusal, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::outcome::Outcome;
 use super::while_leading;
 use crate::Core;
 
@@ -110,17 +111,6 @@ impl Driver {
         }
         Outcome::Refused
     }
-}
-
-/// Outcome of a proposed group.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Outcome {
-    /// The state rejected the group. It has no effect.
-    Refused,
-    /// The state contains the group.
-    Applied,
-    /// The group may still be applied.
-    Unknown,
 }
 
 /// Drives whenever this manager leads, until it stops.

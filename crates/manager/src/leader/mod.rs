@@ -20,6 +20,7 @@ mod manager_reachability;
 pub(crate) mod network_keys;
 pub(crate) mod node_liveness;
 pub(crate) mod node_monitor;
+pub(crate) mod outcome;
 pub(crate) mod role_manager;
 pub(crate) mod root_rotation;
 mod stopped_nodes;
