@@ -122,7 +122,7 @@ fn overlay() -> io::Result<()> {
     let vxlan = Vxlan { vni: 1, local: Ipv4Addr::UNSPECIFIED, port: 4789 };
     RouteSocket::open()?.send([route::create_vxlan("swvx", netns.as_fd(), vxlan, 1450)])?;
     let mut socket = Socket::open()?;
-    let guard = data_port::table("swarm0", &[4789].into(), [Ipv4Addr::LOCALHOST].into());
+    let guard = data_port::rules::table("swarm0", &[4789].into(), [Ipv4Addr::LOCALHOST].into());
     for table in [overlay::rules(Some(1310)), virtual_ip::sample(), mesh::sample(), guard] {
         table.sync(&mut socket)?;
     }

@@ -5,57 +5,21 @@
 //! publishes no port. The host therefore drops packets that no node of the cluster sent. A node is
 //! on the list as soon as this host can send replies to it.
 
+pub(crate) mod rules;
+
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use swarm_types::spec::service::Protocol;
-
 use crate::cluster::ClusterNetwork;
 use crate::error::NetError;
 use crate::host::HostNetwork;
-use crate::mesh::number;
 use crate::netlink::neighbour;
-use crate::netlink::nft::expr::{Expr, Port};
-use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::route::{self, RouteSocket};
 use crate::observe::Kernel;
 use crate::overlay::OverlayNetns;
 use crate::scope::Named;
 use crate::{names, netns};
-
-const TABLE: &str = "swarm-vxlan";
-
-/// A table without chains. A host without overlays needs no table.
-pub(crate) fn none() -> Table {
-    Table { family: Family::Inet, name: TABLE, chains: Vec::new() }
-}
-
-/// The table of a host whose containers are behind `bridge`.
-pub(crate) fn table(bridge: &str, ports: &BTreeSet<u16>, nodes: BTreeSet<Ipv4Addr>) -> Table {
-    let ports: Vec<Port> = ports.iter().map(|port| (number(Protocol::Udp), *port)).collect();
-    let nodes: Vec<Ipv4Addr> = nodes.into_iter().collect();
-    let from_stranger = |to: Expr| {
-        let loopback = "lo".to_owned();
-        Rule(vec![
-            Expr::NotFrom(loopback),
-            Expr::Ipv4,
-            Expr::AtPort(ports.clone()),
-            Expr::NotFromOneOf(nodes.clone()),
-            to,
-            Expr::Drop,
-        ])
-    };
-    let rules = vec![
-        Rule(vec![Expr::From(bridge.to_owned()), Expr::AtPort(ports.clone()), Expr::Drop]),
-        from_stranger(Expr::ToThisHost),
-        // Also drop packets from containers of other engines on this host, because the receiving
-        // node would take them for packets of this host.
-        from_stranger(Expr::ToOneOf(nodes.clone())),
-    ];
-    let chain = RuleChain::base("raw", "filter", Hook::Prerouting, -300, rules);
-    Table { family: Family::Inet, name: TABLE, chains: vec![chain] }
-}
 
 impl HostNetwork {
     /// Makes this host accept VXLAN packets only from nodes of the cluster. Call it before creating
@@ -72,14 +36,18 @@ impl HostNetwork {
             if !unnamed.is_empty() {
                 return Ok(());
             }
-            return self.with(|kernel| none().sync(&mut kernel.nft).map(drop).map_err(failed));
+            return self
+                .with(|kernel| rules::none().sync(&mut kernel.nft).map(drop).map_err(failed));
         }
         let mut nodes = nodes(named);
         self.with(|kernel| {
             for file in unnamed {
                 nodes.extend(receivers(kernel, &self.namespaces.join(file))?);
             }
-            table(self.bridge(), &ports, nodes).sync(&mut kernel.nft).map(drop).map_err(failed)
+            rules::table(self.bridge(), &ports, nodes)
+                .sync(&mut kernel.nft)
+                .map(drop)
+                .map_err(failed)
         })
     }
 

@@ -5,7 +5,6 @@
 //! continue to use the namespace.
 
 use std::borrow::Cow;
-use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -15,9 +14,8 @@ use crate::attach::{AttachRequest, Mode};
 use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::lease::External;
-use crate::netlink::Socket;
 use crate::netlink::route::{self, Mac, RouteSocket};
-use crate::{dns, mac, names, netns, virtual_ip};
+use crate::{mac, names, netns};
 
 /// Longest name of a link, in bytes.
 const NAME: usize = 15;
@@ -125,17 +123,4 @@ impl HostNetwork {
         });
         on_networks.chain(to_bridge).collect()
     }
-}
-
-/// Removes Swarm's tables from the namespace at `path`, if it exists.
-pub(crate) fn leave(path: &Path) -> Result<(), NetError> {
-    let failed = |source| NetError::file("leave the namespace", path, source);
-    let Some(found) = netns::find(path).map_err(failed)? else { return Ok(()) };
-    let remove = || -> io::Result<()> {
-        let mut nft = Socket::open()?;
-        dns::no_redirect().sync(&mut nft)?;
-        virtual_ip::none().sync(&mut nft)?;
-        Ok(())
-    };
-    netns::visit(&found, remove).map_err(failed)
 }

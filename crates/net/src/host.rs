@@ -14,20 +14,20 @@ use ipnetwork::Ipv4Network;
 use tracing::info;
 
 pub(crate) use self::removal::purge;
-use self::removal::{clear, remove_networks, strays};
+use self::removal::{clear, leave_external, remove_networks, strays};
 use crate::apply::{Scope, apply};
 use crate::attach::{AttachRequest, Attached, Mode, Options};
 use crate::cluster::{ClusterNetwork, FIRST_LOCAL, MeshPort, NetworkAttachment};
 use crate::diff::{self, DesiredHost, DesiredTask};
 use crate::encryption::Encryption;
 use crate::error::{Lack, NetError};
-use crate::host_facts::ListeningPorts;
 use crate::lease::{Ipam, Lease};
+use crate::listening_ports::ListeningPorts;
 use crate::mesh::Balancer;
 use crate::netlink::route;
-use crate::networks::Networks;
+use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
-use crate::{datagrams, external, firewall, host_settings, names, netns, ports, ruleset, subnet};
+use crate::{datagrams, firewall, host_settings, names, netns, ports, ruleset, subnet};
 
 #[derive(Debug)]
 pub(crate) struct HostNetwork {
@@ -286,7 +286,7 @@ impl HostNetwork {
         self.unlink_task(id, &networks)?;
         let netns = self.namespaces.join(names::netns(id));
         if lease.as_ref().is_some_and(|lease| lease.external.is_some()) {
-            external::leave(&netns)?;
+            leave_external(&netns)?;
         }
         self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref()))?;
         self.leases().release(id)?;

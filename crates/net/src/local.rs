@@ -4,6 +4,8 @@
 //! the containers reach each other by address. The table `swarm-local` keeps the host from
 //! forwarding anything through these links, except connections to published ports.
 
+pub(crate) mod guard;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
@@ -15,59 +17,11 @@ use crate::cluster::ClusterNetwork;
 use crate::error::{NetError, Outcome};
 use crate::host::HostNetwork;
 use crate::netlink::neighbour::{self, Neighbour};
-use crate::netlink::nft::expr::Expr;
-use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::route::{self, Address, Pair, RouteSocket};
 use crate::observe::Kernel;
 use crate::overlay::{self, OverlayNetns};
 use crate::scope::Named;
 use crate::{apply, mac, names, netns, sysctl};
-
-const TABLE: &str = "swarm-local";
-
-/// The rules for the host's links to these networks. `bridge` is the gateway bridge.
-fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
-    use Expr::{Drop, From, Ipv4, Masquerade, NotSource, NotTranslated, Source, To, Translated};
-    let (mut raw, mut forward, mut leave) = (Vec::new(), Vec::new(), Vec::new());
-    for network in networks {
-        let (link, subnet) = (|| names::local_link(network.vni), network.subnet);
-        // Otherwise a container could use the address of another host.
-        raw.push(Rule(vec![From(link()), Ipv4, NotSource(subnet), Drop]));
-        // A container on an internal network reaches no published port either.
-        forward.push(Rule(match network.internal {
-            true => vec![From(link()), Drop],
-            false => vec![From(link()), NotTranslated, Drop],
-        }));
-        forward.push(Rule(vec![To(link()), NotTranslated, Drop]));
-        // Otherwise a container on the same network would reply to the client directly.
-        leave.push(Rule(vec![To(bridge.to_owned()), Ipv4, Source(subnet), Translated, Masquerade]));
-    }
-    let chains = vec![
-        RuleChain::base("raw", "filter", Hook::Prerouting, -300, raw),
-        RuleChain::base("forward", "filter", Hook::Forward, 0, forward),
-        RuleChain::base("leave", "nat", Hook::Postrouting, 100, leave),
-    ];
-    let chains = if networks.is_empty() { Vec::new() } else { chains };
-    Table { family: Family::Inet, name: TABLE, chains }
-}
-
-/// Removes the host's links to all networks but these, and writes the rules for these.
-pub(crate) fn keep_only(
-    kernel: &mut Kernel,
-    bridge: &str,
-    networks: &[&ClusterNetwork],
-) -> Result<(), NetError> {
-    let wanted: BTreeSet<String> = networks.iter().map(|it| names::local_link(it.vni)).collect();
-    let mut sync = || -> io::Result<()> {
-        for link in route::links(&mut kernel.route)? {
-            if names::is_local_link(&link.name) && !wanted.contains(&link.name) {
-                apply::absent(kernel.route.send([route::delete_link(&link.name)]))?;
-            }
-        }
-        table(bridge, networks).sync(&mut kernel.nft).map(drop)
-    };
-    sync().map_err(|source| NetError::kernel("guard the networks of this node", source))
-}
 
 /// Creates or corrects the host's link to a network. The calling thread is in the host's namespace.
 /// Returns true if the link is new.
@@ -127,7 +81,7 @@ impl HostNetwork {
     ) -> Result<(), NetError> {
         let local: Vec<&ClusterNetwork> =
             named.values().map(AsRef::as_ref).filter(|it| it.is_local()).collect();
-        self.with(|kernel| keep_only(kernel, self.bridge(), &local))?;
+        self.with(|kernel| guard::keep_only(kernel, self.bridge(), &local))?;
         let mut outcome = Outcome(Ok(()));
         for network in local.into_iter().filter(|it| changed.contains(&it.id)) {
             outcome.note(self.with(|kernel| self.link_host(kernel, network)));

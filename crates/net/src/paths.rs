@@ -13,6 +13,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use crate::cluster::ClusterNetwork;
 use crate::error::NetError;
 use crate::host::HostNetwork;
+use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::{names, netns};
 
 /// How often a request is sent to a node that does not answer.
@@ -25,8 +26,6 @@ const PACKET: Duration = Duration::from_millis(50);
 const HEADERS: usize = 28;
 /// Size of a small request.
 const SMALL: usize = 56;
-pub(crate) const ECHO_REQUEST: u8 = 8;
-pub(crate) const ECHO_REPLY: u8 = 0;
 
 /// The way to another node through one UDP port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,8 +10,8 @@
 
 mod desired;
 mod diff;
+mod sync;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,13 +25,11 @@ use swarm_types::{Sensitive, Timestamp, defaults};
 use self::desired::{Desired, Keys, tag};
 use self::diff::{Found, Op, diff};
 use crate::error::NetError;
-use crate::host::HostNetwork;
 use crate::mesh::number;
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::{Message, Socket, ipsec};
 use crate::observe::Kernel;
-use crate::scope::Named;
 
 const TABLE: &str = "swarm-ipsec";
 /// Number of packets after which managers renew a key: half of the 2^32 packets that the kernel
@@ -94,57 +92,6 @@ impl Encryption {
             found.iter().any(|(it, packets)| it.key == tag(key) && *packets > WORN)
         };
         Ok(keys.iter().filter(is_worn).map(|key| key.generation).max().unwrap_or_default())
-    }
-}
-
-impl HostNetwork {
-    /// Makes the kernel encrypt the packets of encrypted networks and drop unencrypted ones. Call
-    /// it before creating an overlay.
-    pub(crate) fn sync_encryption(&self, named: &Named) -> Result<(), NetError> {
-        let Some(port) = named.values().find(|it| it.encrypted).map(|it| it.data_path.port) else {
-            // A task may still use a network that the managers no longer name.
-            let is_off = *lock(&self.encryption.guard) == Guard::Off;
-            if is_off || !self.unnamed_overlays(named)?.is_empty() {
-                return Ok(());
-            }
-            self.with(remove)?;
-            self.encryption.set_removed();
-            return Ok(());
-        };
-        let keys = lock(&self.encryption.keys).clone();
-        self.with(|kernel| {
-            let guarded = bring(Some(&Desired { port, keys: None }))
-                .and_then(|()| table(port).sync(&mut kernel.nft));
-            let guard = if guarded.is_ok() { Guard::On } else { Guard::Unknown };
-            *lock(&self.encryption.guard) = guard;
-            guarded.map_err(|source| failed("keep packets from leaving in clear", source))?;
-            let Some(keys) = keys else { return Ok(()) };
-            let keys = Some(Keys::derive(&keys, &self.peers(kernel, named)?));
-            let encrypted = bring(Some(&Desired { port, keys }));
-            encrypted.map_err(|source| match self.encryption.is_supported() {
-                true => failed("encrypt packets to other nodes", source),
-                false => NetError::NoEncryption,
-            })
-        })
-    }
-
-    /// The nodes that share an encrypted network with this node, each with this node's address in
-    /// that network.
-    fn peers(
-        &self,
-        kernel: &mut Kernel,
-        named: &Named,
-    ) -> Result<BTreeSet<(Ipv4Addr, Ipv4Addr)>, NetError> {
-        let mut peers = BTreeSet::new();
-        for network in named.values().filter(|network| network.encrypted) {
-            let own = self.data_path_source(&mut kernel.route, network)?;
-            // Keys depend on the address that the peers know, so an unspecified address has no
-            // peers.
-            let nodes = network.endpoints.values().filter(|_| !own.is_unspecified());
-            let nodes = nodes.map(|endpoint| endpoint.node_addr).filter(|node| *node != own);
-            peers.extend(nodes.map(|node| (own, node)));
-        }
-        Ok(peers)
     }
 }
 

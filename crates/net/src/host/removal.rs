@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use tracing::warn;
@@ -9,13 +10,14 @@ use tracing::warn;
 use super::{namespaces, state};
 use crate::apply::{Scope, apply};
 use crate::attach::Options;
+use crate::data_port::rules;
 use crate::error::NetError;
 use crate::lease::Lease;
-use crate::netlink::route;
+use crate::local::guard::keep_only;
+use crate::netlink::{Socket, route};
 use crate::observe::{self, Kernel};
 use crate::{
-    data_port, diff, encryption, external, host_settings, local, mesh, names, netns, overlay,
-    ruleset,
+    diff, dns, encryption, host_settings, mesh, names, netns, overlay, ruleset, virtual_ip,
 };
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
@@ -25,18 +27,18 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     let mut kernel = Kernel::open()?;
     for id in strays(&mut kernel, &namespaces)? {
         let netns = namespaces.join(names::netns(&id));
-        external::leave(&netns)?;
+        leave_external(&netns)?;
         clear(&mut kernel, &options.bridge, &id, &netns, None)?;
     }
     let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
-    local::keep_only(&mut kernel, &options.bridge, &[])?;
+    keep_only(&mut kernel, &options.bridge, &[])?;
     remove_networks(&mut kernel, &namespaces, |_| true)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
     host_settings::restore(&state, seen.other_bridges)?;
     netns::unprepare(&namespaces)?;
     match fs::remove_dir_all(&state) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(NetError::file("remove", state, error))
         }
         _ => Ok(()),
@@ -56,7 +58,7 @@ pub(super) fn remove_networks(
         overlay::remove(&kernel.route, &namespaces.join(file))?;
     }
     encryption::remove(kernel)?;
-    let guard = data_port::none().sync(&mut kernel.nft);
+    let guard = rules::none().sync(&mut kernel.nft);
     guard.map(drop).map_err(|source| NetError::kernel("open the data path port", source))
 }
 
@@ -87,4 +89,17 @@ pub(super) fn strays(kernel: &mut Kernel, namespaces: &Path) -> Result<BTreeSet<
     }
     ids.retain(|id| names::checked(id).is_ok());
     Ok(ids)
+}
+
+/// Removes Swarm's tables from another program's namespace at `path`, if it exists.
+pub(super) fn leave_external(path: &Path) -> Result<(), NetError> {
+    let failed = |source| NetError::file("leave the namespace", path, source);
+    let Some(found) = netns::find(path).map_err(failed)? else { return Ok(()) };
+    let remove = || -> io::Result<()> {
+        let mut nft = Socket::open()?;
+        dns::no_redirect().sync(&mut nft)?;
+        virtual_ip::none().sync(&mut nft)?;
+        Ok(())
+    };
+    netns::visit(&found, remove).map_err(failed)
 }

@@ -15,6 +15,7 @@
 //! task. `ipv6` has the settings that they need.
 
 mod balancer;
+mod choice;
 mod ingress;
 pub(crate) mod ipv6;
 mod ipvs;

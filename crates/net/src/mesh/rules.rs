@@ -9,12 +9,12 @@ use ipnetwork::Ipv4Network;
 
 use super::task_side::TaskSide;
 use super::{Backend, Balancer, INNER, MARK, Mesh, nodes};
+use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
 use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
-use crate::paths::{ECHO_REPLY, ECHO_REQUEST};
 use crate::ruleset::LOOPBACK;
 use crate::{balance, mac};
 

@@ -21,8 +21,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use super::lenient::LenientMessage;
-use super::route::Message;
 use super::{DEADLINE, ipv6};
+
+/// A message about links, addresses and routes.
+pub(crate) type Message = NetlinkMessage<LenientMessage>;
 
 /// Number of attempts to read a table that changes during the read.
 const TRIES: usize = 10;

@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use ipnetwork::Ipv4Network;
 use rtnetlink::packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST,
 };
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{
@@ -27,11 +27,8 @@ use rtnetlink::{
     RouteMessageBuilder,
 };
 
-pub(crate) use super::connection::{Links, RouteSocket};
+pub(crate) use super::connection::{Links, Message, RouteSocket};
 use super::lenient::LenientMessage;
-
-/// A message about links, addresses and routes.
-pub(crate) type Message = NetlinkMessage<LenientMessage>;
 
 /// A hardware address.
 pub(crate) type Mac = [u8; 6];
