@@ -3,7 +3,6 @@
 //! The log writer of the container copies the output ([`crate::logs`]), so that an attached reader that goes
 //! away, or a daemon that stops, leaves the container as it is.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -15,9 +14,9 @@ use futures::future::BoxFuture;
 use nix::sys::stat::Mode;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::{OpenOptions, Receiver};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::clients::Client;
 use crate::input::InputPipe;
 use crate::logs::flush::{self, Writer};
 use crate::logs::follow::ended;
@@ -34,36 +33,6 @@ const LOOK: Duration = Duration::from_millis(20);
 const WRITER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Ctrl-D, which ends the input of a terminal.
 const END_OF_TRANSMISSION: u8 = 4;
-
-/// The containers with attached clients, and how many clients each has.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Clients(watch::Sender<BTreeMap<String, usize>>);
-
-impl Clients {
-    fn enter(&self, id: &str) -> Client {
-        self.0.send_modify(|all| *all.entry(id.to_owned()).or_default() += 1);
-        Client { clients: self.clone(), id: id.to_owned() }
-    }
-}
-
-/// One attached client.
-struct Client {
-    clients: Clients,
-    id: String,
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        self.clients.0.send_modify(|all| {
-            if let Some(count) = all.get_mut(&self.id) {
-                *count -= 1;
-                if *count == 0 {
-                    all.remove(&self.id);
-                }
-            }
-        });
-    }
-}
 
 /// The output of a container from now on. Dropping it leaves the container as it is.
 pub struct Attached {
@@ -330,6 +299,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+    use crate::clients::Clients;
 
     #[tokio::test]
     async fn output_that_the_shim_still_has_when_the_process_ends_is_not_lost() {

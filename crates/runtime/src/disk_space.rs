@@ -10,144 +10,33 @@
 //! containerd removes what it wrote.
 
 use std::collections::HashMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use containerd_client::services::v1::PluginsRequest;
-use futures::future::BoxFuture;
-use rustix::fs::statvfs;
-use swarm_disk::{Ballast, Space};
+use swarm_disk::Space;
 use tokio::time::{Instant, timeout};
 
 use crate::error::DiskFull;
+use crate::free_space::FreeSpace;
 use crate::rpc::{Link, QUICK, rpc};
-use crate::{Error, Options, Runtime};
+use crate::{Error, Options};
 
 /// Interval between two checks of the disk. Containerd writes up to 100 MiB in this time.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Inodes that images leave free: some file systems have a fixed number of them.
-const INODES: u64 = 10_000;
 /// How long an image that did not fit is refused at once, unless there is more room.
 const PAUSE: Duration = Duration::from_secs(600);
 /// Images that are remembered because they did not fit.
 const MAX_REMEMBERED_IMAGES: usize = 128;
-
-/// A directory, and the bytes that stay free on its file system.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct FreeSpace {
-    pub(crate) dir: PathBuf,
-    pub(crate) reserve: u64,
-}
-
-impl FreeSpace {
-    pub(crate) fn of(dir: &Path, reserve: u64) -> Self {
-        Self { dir: dir.to_owned(), reserve }
-    }
-
-    /// Refuses more of `what` when less than the reserve is left.
-    pub(crate) fn check(&self, what: &str) -> Result<(), DiskFull> {
-        let Some(space) = self.space() else { return Ok(()) };
-        let limit = if space.free < self.reserve {
-            format!("{} MiB", self.reserve >> 20)
-        } else if space.inodes.is_some_and(|inodes| inodes < INODES) && self.reserve > 0 {
-            format!("{INODES} inodes")
-        } else {
-            return Ok(());
-        };
-        Err(DiskFull { what: what.to_owned(), limit, dir: self.dir.clone() })
-    }
-
-    /// As [`Self::check`] for a write to `path`, which may be on another file system and pass then.
-    pub(crate) fn check_at(&self, path: &Path, what: &str) -> Result<(), DiskFull> {
-        // overlayfs and subvolumes of btrfs have device numbers of their own, but the size of their disk.
-        let size = |path: &Path| statvfs(path).ok().map(|it| (it.f_blocks, it.f_frsize));
-        let device = |path: &Path| std::fs::metadata(path).ok().map(|it| it.dev());
-        if size(path) != size(&self.dir) && device(path) != device(&self.dir) {
-            return Ok(());
-        }
-        let checked = Self::of(path, self.reserve).check(what);
-        checked.map_err(|full| DiskFull { dir: self.dir.clone(), ..full })
-    }
-
-    /// `None` when the file system has no limit, as one in memory may, or cannot be read: then the
-    /// writer fails there itself.
-    pub(crate) fn space(&self) -> Option<Space> {
-        Space::of(&self.dir).ok().flatten()
-    }
-}
-
-impl Runtime {
-    /// The disks on which this node keeps its state and its images, each with a directory on it.
-    #[must_use]
-    pub fn disks(&self) -> Vec<(PathBuf, Space)> {
-        let dirs = self.disk_dirs();
-        let space = |dir: &Path| Some((dir.to_owned(), Space::of(dir).ok().flatten()?));
-        dirs.into_iter().filter_map(space).collect()
-    }
-
-    /// The reserve of each of these disks, and that of the volumes.
-    pub(crate) fn reserves(&self) -> Vec<FreeSpace> {
-        let dirs = self.disk_dirs().into_iter().chain([self.options.volume_dir.as_path()]);
-        dirs.map(|dir| FreeSpace::of(dir, self.options.disk_reserve)).collect()
-    }
-
-    /// Frees some blocks on each full disk, for the writes of a stop or a removal. If that fails, these
-    /// writes report the full disk.
-    pub fn make_room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.resize_ballasts(Ballast::make_room))
-    }
-
-    pub(crate) async fn resize_ballasts(&self, resize: fn(&Ballast) -> std::io::Result<()>) {
-        const CALL: &str = "resize the ballast file";
-        for ballast in self.ballasts() {
-            let work = move |_: &Path| resize(&ballast).map_err(Error::io(CALL));
-            if let Err(error) = self.on_disk(CALL, work).await {
-                tracing::debug!(%error, "a full disk may refuse removals");
-            }
-        }
-    }
-
-    pub(crate) fn ballasts(&self) -> Vec<Ballast> {
-        let name = format!("{}.ballast", self.options.namespace);
-        self.disk_dirs().into_iter().map(|dir| Ballast(dir.join(&name))).collect()
-    }
-
-    /// One directory on each disk.
-    fn disk_dirs(&self) -> Vec<&Path> {
-        let state = self.options.log_dir.parent().unwrap_or(&self.options.log_dir);
-        let layers = self.images.disk.layers.as_ref().map(|layers| layers.dir.as_path());
-        let disk = |dir: &Path| std::fs::metadata(dir).ok().map(|found| found.dev());
-        let layers = layers.filter(|dir| disk(dir) != disk(state));
-        [Some(state), layers].into_iter().flatten().collect()
-    }
-
-    /// A warning for each disk of this node that has less than the reserve left. The texts change
-    /// only when a disk fills up or has room again.
-    #[must_use]
-    pub fn disk_warnings(&self) -> Vec<String> {
-        let reserve = self.options.disk_reserve;
-        let full = |dir: &Path| FreeSpace::of(dir, reserve).check("").err();
-        let full = self.disk_dirs().into_iter().filter_map(full);
-        full.map(|DiskFull { limit, dir, .. }| {
-            format!(
-                "the disk is full: less than {limit} are free in {}; remove images (`swarm image \
-                 prune --all`), volumes or services, or use a larger disk",
-                dir.display()
-            )
-        })
-        .collect()
-    }
-}
 
 /// The file system on which the snapshotter keeps layers.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpace {
     /// The snapshotter's directory. `None` if the snapshotter uses block devices, which are not
     /// watched.
-    layers: Option<FreeSpace>,
+    pub(crate) layers: Option<FreeSpace>,
     /// Images that did not fit, by digest.
     refused: Mutex<HashMap<String, Refused>>,
 }

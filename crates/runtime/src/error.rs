@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::archive::BadArchive;
-use crate::registry::RegistryError;
+use crate::archive::error::BadArchive;
+use crate::registry::error::RegistryError;
 
 /// Something does not fit on the disk. The part that was written is removed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

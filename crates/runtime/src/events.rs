@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use crate::image::repository;
-use crate::{Runtime, reference};
+use crate::reference::{self, repository};
 
 /// A change, in the words of Docker's events.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,13 +76,5 @@ fn short(name: &str) -> String {
 impl fmt::Debug for Events {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Events").finish_non_exhaustive()
-    }
-}
-
-impl Runtime {
-    /// The events of this node.
-    #[must_use]
-    pub fn events(&self) -> &Events {
-        &self.events
     }
 }

@@ -27,12 +27,15 @@
 pub mod apparmor;
 mod archive;
 mod attach;
+mod clients;
 mod container;
 mod content;
 mod disk_space;
+mod disks;
 mod error;
 mod events;
 mod exec;
+mod free_space;
 mod image;
 mod input;
 mod lease;
@@ -45,6 +48,7 @@ mod registry;
 mod resolve;
 mod rootfs;
 mod rpc;
+mod runtime;
 mod signal;
 pub mod sockets;
 mod stats;
@@ -71,10 +75,11 @@ pub use image::{
 pub use logs::{
     Follow, JOURNAL, LogLine, LogPosition, LogQuery, LogReader, LogStream, Streams, write_logs,
 };
-pub use options::{Options, Runtime};
+pub use options::Options;
 pub use purge::{Purged, containerd_version};
 pub use reference::full_name;
 pub use registry::{Auth, RegistryError};
+pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
 pub use stats::Stats;
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

@@ -29,6 +29,15 @@ pub(crate) fn name(image: &ImageRef) -> String {
     }
 }
 
+/// A full name without tag or digest.
+pub(crate) fn repository(name: &str) -> &str {
+    let name = name.split('@').next().unwrap_or(name);
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => repository,
+        _ => name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

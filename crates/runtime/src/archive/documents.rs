@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{BadArchive, Platform};
-use crate::image::{ImageConfig, nullable};
+use crate::image::config::{ImageConfig, nullable};
 
 pub(crate) const INDEXES: [&str; 2] = [
     "application/vnd.oci.image.index.v1+json",
@@ -63,6 +63,13 @@ pub(crate) struct ImageDocument {
     pub(crate) config: ImageConfig,
     #[serde(default)]
     pub(crate) rootfs: RootFs,
+}
+
+impl ImageDocument {
+    /// Whether the image is for this platform.
+    pub(crate) fn is_for(&self, platform: &Platform) -> bool {
+        self.os == platform.os && self.architecture == platform.architecture
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -12,7 +12,7 @@ use super::docker::{assemble, blob};
 use super::spool::{directory, keep, not_tar};
 use super::{ArchiveLimits, BadArchive, Bundle, Compression, Platform, decompress, names, stream};
 use crate::Error;
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 
 /// An image that is to be made of a tar of files.
 #[derive(Clone, PartialEq, Debug)]

@@ -6,8 +6,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use swarm_types::host::go_architecture;
 
-use super::ImageDocument;
-
 /// An operating system and a processor, such as `linux/arm/v7`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Platform {
@@ -29,11 +27,6 @@ impl Platform {
     fn linux(architecture: &str, variant: &str) -> Self {
         let architecture = go_architecture(architecture).to_owned();
         Self { os: "linux".to_owned(), architecture, variant: variant.to_owned() }
-    }
-
-    /// Whether an image with this configuration is for this platform.
-    pub(crate) fn runs(&self, image: &ImageDocument) -> bool {
-        image.os == self.os && image.architecture == self.architecture
     }
 
     /// Ranks how well an image for `offered` fits this platform. Lower is better; `None` means that

@@ -16,7 +16,7 @@ use super::documents::{Compression, hex};
 use super::stream::{self, PIECE, Pieces};
 use super::{ArchiveLimits, BadArchive, decompress};
 use crate::Error;
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 
 /// Largest JSON document.
 const DOCUMENT: u64 = 4 << 20;

@@ -135,7 +135,7 @@ impl Runtime {
             cgroup: &self.cgroup(&config.id),
             init: &self.options.init,
             mounts: &plan.mounts,
-            host: &HostFeatures::read(&plan.mounts),
+            host: &HostFeatures::read(spec::root_propagation(&plan.mounts).is_some()),
         })?;
         let extension = RecordExtension {
             name: config.name.clone(),

@@ -31,7 +31,7 @@ impl Runtime {
             let _turn = self.lives.lock(id).await;
             let record = self.container(id).await?;
             let mut spec = list::spec(&record)?;
-            let bounds = spec::resources(wanted, cgroup, Vec::new(), &HostFeatures::read(&[]))?;
+            let bounds = spec::resources(wanted, cgroup, Vec::new(), &HostFeatures::read(false))?;
             if let Status::Running { .. } | Status::Paused { .. } = self.status(id).await? {
                 let value = present(&bounds).map_err(encoded)?.to_string().into_bytes();
                 let resources = Some(Any { type_url: RESOURCES.into(), value });

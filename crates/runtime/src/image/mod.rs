@@ -20,13 +20,13 @@
 
 mod by_digest;
 mod commit;
-mod config;
+pub(crate) mod config;
 mod digest;
 mod pull;
 mod push;
 mod remove;
 mod save;
-mod shared;
+pub(crate) mod shared;
 mod store;
 mod unused;
 
@@ -42,14 +42,14 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedSemaphorePermit};
 use crate::archive::{self, Bundle, Contents, Manifest};
 use crate::container::IMAGE;
 use crate::content;
-use crate::disk_space::FreeSpace;
 use crate::error::Tolerate;
+use crate::free_space::FreeSpace;
+use crate::reference::repository;
 use crate::rpc::{QUICK, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
 
 pub use crate::archive::import::Import;
 pub use commit::Commit;
-pub(crate) use config::nullable;
 pub use config::{Healthcheck, ImageConfig};
 pub use digest::{Origin, Resolved};
 pub use pull::{Phase, Progress};
@@ -58,7 +58,6 @@ pub(crate) use remove::Dropped;
 pub use remove::{Removed, Spare};
 pub use save::ImageArchive;
 use shared::Facts;
-pub(crate) use shared::Shared;
 use store::{Store, chain};
 pub use unused::UnusedImage;
 
@@ -104,7 +103,7 @@ pub(crate) struct Unpacked {
 
 impl Unpacked {
     fn is_for_this_host(&self) -> bool {
-        crate::Platform::here().runs(&self.facts.document)
+        self.facts.document.is_for(&crate::Platform::here())
     }
 
     /// Defaults for its containers.
@@ -333,14 +332,5 @@ impl Runtime {
         let top = chain(&facts.document.rootfs.diff_ids).pop().ok_or_else(missing)?;
         let name = if is_digest { digest.clone() } else { name };
         Ok(Unpacked { name, digest, top, facts, _held: held })
-    }
-}
-
-/// A full name without tag or digest.
-pub(crate) fn repository(name: &str) -> &str {
-    let name = name.split('@').next().unwrap_or(name);
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
     }
 }

@@ -11,12 +11,13 @@ use containerd_client::services::v1::{
 use containerd_client::types::Descriptor as Target;
 use swarm_types::image::NAMELESS;
 
+use super::DIGEST;
 use super::shared::Shared;
-use super::{DIGEST, repository};
 use crate::archive::{self, BadArchive, Blob, Bundle, Descriptor};
 use crate::container::IMAGE;
 use crate::content::{self, Labels, Upload};
 use crate::error::Tolerate;
+use crate::reference::repository;
 use crate::rpc::{Link, QUICK, UNPACK, rpc};
 use crate::{Error, Runtime, lease};
 

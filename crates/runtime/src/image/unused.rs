@@ -6,8 +6,9 @@ use containerd_client::services::v1::Image as Record;
 use futures::future::BoxFuture;
 use swarm_types::Timestamp;
 
+use super::DIGEST;
 use super::remove::digest;
-use super::{DIGEST, repository};
+use crate::reference::repository;
 use crate::{ContainerState, Error, Runtime};
 
 /// An image that no container was made of.

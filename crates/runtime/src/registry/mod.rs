@@ -13,7 +13,7 @@
 //! `image::pull` decides which blobs to fetch, and stores them. `image::push` sends them.
 
 mod auth;
-mod error;
+pub(crate) mod error;
 mod host;
 mod hosts;
 mod tls;

@@ -1,36 +1,14 @@
 //! Counters in memory for consistent copies: the starts of containers on each volume, and the time for
 //! which each container was frozen.
 
-use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::counters::{Activity, Freezes};
 use crate::Runtime;
 
 /// How long a freeze is remembered. This exceeds the timeout of a health check.
 const RETENTION: Duration = Duration::from_secs(3600);
-
-#[derive(Debug, Default)]
-pub(crate) struct Activity {
-    /// By the name of the volume. The removal of a volume removes its entry.
-    starts: HashMap<String, u64>,
-    /// By the id of the container.
-    freezes: HashMap<String, Freezes>,
-}
-
-#[derive(Debug)]
-struct Freezes {
-    /// Sum of the freezes that have ended.
-    total: Duration,
-    is_frozen: bool,
-    changed_at: Instant,
-}
-
-impl Freezes {
-    fn until_now(&self) -> Duration {
-        self.total + if self.is_frozen { self.changed_at.elapsed() } else { Duration::ZERO }
-    }
-}
 
 impl Runtime {
     /// A number that grows whenever a container starts on the volume. It also shows a container that

@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags, open, statvfs, s
 
 use super::tree::{self, Top};
 use super::{options, store};
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 use crate::rootfs::Layers;
 
 const MARK: &str = "filling";

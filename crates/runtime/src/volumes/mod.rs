@@ -18,9 +18,10 @@
 //! prevents its removal while a container is created with it. If the server of a volume does not
 //! answer, the caller keeps the lock, and delays only others that need the same volume.
 
-pub(crate) mod activity;
+mod activity;
 pub(crate) mod clear;
 mod copies;
+pub(crate) mod counters;
 pub(crate) mod fill;
 pub(crate) mod options;
 pub(crate) mod size;

@@ -20,7 +20,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 
 /// Name of a file until it is whole.
 const UNFINISHED: &CStr = c".swarm-unfinished";

@@ -3,7 +3,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink
 use std::path::PathBuf;
 
 use super::*;
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 
 /// The root directory of a container, next to a file of the host that the container must not reach.
 struct World {

@@ -21,7 +21,7 @@ use tar::{Archive, Entry, EntryType, Header};
 
 use super::pack::{ATTRIBUTE, CAPABILITY};
 use super::root::{Top, proc};
-use crate::disk_space::FreeSpace;
+use crate::free_space::FreeSpace;
 use crate::volumes::clear;
 
 /// Most bytes of names and attributes of a file, which are read into memory.

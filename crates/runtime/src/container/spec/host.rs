@@ -3,8 +3,6 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
-use super::mounts::{Planned, root_propagation};
-
 const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Features of the host.
@@ -38,8 +36,8 @@ pub(in crate::container) struct HostFeatures {
 }
 
 impl HostFeatures {
-    /// As far as it matters to a container with these mounts.
-    pub(in crate::container) fn read(mounts: &[Planned]) -> Self {
+    /// Reads the table of mounts only for a container whose mounts propagate.
+    pub(in crate::container) fn read(propagates: bool) -> Self {
         let text = |path: &str| read_to_string(path).unwrap_or_default();
         let there = |path: &&str| Path::new(path).exists();
         let name = nix::unistd::gethostname().unwrap_or_default();
@@ -60,8 +58,7 @@ impl HostFeatures {
             has_swappiness: there(&"/sys/fs/cgroup/memory/memory.swappiness"),
             apparmor_profiles: crate::apparmor::loaded_profiles(),
             selinux: there(&"/sys/fs/selinux/enforce"),
-            mountinfo: root_propagation(mounts)
-                .map_or_else(String::new, |_| text("/proc/self/mountinfo")),
+            mountinfo: if propagates { text("/proc/self/mountinfo") } else { String::new() },
             shared_files: ["/etc/hosts", "/etc/resolv.conf"].into_iter().filter(there).collect(),
             open_sysctls: opened.into_iter().filter(is_there).collect(),
         }

@@ -33,7 +33,7 @@ pub(crate) use capabilities::ALL as CAPABILITIES;
 pub use cgroup::CgroupSupport;
 pub(super) use host::HostFeatures;
 pub(super) use limits::resources;
-pub(super) use mounts::{Planned, Source};
+pub(super) use mounts::{Planned, Source, root_propagation};
 
 /// Input of a specification.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub(super) fn build(parts: &Parts<'_>) -> Result<Spec, Error> {
     if let Some(seccomp) = seccomp::filter(wanted, &bounding, host)? {
         linux = linux.seccomp(seccomp);
     }
-    if let Some(propagation) = mounts::root_propagation(parts.mounts) {
+    if let Some(propagation) = root_propagation(parts.mounts) {
         linux = linux.rootfs_propagation(propagation);
     }
     if let Some(label) = confine::mount_label(config, host)? {

@@ -124,7 +124,7 @@ fn usual_mount(
 }
 
 /// Returns the mount propagation of the root file system, if one of the mounts needs it.
-pub(super) fn root_propagation(mounts: &[Planned]) -> Option<String> {
+pub(in crate::container) fn root_propagation(mounts: &[Planned]) -> Option<String> {
     let bind = |mount: &Planned| match &mount.source {
         Source::Bind(_, options) => Some(options.propagation),
         Source::Volume(_) | Source::Tmpfs(_) => None,

@@ -24,7 +24,7 @@ impl Runtime {
         });
         for target in targets {
             // The digest of an index stands for the images of all its platforms.
-            if !self.facts(&target.digest).await?.is_some_and(|it| platform.runs(&it.document)) {
+            if !self.facts(&target.digest).await?.is_some_and(|it| it.document.is_for(platform)) {
                 continue;
             }
             // The image's record may be removed at any time. After this call the lease protects the

@@ -1,0 +1,56 @@
+//! The bytes and inodes that stay free on a file system.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::statvfs;
+use swarm_disk::Space;
+
+use crate::error::DiskFull;
+
+/// Inodes that images leave free: some file systems have a fixed number of them.
+const INODES: u64 = 10_000;
+
+/// A directory, and the bytes that stay free on its file system.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct FreeSpace {
+    pub(crate) dir: PathBuf,
+    pub(crate) reserve: u64,
+}
+
+impl FreeSpace {
+    pub(crate) fn of(dir: &Path, reserve: u64) -> Self {
+        Self { dir: dir.to_owned(), reserve }
+    }
+
+    /// Refuses more of `what` when less than the reserve is left.
+    pub(crate) fn check(&self, what: &str) -> Result<(), DiskFull> {
+        let Some(space) = self.space() else { return Ok(()) };
+        let limit = if space.free < self.reserve {
+            format!("{} MiB", self.reserve >> 20)
+        } else if space.inodes.is_some_and(|inodes| inodes < INODES) && self.reserve > 0 {
+            format!("{INODES} inodes")
+        } else {
+            return Ok(());
+        };
+        Err(DiskFull { what: what.to_owned(), limit, dir: self.dir.clone() })
+    }
+
+    /// As [`Self::check`] for a write to `path`, which may be on another file system and pass then.
+    pub(crate) fn check_at(&self, path: &Path, what: &str) -> Result<(), DiskFull> {
+        // overlayfs and subvolumes of btrfs have device numbers of their own, but the size of their disk.
+        let size = |path: &Path| statvfs(path).ok().map(|it| (it.f_blocks, it.f_frsize));
+        let device = |path: &Path| std::fs::metadata(path).ok().map(|it| it.dev());
+        if size(path) != size(&self.dir) && device(path) != device(&self.dir) {
+            return Ok(());
+        }
+        let checked = Self::of(path, self.reserve).check(what);
+        checked.map_err(|full| DiskFull { dir: self.dir.clone(), ..full })
+    }
+
+    /// `None` when the file system has no limit, as one in memory may, or cannot be read: then the
+    /// writer fails there itself.
+    pub(crate) fn space(&self) -> Option<Space> {
+        Space::of(&self.dir).ok().flatten()
+    }
+}

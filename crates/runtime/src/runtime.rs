@@ -1,0 +1,111 @@
+//! The handle on containerd.
+
+use std::sync::{Arc, Mutex};
+
+use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, broadcast, watch};
+
+use crate::clients::Clients;
+use crate::error::Tolerate;
+use crate::image::shared::Shared;
+use crate::locks::Locks;
+use crate::rpc::{Link, QUICK, rpc};
+use crate::volumes::counters::Activity;
+use crate::{Error, Events, Options};
+
+/// The blocking pool has 512 threads, and starts and removals need some of them.
+const MAX_WALKS: usize = 16;
+/// Number of starts that a receiver of [`Runtime::started`] may fall behind.
+const STARTS_BACKLOG: usize = 256;
+
+/// A cheap handle on one containerd.
+#[derive(Clone, Debug)]
+pub struct Runtime {
+    pub(crate) link: Link,
+    pub(crate) options: Arc<Options>,
+    /// A permit per container that is being started.
+    pub(crate) starts: Arc<Semaphore>,
+    /// A permit per thread that walks the files of a container or of volumes for a caller.
+    pub(crate) walks: Arc<Semaphore>,
+    /// Receives the id of each container whose process has started.
+    pub(crate) started: broadcast::Sender<String>,
+    /// Containers that are started or removed, by id.
+    pub(crate) lives: Arc<Locks<()>>,
+    pub(crate) images: Shared,
+    pub(crate) clients: Clients,
+    /// Volumes that change, or that a container is made with, by name.
+    pub(crate) volumes: Arc<Locks<()>>,
+    pub(crate) volume_changes: watch::Sender<()>,
+    pub(crate) activity: Arc<Mutex<Activity>>,
+    pub(crate) events: Events,
+    version: Arc<str>,
+}
+
+impl Runtime {
+    /// Connects and makes the namespace when it is not there yet.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] while containerd is not up.
+    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let runtime = Self::open(options).await?;
+            let name = runtime.options.namespace.clone();
+            let namespace = Some(Namespace { name, ..Namespace::default() });
+            let request = CreateNamespaceRequest { namespace };
+            let mut namespaces = runtime.link.namespaces();
+            rpc("create namespace", QUICK, namespaces.create(request)).await.or_present()?;
+            runtime.end_left_execs();
+            crate::apparmor::load().await;
+            runtime.resize_ballasts(swarm_disk::Ballast::fill).await;
+            Ok(runtime)
+        })
+    }
+
+    /// Like [`Runtime::connect`], but does not create or end anything. For checks and for a purge.
+    ///
+    /// # Errors
+    ///
+    /// As [`Runtime::connect`].
+    pub fn open(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let link = Link::new(&options.socket, &options.namespace)?;
+            let version = rpc("version", QUICK, link.version().version(())).await?.version;
+            let images = Shared::new(&link, &options).await?;
+            let starts = Arc::new(Semaphore::new(starts_at_once()));
+            Ok(Self {
+                link,
+                options: Arc::new(options),
+                starts,
+                walks: Arc::new(Semaphore::new(MAX_WALKS)),
+                started: broadcast::Sender::new(STARTS_BACKLOG),
+                lives: Arc::default(),
+                images,
+                clients: Clients::default(),
+                volumes: Arc::default(),
+                volume_changes: watch::Sender::default(),
+                activity: Arc::default(),
+                events: Events::default(),
+                version: version.into(),
+            })
+        })
+    }
+
+    /// containerd's version when this handle was made.
+    #[must_use]
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// The events of this node.
+    #[must_use]
+    pub fn events(&self) -> &Events {
+        &self.events
+    }
+}
+
+/// Each start is work for a processor; thousands at once would all miss their deadlines.
+fn starts_at_once() -> usize {
+    2 * std::thread::available_parallelism().map_or(4, usize::from).max(4)
+}
