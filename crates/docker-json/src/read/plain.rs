@@ -20,7 +20,9 @@ use super::plain_limits::{cgroup, refuse_unsupported, resources, restart};
 use super::plain_network::{networks, ports};
 use super::{Object, ReadError};
 use crate::schema::{Config, Create, HostConfig, Words, decode_noting_unknown};
-use crate::view::json::NO_STOP_TIMEOUT;
+
+/// The grace period that stands for a `StopTimeout` of -1.
+pub(crate) const NO_STOP_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
 
 type Result<T> = std::result::Result<T, ReadError>;
 

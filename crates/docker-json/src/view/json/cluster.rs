@@ -8,8 +8,7 @@ use swarm_types::Sensitive;
 use swarm_types::object::node::TlsInfo;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa};
 
-use super::container::driver;
-use super::{Fields, each, nanoseconds};
+use super::{Fields, driver, each, nanoseconds};
 
 /// The cluster as `GET /swarm` shows it, with the tokens of workers and managers, or as `/info`
 /// does without them.

@@ -4,14 +4,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use swarm_types::apparmor;
-use swarm_types::spec::Driver;
 use swarm_types::spec::container::{
     ContainerSpec, CredentialSpec, HealthConfig, Privileges, Seccomp,
 };
 use swarm_types::spec::mount::{BindOptions, Mount, TmpfsOptions, VolumeOptions};
 
 use super::payload::{config_reference, secret_reference};
-use super::{Fields, each, nanoseconds, words};
+use super::{Fields, driver, each, nanoseconds, words};
 
 pub(super) fn container(container: &ContainerSpec) -> Value {
     let dns = Fields::default()
@@ -145,12 +144,5 @@ fn tmpfs(options: &TmpfsOptions) -> Value {
         .with_some("SizeBytes", options.size_bytes)
         .with_some("Mode", options.mode)
         .with_some("Options", json!(options.options))
-        .into()
-}
-
-pub(super) fn driver(driver: &Driver) -> Value {
-    Fields::default()
-        .with_some("Name", driver.name.as_str())
-        .with_some("Options", json!(driver.options))
         .into()
 }

@@ -4,17 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use swarm_proto::v1::ContainerNetwork;
-use swarm_types::NetworkId;
 use swarm_types::spec::service::{PortConfig, PublishMode};
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::text::grammar::port_key;
 
 use super::words::{self, BRIDGE};
-use super::{Instance, container_state, node_networks};
+use super::{Instance, NetworkNames, container_state, node_networks};
 use crate::schema::{EndpointIpam, EndpointSettings, NetworkSettings, Port, PortBinding};
-
-/// Names of the networks of the cluster and of the node.
-pub type NetworkNames = BTreeMap<NetworkId, String>;
 
 impl Instance<'_> {
     pub(super) fn network_mode(&self) -> String {

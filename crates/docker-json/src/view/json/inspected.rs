@@ -1,30 +1,16 @@
 //! A container as `GET /containers/{id}/json` shows it.
 
-use std::time::Duration;
-
-use swarm_client::{Image, LocalTask, LocalVolume};
+use swarm_client::LocalTask;
 use swarm_proto::v1::container_health;
 use swarm_types::Timestamp;
 
 use super::instance::{container_state, exit_code, health};
-use super::{Instance, NetworkNames, no_time, time, visible};
+use super::{Instance, Surroundings, no_time, time, visible};
+use crate::read::NO_STOP_TIMEOUT;
 use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State, Words};
 
-/// The grace period that stands for a `StopTimeout` of -1.
-pub(crate) const NO_STOP_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
 /// Docker's name for containerd's snapshotter.
 const STORAGE_DRIVER: &str = "overlayfs";
-
-/// Objects of the node that a container is shown with. They may be missing for a container of another node.
-#[derive(Debug, Default)]
-pub struct Surroundings {
-    pub networks: NetworkNames,
-    pub images: Vec<Image>,
-    pub volumes: Vec<LocalVolume>,
-    pub host_name: String,
-    /// The cgroup namespace that containers get by default.
-    pub cgroupns_mode: &'static str,
-}
 
 pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
     let (task, own) = (&it.local.task, it.local.container.as_deref());

@@ -14,21 +14,21 @@ mod node;
 mod node_network;
 mod payload;
 mod service;
+mod surroundings;
 mod task;
 mod volume;
 pub mod words;
 
 use serde_json::{Map, Value, json};
 use swarm_client::Info;
+use swarm_types::spec::Driver;
 use swarm_types::{Meta, Timestamp};
 
 pub use cluster::cluster;
 pub use cluster::cluster_spec;
-pub use container_networks::NetworkNames;
 pub use image::image;
 pub use image::{image_history, image_id, image_summary, image_with};
-pub(crate) use inspected::NO_STOP_TIMEOUT;
-pub use inspected::{Surroundings, container};
+pub use inspected::container;
 pub use instance::{
     Instance, container_labels, container_state, container_summary, health, is_image,
 };
@@ -39,6 +39,7 @@ pub use node_network::{complete_bridge, node_networks};
 pub use payload::{config, secret};
 pub use service::service;
 pub(crate) use service::spec as service_spec;
+pub use surroundings::{NetworkNames, Surroundings};
 pub use task::task;
 pub use task::tasks;
 pub use volume::volume;
@@ -166,4 +167,11 @@ pub fn no_time() -> Value {
 /// Docker's unit of durations.
 fn nanoseconds(duration: std::time::Duration) -> Value {
     Value::from(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
+}
+
+fn driver(driver: &Driver) -> Value {
+    Fields::default()
+        .with_some("Name", driver.name.as_str())
+        .with_some("Options", json!(driver.options))
+        .into()
 }

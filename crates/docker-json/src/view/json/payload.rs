@@ -7,8 +7,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::secret::{ConfigReference, FileTarget, SecretReference};
 use swarm_types::{Config, Secret};
 
-use super::Fields;
-use super::container::driver;
+use super::{Fields, driver};
 
 /// A config with its data.
 pub fn config(config: &Config) -> Value {

@@ -9,8 +9,8 @@ use swarm_types::spec::task::{
 };
 use swarm_types::{Service, Timestamp};
 
-use super::container::{container, driver};
-use super::{Fields, each, nanoseconds, no_time, number, time, words};
+use super::container::container;
+use super::{Fields, driver, each, nanoseconds, no_time, number, time, words};
 use crate::view::published;
 use crate::view::with_defaults;
 
