@@ -8,6 +8,7 @@ mod cmd;
 mod complete;
 mod credentials;
 mod flags;
+mod global_options;
 #[cfg(feature = "daemon")]
 mod helpers;
 mod options;
@@ -61,7 +62,7 @@ fn refuse(usage: &clap::Error, args: &[OsString]) -> ExitCode {
 
 fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let result = runtime.block_on(cmd::run(cli, out));
+    let result = runtime.block_on(cli.run(out));
     // Does not wait for background work, such as reading from the terminal.
     runtime.shutdown_background();
     result

@@ -8,19 +8,17 @@
 mod advice;
 mod groups;
 
-use std::convert::Infallible;
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command as Words, CommandFactory, FromArgMatches, Parser};
+use swarm_client::Client;
 
-use crate::cmd::{Command, OF_THE_DAEMON};
-use crate::output::Format;
-
-/// Default path of the node's socket.
-pub(crate) const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
+use crate::cmd::{self, Command, OF_THE_DAEMON};
+use crate::global_options::Global;
+use crate::output::Printer;
+use crate::remote::Target;
 
 /// Run containers on a cluster of hosts
 #[derive(Parser, Debug)]
@@ -33,26 +31,6 @@ pub(crate) struct Cli {
     /// The words of the command, such as `service scale`.
     #[arg(skip)]
     pub(crate) path: String,
-}
-
-/// Options that all commands share.
-#[derive(clap::Args, Debug)]
-pub(crate) struct Global {
-    /// Socket of the node's daemon [default: /run/swarm/swarm.sock]
-    #[arg(long, global = true, env = "SWARM_SOCKET", value_name = "PATH")]
-    pub(crate) socket: Option<PathBuf>,
-    /// Node to call, as ssh://[USER@]HOST[:PORT]; put it before the command
-    #[arg(long, short = 'H', env = "SWARM_HOST", hide_env_values = true, value_name = "URL")]
-    pub(crate) host: Option<String>,
-    /// Context to use, or the output of `swarm context export`; put it before the command
-    #[arg(long, env = "SWARM_CONTEXT", hide_env_values = true, value_name = "NAME")]
-    pub(crate) context: Option<String>,
-    /// Output format: table, `table TEMPLATE`, json, raw, or a Go template
-    #[arg(long, global = true, value_name = "FORMAT", value_parser = parse_format)]
-    pub(crate) format: Option<Format>,
-    /// Print only ids, and no progress
-    #[arg(long, short, global = true)]
-    pub(crate) quiet: bool,
 }
 
 /// Shared options that have no effect in these commands.
@@ -206,6 +184,15 @@ impl Cli {
             at(command, path, |found| found.args(format.map(|it| it.clone().short('f').help(help))))
         })
     }
+
+    /// Connects to the daemon if the command needs it, and runs the command.
+    pub(crate) async fn run(self, out: &mut Printer) -> anyhow::Result<()> {
+        let client = match calls_daemon(&self.path) {
+            true => Target::of(&self.global)?.connect(&self.path).await?,
+            false => Client::unix(&self.global.socket()),
+        };
+        cmd::run(self.command, &self.global, client, out).await
+    }
 }
 
 /// Changes the command at the end of `path`.
@@ -240,7 +227,7 @@ fn useless(path: &str, leaf: &ArgMatches) -> Option<&'static str> {
 }
 
 /// Whether a command calls a daemon.
-pub(crate) fn calls_daemon(path: &str) -> bool {
+fn calls_daemon(path: &str) -> bool {
     let is_unused = UNUSED.iter().any(|(of, unused)| *of == path && unused.contains(&"socket"));
     !is_unused && path != "daemon" && !path.starts_with("dev ")
 }
@@ -264,21 +251,12 @@ impl Global {
             self.context.take_if(|_| !context);
         }
     }
-
-    /// Returns the path of the node's socket.
-    pub(crate) fn socket(&self) -> PathBuf {
-        let of_host = || Some(self.host.as_deref()?.strip_prefix("unix://")?.into());
-        self.socket.clone().or_else(of_host).unwrap_or_else(|| DEFAULT_SOCKET.into())
-    }
-}
-
-fn parse_format(text: &str) -> Result<Format, Infallible> {
-    Ok(Format::parse(text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::Format;
 
     fn read(words: &[&str]) -> Result<Cli, String> {
         let words = ["swarm"].iter().chain(words).map(OsString::from);

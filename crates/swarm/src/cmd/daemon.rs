@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::flags::grammar;
-use crate::options::Global;
+use crate::global_options::Global;
 use crate::output::Printer;
 
 const CONFIG: &str = "/etc/swarm/daemon.toml";

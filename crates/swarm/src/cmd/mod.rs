@@ -55,9 +55,8 @@ mod waiting;
 use clap::Subcommand;
 use swarm_client::Client;
 
-use crate::options::{Cli, calls_daemon};
+use crate::global_options::Global;
 use crate::output::Printer;
-use crate::remote::Target;
 
 /// Commands that work on a node's host. The client alone does not have them.
 pub(crate) const OF_THE_DAEMON: [&str; 4] = ["daemon", "dev", "import", "restore"];
@@ -175,17 +174,18 @@ pub(crate) enum Command {
     Help(help::Help),
 }
 
-pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
-    let client = match calls_daemon(&cli.path) {
-        true => Target::of(&cli.global)?.connect(&cli.path).await?,
-        false => Client::unix(&cli.global.socket()),
-    };
-    match cli.command {
+pub(crate) async fn run(
+    command: Command,
+    global: &Global,
+    client: Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    match command {
         Command::User(command) => user::run(command, &client, out).await,
-        Command::Context(command) => context::run(command, &cli.global, out).await,
+        Command::Context(command) => context::run(command, global, out).await,
         Command::PortForward(command) => port_forward::run(command, &client, out).await,
         #[cfg(feature = "daemon")]
-        Command::Daemon(command) => daemon::run(command, &cli.global, out).await,
+        Command::Daemon(command) => daemon::run(command, global, out).await,
         Command::Completion(command) => completion::run(&command, out),
         Command::Man(command) => man::run(&command),
         Command::Help(command) => help::run(&command, out),
@@ -219,7 +219,7 @@ pub(crate) async fn run(cli: Cli, out: &mut Printer) -> anyhow::Result<()> {
         Command::Down(command) => down::run(command, &client, out).await,
         Command::Stack(command) => stack::run(command, &client, out).await,
         #[cfg(feature = "daemon")]
-        Command::Import(command) => import::run(command, &cli.global, &client, out).await,
+        Command::Import(command) => import::run(command, global, &client, out).await,
         Command::Task(command) => task::run(command, &client, out).await,
         Command::Ps(command) => ps::run(command, &client, out).await,
         Command::Logs(command) => logs::run(command, &client, out).await,

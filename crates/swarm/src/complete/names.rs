@@ -10,7 +10,7 @@ use swarm_types::text::natural_cmp;
 use swarm_types::{Config, Secret};
 use tokio::time::timeout;
 
-use crate::options::DEFAULT_SOCKET;
+use crate::global_options::DEFAULT_SOCKET;
 use crate::view::{short_name, task_table};
 
 /// How long a user waits for names after a TAB.

@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::options::DEFAULT_SOCKET;
+use crate::global_options::DEFAULT_SOCKET;
 
 /// The first argument of `swarm` for this command.
 pub(crate) const COMMAND: &str = "dial-stdio";

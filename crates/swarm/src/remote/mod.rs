@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::bail;
 use swarm_client::{Client, SshHost, UserContext};
 
-use crate::options::{DEFAULT_SOCKET, Global};
+use crate::global_options::{DEFAULT_SOCKET, Global};
 use store::{Context, DEFAULT, Store};
 
 /// Commands that use files or programs of the node's host.

@@ -3,7 +3,7 @@
 mod create;
 mod export;
 
-use crate::options::{DEFAULT_SOCKET, Global};
+use crate::global_options::{DEFAULT_SOCKET, Global};
 use crate::output::{List, ListKind, Printer, Row};
 use crate::remote::store::{Context, DEFAULT, Store};
 

@@ -25,7 +25,7 @@ use swarm_import::volumes::{self, Copy, Target};
 use swarm_types::text::grammar;
 use swarm_types::{Node, Secret};
 
-use crate::options::Global;
+use crate::global_options::Global;
 use crate::output::Printer;
 use crate::prompt;
 
