@@ -7,21 +7,22 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use rand::RngExt;
 
-const FIRST: Duration = Duration::from_millis(100);
-const MAX: Duration = Duration::from_secs(3);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
 /// Random pauses below a bound that grows from 100 ms to 3 s. The jitter of `backon` does not fit: it
 /// adds to a pause, also to the longest.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    /// Each bound plus [`FIRST`].
+    /// Each bound plus [`INITIAL_BACKOFF`].
     delays: ExponentialBackoff,
 }
 
 impl Default for Backoff {
     fn default() -> Self {
-        let delays =
-            ExponentialBuilder::new().with_min_delay(2 * FIRST).with_max_delay(MAX + FIRST);
+        let delays = ExponentialBuilder::new()
+            .with_min_delay(2 * INITIAL_BACKOFF)
+            .with_max_delay(MAX_BACKOFF + INITIAL_BACKOFF);
         Self { delays: delays.without_max_times().build() }
     }
 }
@@ -29,7 +30,7 @@ impl Default for Backoff {
 impl Backoff {
     /// The pause after one more failure: a random time up to the present bound.
     pub(crate) fn next(&mut self) -> Duration {
-        self.within(MAX)
+        self.within(MAX_BACKOFF)
     }
 
     /// As [`next`](Self::next), but at most `limit`.
@@ -43,7 +44,7 @@ impl Backoff {
     }
 
     fn next_bound(&mut self) -> Duration {
-        self.delays.next().map_or(MAX, |delay| delay.saturating_sub(FIRST))
+        self.delays.next().map_or(MAX_BACKOFF, |delay| delay.saturating_sub(INITIAL_BACKOFF))
     }
 }
 
@@ -58,8 +59,8 @@ mod tests {
         let bounds: Vec<u128> = (0..7).map(|_| backoff.next_bound().as_millis()).collect();
 
         assert_eq!(bounds, [100, 300, 700, 1500, 3000, 3000, 3000]);
-        assert!(backoff.within(FIRST) <= FIRST);
+        assert!(backoff.within(INITIAL_BACKOFF) <= INITIAL_BACKOFF);
         backoff.reset();
-        assert!(backoff.next() <= FIRST);
+        assert!(backoff.next() <= INITIAL_BACKOFF);
     }
 }

@@ -23,16 +23,16 @@ use tonic::transport::Channel;
 use tracing::{debug, info};
 
 /// Interval between two checks of the disk.
-const INTERVAL: Duration = Duration::from_secs(60);
+const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(60);
 /// Percentage of the disk that images may fill.
-const FULL: u64 = 80;
+const IMAGE_GC_THRESHOLD_PERCENT: u64 = 80;
 /// Images that were pulled within this time are kept, because a user may need them for a new
 /// service.
-const RECENT: Duration = Duration::from_secs(3600);
+const MIN_IMAGE_AGE: Duration = Duration::from_secs(3600);
 /// Maximum number of images in one request to the manager. Each image has up to two names.
 const MAX_IMAGES_PER_REQUEST: usize = 1_000;
 /// Images that the warning names.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 /// Time a manager has to answer.
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -56,12 +56,12 @@ impl ImageCleanup {
             if let Err(why) = self.clean(&mut manager).await {
                 debug!(%why, "no images were removed");
             }
-            sleep(INTERVAL).await;
+            sleep(IMAGE_GC_INTERVAL).await;
         }
     }
 
     fn is_full(&self) -> bool {
-        self.runtime.image_disk_used().is_some_and(|percent| percent > FULL)
+        self.runtime.image_disk_used().is_some_and(|percent| percent > IMAGE_GC_THRESHOLD_PERCENT)
     }
 
     async fn clean(&self, manager: &mut DispatcherClient<Channel>) -> Result<(), String> {
@@ -94,9 +94,9 @@ impl ImageCleanup {
     }
 }
 
-/// The images that were pulled more than [`RECENT`] ago, at most [`MAX_IMAGES_PER_REQUEST`].
+/// The images that were pulled more than [`MIN_IMAGE_AGE`] ago, at most [`MAX_IMAGES_PER_REQUEST`].
 fn old(mut unused: Vec<UnusedImage>, now: Timestamp) -> Vec<UnusedImage> {
-    let limit = now.0.saturating_sub(i64::try_from(RECENT.as_nanos()).unwrap_or(i64::MAX));
+    let limit = now.0.saturating_sub(i64::try_from(MIN_IMAGE_AGE.as_nanos()).unwrap_or(i64::MAX));
     unused.retain(|image| image.since.0 < limit);
     unused.truncate(MAX_IMAGES_PER_REQUEST);
     unused
@@ -122,15 +122,16 @@ fn needless(
 }
 
 fn warning(own: &[UnusedImage]) -> Option<String> {
-    let names: Vec<&str> = own.iter().take(NAMED).map(|image| image.name.as_str()).collect();
-    let more = match own.len().saturating_sub(NAMED) {
+    let names: Vec<&str> = own.iter().take(MAX_NAMED).map(|image| image.name.as_str()).collect();
+    let more = match own.len().saturating_sub(MAX_NAMED) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     (!own.is_empty()).then(|| {
         format!(
-            "the disk for images is more than {FULL} % full, and nothing uses {}{more}: remove what \
-             you can load or build again with `swarm image rm`",
+            "the disk for images is more than {IMAGE_GC_THRESHOLD_PERCENT} % full, and nothing \
+             uses {}{more}: remove what you can load or build again with \
+             `swarm image rm`",
             names.join(", ")
         )
     })
@@ -166,7 +167,7 @@ mod tests {
 
     #[test]
     fn an_image_that_came_a_moment_ago_stays() {
-        let now = Timestamp(i64::try_from(RECENT.as_nanos()).unwrap() + 1);
+        let now = Timestamp(i64::try_from(MIN_IMAGE_AGE.as_nanos()).unwrap() + 1);
 
         assert_eq!(old(vec![image("web", true)], now).len(), 1);
         assert_eq!(old(vec![image("web", true)], Timestamp(now.0 - 1)), []);

@@ -11,9 +11,9 @@ use swarm_types::{TaskId, TaskStatus};
 use tokio::sync::Notify;
 
 /// Maximum number of statuses in one report.
-const BATCH: usize = 250;
+const MAX_STATUSES_PER_REPORT: usize = 250;
 /// Maximum length of a text in a status, in bytes. Managers refuse reports above 1 MiB.
-const TEXT: usize = 1024;
+const MAX_STATUS_TEXT_BYTES: usize = 1024;
 
 /// The statuses of this node's tasks; clones share them.
 #[derive(Clone, Default, Debug)]
@@ -38,7 +38,9 @@ impl Reporter {
     /// Stores a status for the next report. An older state than the stored one is ignored.
     pub(crate) fn observe(&self, task: TaskId, mut status: TaskStatus) {
         for text in [&mut status.message, &mut status.err, &mut status.warning] {
-            let end = (0..=TEXT.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
+            let end = (0..=MAX_STATUS_TEXT_BYTES.min(text.len()))
+                .rev()
+                .find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }
         let mut latest = self.latest();
@@ -117,7 +119,10 @@ impl Reporter {
     fn pending(&self) -> Batch {
         let latest = self.latest();
         let unsent = latest.iter().filter(|(_, retained)| !retained.is_sent);
-        unsent.take(BATCH).map(|(task, retained)| (*task, retained.status.clone())).collect()
+        unsent
+            .take(MAX_STATUSES_PER_REPORT)
+            .map(|(task, retained)| (*task, retained.status.clone()))
+            .collect()
     }
 
     fn latest(&self) -> MutexGuard<'_, BTreeMap<TaskId, Latest>> {

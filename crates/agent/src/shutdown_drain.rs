@@ -20,9 +20,9 @@ use crate::executor::grace;
 use crate::{AgentState, LocalTask};
 
 /// How long the managers may take to confirm that the host shuts down.
-const ANSWER: Duration = Duration::from_secs(5);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the managers may take to end the tasks.
-const LONGEST: Duration = Duration::from_secs(25);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
 /// Maximum number of containers that are stopped in parallel.
 const AT_ONCE: usize = 256;
 
@@ -37,7 +37,8 @@ pub(crate) async fn drained(
         }
         _ => None,
     };
-    let reported = timeout(ANSWER, state.wait_for(|state| availability(state).is_some())).await;
+    let reported =
+        timeout(NOTICE_TIMEOUT, state.wait_for(|state| availability(state).is_some())).await;
     let reported = reported.ok().and_then(Result::ok).and_then(|state| availability(&state));
     match reported {
         None => return warn!("no manager moves the tasks of this host: they end with it"),
@@ -52,7 +53,7 @@ pub(crate) async fn drained(
         tasks.all(|task| task.status.state.is_terminal() || task.service().is_none())
     };
     tokio::select! {
-        ended = timeout(LONGEST, tasks.wait_for(have_ended)) => match ended {
+        ended = timeout(DRAIN_TIMEOUT, tasks.wait_for(have_ended)) => match ended {
             Ok(_) => info!("all tasks have left this host"),
             Err(_) => warn!("some tasks have not left this host in time: they end with it"),
         },
@@ -60,11 +61,11 @@ pub(crate) async fn drained(
     }
 }
 
-/// Resolves when this node has been without a session for [`ANSWER`].
+/// Resolves when this node has been without a session for [`NOTICE_TIMEOUT`].
 async fn abandoned(mut state: watch::Receiver<AgentState>) {
     let is_served = |state: &AgentState| matches!(state, AgentState::Connected { .. });
     while state.wait_for(|state| !is_served(state)).await.is_ok() {
-        if !matches!(timeout(ANSWER, state.wait_for(is_served)).await, Ok(Ok(_))) {
+        if !matches!(timeout(NOTICE_TIMEOUT, state.wait_for(is_served)).await, Ok(Ok(_))) {
             return;
         }
     }
@@ -119,9 +120,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_host_without_managers_shuts_down_all_the_same() {
         let searching = AgentState::Searching { why: String::new(), managers: Vec::new() };
-        assert_eq!(wait(searching).await, ANSWER);
+        assert_eq!(wait(searching).await, NOTICE_TIMEOUT);
         let (manager, managers, tls) = (String::new(), Vec::new(), TlsInfo::default());
         let unread = AgentState::Connected { manager, managers, node: None, tls };
-        assert_eq!(wait(unread).await, ANSWER);
+        assert_eq!(wait(unread).await, NOTICE_TIMEOUT);
     }
 }

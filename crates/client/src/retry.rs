@@ -16,13 +16,13 @@ use crate::{CALL_DEADLINE, Client, ClientError};
 /// with a limit of 10 s.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(12);
 /// Attempts of a call before its error is passed on.
-const ATTEMPTS: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 /// Longest pause that a busy manager can request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long a call waits for a new leader, while managers report an election.
-const ELECTION: Duration = Duration::from_secs(60);
+const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a broken connection.
-const RECONNECT: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Makes a call such as `self.control().create_config(request)` through [`Client::call`]. This is a
 /// macro because each method has its own types.
@@ -41,7 +41,7 @@ pub(crate) use call;
 /// The failed attempts of a call.
 #[derive(Default)]
 struct Failures {
-    /// Number of failures that count against [`ATTEMPTS`].
+    /// Number of failures that count against [`MAX_ATTEMPTS`].
     count: u32,
     /// The last failure that broke an open connection.
     interrupted: Option<Status>,
@@ -50,8 +50,8 @@ struct Failures {
 }
 
 impl Client {
-    /// Makes a call, with up to [`ATTEMPTS`] attempts if repeating it may help. During an election,
-    /// attempts within [`ELECTION`] do not count.
+    /// Makes a call, with up to [`MAX_ATTEMPTS`] attempts if repeating it may help. During an
+    /// election, attempts within [`ELECTION_WAIT_TIMEOUT`] do not count.
     pub(crate) async fn call<T: Send, F>(
         &self,
         mut attempt: impl FnMut() -> F,
@@ -77,7 +77,7 @@ impl Client {
         failures: &mut Failures,
         status: Option<Status>,
     ) -> Result<(), ClientError> {
-        if failures.count + 1 >= ATTEMPTS {
+        if failures.count + 1 >= MAX_ATTEMPTS {
             let last = status.unwrap_or_else(|| unanswered(CALL_DEADLINE));
             return Err(self.given_up(last, failures.interrupted.take()));
         }
@@ -86,12 +86,13 @@ impl Client {
             return Err(ClientError::of(&self.target, unanswered(CALL_DEADLINE)));
         };
         let gone = failures.interrupted.is_some() && broken(&status).is_some();
-        let Some(pause) = pause(&status).or(gone.then_some(RECONNECT)) else {
+        let Some(pause) = pause(&status).or(gone.then_some(RECONNECT_DELAY)) else {
             return Err(ClientError::of(&self.target, status));
         };
         if nobody_took(&status) {
             let now = Instant::now();
-            if now + pause >= *failures.election_deadline.get_or_insert(now + ELECTION) {
+            if now + pause >= *failures.election_deadline.get_or_insert(now + ELECTION_WAIT_TIMEOUT)
+            {
                 return Err(self.given_up(status, failures.interrupted.take()));
             }
         } else {
@@ -182,7 +183,7 @@ fn nobody_took(status: &Status) -> bool {
 /// Pause before the next attempt; `None` if repeating the call cannot help.
 fn pause(status: &Status) -> Option<Duration> {
     if broken(status).is_some_and(|broken| broken.connected) {
-        return Some(RECONNECT);
+        return Some(RECONNECT_DELAY);
     }
     let retry_after = status.metadata().get("retry-after-ms").and_then(|value| value.to_str().ok());
     match status.code() {
@@ -236,7 +237,7 @@ mod tests {
             status
         };
 
-        assert_eq!(made(|_| Err(busy())).await, (Duration::from_millis(200), ATTEMPTS, false));
+        assert_eq!(made(|_| Err(busy())).await, (Duration::from_millis(200), MAX_ATTEMPTS, false));
     }
 
     #[tokio::test(start_paused = true)]

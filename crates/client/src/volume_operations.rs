@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::retry::call;
 use crate::services::request_id;
-use crate::wait::{LEADERLESS, POLL};
+use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
 use crate::{Client, ClientError, ClusterVolume, Consistency};
 
 /// A request for an operation on a volume.
@@ -143,7 +143,7 @@ impl Client {
         let mut last_answer = Instant::now();
         loop {
             match self.cluster_volumes(Consistency::Linearizable).await {
-                Err(error) if error.may_pass() && last_answer.elapsed() < LEADERLESS => {}
+                Err(error) if error.may_pass() && last_answer.elapsed() < NO_LEADER_TIMEOUT => {}
                 answer => {
                     let volumes = answer?.value;
                     let mut running = volumes.iter().filter_map(|it| it.volume.operation());
@@ -155,7 +155,7 @@ impl Client {
                     last_answer = Instant::now();
                 }
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -12,9 +12,9 @@ use crate::retry::call;
 use crate::{Changed, Client, ClientError};
 
 /// Interval between two checks.
-pub(crate) const POLL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait while the cluster does not answer. Elections are much shorter.
-pub(crate) const LEADERLESS: Duration = Duration::from_secs(60);
+pub(crate) const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
     /// Waits until the service has converged or failed, and returns that verdict. Calls `progress`
@@ -41,10 +41,10 @@ impl Client {
                         return Ok(seen);
                     }
                 }
-                Err(error) if error.may_pass() && answered.elapsed() < LEADERLESS => {}
+                Err(error) if error.may_pass() && answered.elapsed() < NO_LEADER_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

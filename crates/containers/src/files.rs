@@ -26,7 +26,7 @@ use crate::{LocalNode, nanos};
 const PIECE_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Copies and comparisons at a time. Each has a thread, also while its caller is slow.
-const COPIES: usize = 64;
+const MAX_CONCURRENT_COPIES: usize = 64;
 
 /// The files of the node's containers.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Files {
 
 impl Files {
     pub(crate) fn new(local: LocalNode) -> Self {
-        Self { local, copies: Arc::new(Semaphore::new(COPIES)) }
+        Self { local, copies: Arc::new(Semaphore::new(MAX_CONCURRENT_COPIES)) }
     }
 }
 

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::LocalNode;
 
 /// How long a call waits for a change of the node's cluster or role.
-const CHANGE: Duration = Duration::from_secs(5);
+const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's part in a cluster.
 #[derive(Clone, Debug)]
@@ -81,7 +81,7 @@ async fn settled(
     mut membership: watch::Receiver<Membership>,
 ) -> Result<Option<Arc<Member>>, Status> {
     let settled = membership.wait_for(|it| !matches!(it, Membership::Changing));
-    match timeout(CHANGE, settled).await {
+    match timeout(ROLE_CHANGE_TIMEOUT, settled).await {
         Ok(Ok(settled)) => Ok(match &*settled {
             Membership::Member(member) => Some(member.clone()),
             Membership::Changing | Membership::None | Membership::Stopped => None,

@@ -38,9 +38,9 @@ use std::time::Duration;
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Connections of strangers at once. They come to join or to renew and leave again.
-const STRANGERS: usize = 256;
+const MAX_ANONYMOUS_CONNECTIONS: usize = 256;
 /// Connections of one worker at once. It needs two, and has more only until broken ones are closed.
-const OF_WORKER: usize = 8;
+const MAX_CONNECTIONS_PER_WORKER: usize = 8;
 /// Maximum number of connections of all users.
 const MAX_USER_CONNECTIONS: usize = 1024;
 /// Maximum number of connections with one key of a user. One more closes the oldest.
@@ -61,9 +61,9 @@ pub const MAX_PEER_CALLS: u32 = 8;
 pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a stranger may be silent once its connection is made.
-const FIRST_BYTE: Duration = Duration::from_secs(5);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stranger may stay: one call, with its waits for a quorum.
-const STAY: Duration = Duration::from_secs(30);
+const ANONYMOUS_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests;

@@ -21,7 +21,7 @@ use tower::ServiceExt;
 use crate::api::Api;
 use crate::api::containers::exec_table::ExecTables;
 use crate::api::events::Events;
-use crate::http::path::{self, ENGINE, NEWEST};
+use crate::http::path::{self, ENGINE, MAX_API_VERSION};
 use crate::routes;
 
 /// The node behind the API. It decides what each principal may do.
@@ -111,7 +111,7 @@ async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, 
     }
     headers.insert("ostype", HeaderValue::from_static("linux"));
     headers.insert("docker-experimental", HeaderValue::from_static("false"));
-    if let Ok(newest) = HeaderValue::try_from(NEWEST.to_string()) {
+    if let Ok(newest) = HeaderValue::try_from(MAX_API_VERSION.to_string()) {
         headers.insert("api-version", newest);
     }
     Ok(response)

@@ -26,7 +26,7 @@ const NAME: &str = "swarm-import";
 const LEFT: &str = "the service and its key may be left there: run `docker service rm swarm-import` and \
     `docker secret rm swarm-import`";
 /// Bytes of a pad: the most that a secret of Docker can have. Larger amounts need several rounds.
-const PAD: usize = 500 * 1024 - 1;
+const DOCKER_MAX_SECRET_SIZE: usize = 500 * 1024 - 1;
 /// Maximum time until the service has ended, with the time to pull its image.
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between two looks at the service.
@@ -164,7 +164,7 @@ async fn round(
     place: &JobTarget,
     wanted: &[Wanted],
 ) -> anyhow::Result<Vec<Sensitive>> {
-    let mut pad = Zeroizing::new(vec![0_u8; PAD]);
+    let mut pad = Zeroizing::new(vec![0_u8; DOCKER_MAX_SECRET_SIZE]);
     File::open("/dev/urandom")?.read_exact(&mut pad)?;
     let secret = json!({ "Name": NAME, "Data": STANDARD.encode(&*pad) });
     let secret = docker.json(Method::POST, "/secrets/create", Body::Json(&secret)).await?;

@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 pub(crate) const RETRY_AFTER: &str = "retry-after-ms";
 
 /// A fraction of the time until another manager leads. Callers try a few times.
-const ELECTION: Duration = Duration::from_millis(600);
+const ELECTION_RETRY_AFTER: Duration = Duration::from_millis(600);
 
 /// Managers that send no message for this long may be lost, and not only slow.
 const LOST_AFTER: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ pub(crate) fn not_proposed(error: &ProposeError) -> Status {
         ProposeError::DiskFull { .. } => Status::failed_precondition(text),
         ProposeError::NotLeader { .. } => {
             let text = format!("{text}; nothing was changed: try again");
-            later(Status::unavailable(text), ELECTION)
+            later(Status::unavailable(text), ELECTION_RETRY_AFTER)
         }
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn not_read(error: &ReadError) -> Status {
     match error {
         ReadError::Busy { retry_after } => busy(error.to_string(), *retry_after),
         ReadError::Election | ReadError::Late { .. } | ReadError::NotLeader { .. } => {
-            later(Status::unavailable(format!("{error}; try again")), ELECTION)
+            later(Status::unavailable(format!("{error}; try again")), ELECTION_RETRY_AFTER)
         }
         ReadError::NoQuorum { silence, .. } if *silence < LOST_AFTER => {
             Status::unavailable(format!(

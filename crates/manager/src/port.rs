@@ -55,9 +55,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a call of a worker or a stranger may take until its answer starts, including waits for
 /// a quorum.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long requests may take to end when the manager stops.
-const DRAIN: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Limits for one kind of caller.
 #[derive(Clone, Copy)]
@@ -74,11 +74,11 @@ struct CallerLimits {
 
 /// Callers without a certificate. A node that joins makes one or two calls.
 const STRANGER: CallerLimits =
-    CallerLimits { in_progress: 64, deadline: ANSWER, calls: 4, window: 64 << 10 };
+    CallerLimits { in_progress: 64, deadline: RESPONSE_TIMEOUT, calls: 4, window: 64 << 10 };
 /// A worker has one session, with its reports and its reverse tunnels. It has up to 8 connections, and
 /// may leave a full window in each.
 const WORKER: CallerLimits =
-    CallerLimits { in_progress: 6, deadline: ANSWER, calls: 32, window: 256 << 10 };
+    CallerLimits { in_progress: 6, deadline: RESPONSE_TIMEOUT, calls: 32, window: 256 << 10 };
 /// A manager may receive a snapshot in one call, which can take long.
 const MANAGER: CallerLimits = CallerLimits {
     in_progress: 4096,
@@ -142,7 +142,7 @@ pub(crate) async fn serve(
     };
     let drained = async {
         stopping.cancelled().await;
-        tokio::time::sleep(DRAIN).await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
     tokio::select! {
         served = served => if let Err(error) = served {

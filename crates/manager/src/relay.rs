@@ -41,9 +41,9 @@ pub use ending::Ending;
 pub const FOR_NODE: &str = "swarm-node";
 
 /// How long a node may take to send its session id on a new connection.
-const OPEN: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take until its answer starts.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval of keep-alive pings to a node during a call, and the time for its answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Maximum number of bytes of one call that its caller has not read yet.
@@ -80,7 +80,7 @@ impl v1::relay_server::Relay for Relay {
     ) -> Result<Response<Self::ServeStream>, Status> {
         let node = access::node(&request, &self.core.raft.snapshot())?;
         let mut up = request.into_inner();
-        let first = timeout(OPEN, up.message()).await;
+        let first = timeout(OPEN_TIMEOUT, up.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no open came"))??;
         let Some(Part::Open(open)) = first.and_then(|first| first.part) else {
             return Err(Status::invalid_argument("a connection begins with open"));
@@ -197,7 +197,7 @@ impl Forward {
         let until = || access::dismissed(self.core.clone(), caller);
         let asked = http::Request::from_parts(parts, Ending::request(body, until()));
         let call = async { channel.ready().await?.call(asked).await };
-        let answer = timeout(ANSWER, call).await.map_err(|_| silent(node))?;
+        let answer = timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| silent(node))?;
         let answer =
             answer.map_err(|error| Status::unavailable(format!("node {node}: {error}")))?;
         Ok(answer.map(|body| Ending::response(body, until())))
@@ -217,7 +217,7 @@ impl Forward {
 }
 
 fn silent(node: NodeId) -> Status {
-    let waited = ANSWER.as_secs();
+    let waited = RESPONSE_TIMEOUT.as_secs();
     Status::deadline_exceeded(format!("node {node} does not answer within {waited} s"))
 }
 

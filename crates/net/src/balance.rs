@@ -8,12 +8,12 @@ use crate::netlink::nft::expr::Expr;
 /// Maximum number of tasks that get a rule each. More tasks share a map, which is quicker to
 /// change. Small services get no map, because the kernel compares the name of a new map with all
 /// other names: with thousands of maps that takes half a minute.
-const RULES: u32 = 8;
+const MAX_BACKEND_RULES: u32 = 8;
 
 /// The rules of a chain that distributes connections to these tasks, starting with the first one.
 pub(crate) fn rules(tasks: &[IpAddr]) -> Vec<Rule> {
     let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
-    if count > RULES {
+    if count > MAX_BACKEND_RULES {
         return vec![Rule(vec![Expr::Balance(tasks.to_vec())])];
     }
     in_turn(tasks.len(), tasks.iter().map(|task| Expr::TranslateTo(*task)))

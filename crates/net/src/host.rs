@@ -169,7 +169,7 @@ impl HostNetwork {
     pub(crate) fn shadowed(&self) -> BTreeSet<MeshPort> {
         let mut ports = self.networks.published();
         // Clients use ports of this range for a moment. They are no obstacle.
-        let clients = ports::FIRST..=ports::LAST;
+        let clients = ports::DYNAMIC_PORT_START..=ports::DYNAMIC_PORT_END;
         let leases = self.leases();
         let held = leases.all().values().flat_map(|lease| &lease.ports);
         let held: BTreeSet<_> = held.map(|port| (port.protocol, port.published)).collect();

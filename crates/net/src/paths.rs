@@ -17,9 +17,9 @@ use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::{names, netns};
 
 /// How often a request is sent to a node that does not answer.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// How long each answer may take.
-const ANSWER: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest wait for one packet.
 const PACKET: Duration = Duration::from_millis(50);
 /// Size of the IPv4 and ICMP headers.
@@ -136,7 +136,7 @@ fn echo(targets: &[Ipv4Addr], mtu: usize) -> io::Result<BTreeSet<(Ipv4Addr, Size
     let requests = [(Size::Small, SMALL), (Size::Large, large)]
         .map(|(size, length)| (size, request(id, size, length)));
     let mut answered = BTreeSet::new();
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         for target in targets {
             let missing = requests.iter().filter(|(size, _)| !answered.contains(&(*target, *size)));
             for (_, packet) in missing {
@@ -144,7 +144,7 @@ fn echo(targets: &[Ipv4Addr], mtu: usize) -> io::Result<BTreeSet<(Ipv4Addr, Size
                 let _ = socket.send_to(packet, (*target, 0));
             }
         }
-        let end = Instant::now() + ANSWER;
+        let end = Instant::now() + REPLY_TIMEOUT;
         while Instant::now() < end && answered.len() < 2 * targets.len() {
             let mut packet = [0; 128];
             let Ok((length, from)) = socket.recv_from(&mut packet) else { continue };

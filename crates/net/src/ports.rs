@@ -12,17 +12,17 @@ use rand::RngExt;
 use swarm_types::spec::service::Protocol;
 
 /// First port of the range for chosen ports, the same as in Docker.
-pub(crate) const FIRST: u16 = 32768;
+pub(crate) const DYNAMIC_PORT_START: u16 = 32768;
 /// Last port of the range for chosen ports.
-pub(crate) const LAST: u16 = 60999;
+pub(crate) const DYNAMIC_PORT_END: u16 = 60999;
 
 /// All ports of the range, from a random start. So a port is not reused right after its release.
 pub(crate) fn candidates() -> impl Iterator<Item = u16> {
-    let start = rand::rng().random_range(FIRST..=LAST);
+    let start = rand::rng().random_range(DYNAMIC_PORT_START..=DYNAMIC_PORT_END);
     let reserved = crate::sysctl::read("net/ipv4/ip_local_reserved_ports").unwrap_or_default();
     let reserved = ranges(&reserved);
-    (start..=LAST)
-        .chain(FIRST..start)
+    (start..=DYNAMIC_PORT_END)
+        .chain(DYNAMIC_PORT_START..start)
         .filter(move |port| !reserved.iter().any(|(first, last)| (*first..=*last).contains(port)))
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn chosen_by_kernel() -> RangeInclusive<u16> {
     let mut ends = range.split_whitespace().map(str::parse);
     match (ends.next(), ends.next()) {
         (Some(Ok(first)), Some(Ok(last))) => first..=last,
-        _ => FIRST..=LAST,
+        _ => DYNAMIC_PORT_START..=DYNAMIC_PORT_END,
     }
 }
 

@@ -26,7 +26,7 @@ use crate::netns::{THREAD, on_thread};
 use crate::shared::{REPLIES, Shared};
 use crate::{host_checks, overlay};
 
-const FULL: Duration = Duration::from_secs(30);
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Shortest pause after a repair.
 const REST: Duration = Duration::from_millis(100);
 /// Longest pause after a repair. So flushed rules are restored within a second.
@@ -91,7 +91,7 @@ async fn watch(
     mut links: Links,
     ipsec: Option<AsyncFd<Socket>>,
 ) {
-    let mut full = interval(FULL);
+    let mut full = interval(FULL_CHECK_INTERVAL);
     full.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut broken = Broken::default();
     loop {

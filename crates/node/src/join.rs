@@ -23,13 +23,13 @@ use crate::node_config::NodeConfig;
 use crate::{NodeError, Options, advertise};
 
 /// Maximum number of times that every manager is asked.
-const ROUNDS: usize = 5;
+const MAX_JOIN_ROUNDS: usize = 5;
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a manager may take to answer. It may wait for a quorum itself.
-const ANSWER: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to ask on while no manager accepts a connection: the address is probably wrong.
-const UNREACHED: Duration = Duration::from_secs(5);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of managers in a request.
 const MAX_MANAGERS: usize = 16;
 
@@ -118,9 +118,9 @@ async fn admitted(with: &Joining, key: NodeKey) -> Result<Admitted, NodeError> {
     };
     let mut last = Status::unavailable("nobody was asked");
     let (start, mut is_reached) = (Instant::now(), false);
-    for round in 0..ROUNDS {
+    for round in 0..MAX_JOIN_ROUNDS {
         if round > 0 {
-            if !is_reached && start.elapsed() >= UNREACHED {
+            if !is_reached && start.elapsed() >= UNREACHABLE_TIMEOUT {
                 break;
             }
             sleep(PAUSE).await;
@@ -154,7 +154,7 @@ async fn ask(
     let channel = tls::channel(remote, credentials);
     let channel = channel.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let mut ca = CaClient::new(channel);
-    match timeout(ANSWER, ca.issue_node_certificate(request)).await {
+    match timeout(RESPONSE_TIMEOUT, ca.issue_node_certificate(request)).await {
         Ok(answer) => answer.map(tonic::Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("no answer in time")),
     }

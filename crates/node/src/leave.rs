@@ -20,9 +20,9 @@ use crate::parts::Parts;
 use crate::role_change::wanted_role;
 
 /// Deadline for the removal of this manager from the raft group.
-const PARTING: Duration = Duration::from_secs(8);
+const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a manager may serve this node with an outdated replica.
-const LAG: Duration = Duration::from_secs(2);
+const MAX_REPLICA_LAG: Duration = Duration::from_secs(2);
 /// How long the managers may take to name the current copies of volumes.
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -99,7 +99,7 @@ pub(crate) async fn withdraw(parts: &Parts) -> Option<Result<(), MembershipError
 }
 
 async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
-    let deadline = Instant::now() + PARTING;
+    let deadline = Instant::now() + RAFT_LEAVE_TIMEOUT;
     // Transfer leadership first: a leader that removes itself never learns the outcome.
     raft.hand_over(deadline).await?;
     raft.remove(node, deadline).await
@@ -109,7 +109,7 @@ async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
 /// removal.
 async fn released(mut agent: watch::Receiver<AgentState>) {
     while agent.wait_for(is_out).await.is_ok() {
-        sleep(LAG).await;
+        sleep(MAX_REPLICA_LAG).await;
         if is_out(&agent.borrow()) {
             return;
         }

@@ -29,16 +29,16 @@ pub(crate) use self::root::{RootRotation, is_same_issuer};
 /// Percent of its life after which a certificate is renewed: at least and at most.
 const SHARE: (u32, u32) = (50, 80);
 /// Longest sleep. The wall clock decides whether a certificate is valid, and it may be set.
-const LOOK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause after an error.
-const RETRY: Duration = Duration::from_secs(5 * 60);
+const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// Pause after an error if the certificate is invalid.
-const SOON: Duration = Duration::from_secs(5);
+const INVALID_CERT_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum seconds that a worker waits before it requests a certificate of the next root. All nodes
 /// learn of that root at once, so their requests are spread.
-const SPREAD: u32 = 3;
+const MAX_JITTER_SECS: u32 = 3;
 /// How long a manager may take to answer.
-pub(crate) const ANSWER: Duration = Duration::from_secs(10);
+pub(crate) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The authority that signs the renewal.
 pub(crate) enum Signer {
@@ -57,7 +57,7 @@ pub(crate) async fn keep_valid(
     rotation: RootRotation,
 ) {
     let (mut share, mut logged) = (IdSource::system().between(SHARE.0, SHARE.1), String::new());
-    let mut pause = SOON;
+    let mut pause = INVALID_CERT_RETRY_DELAY;
     while let Some(certificate) = credentials.certificate() {
         let needs_issuer = rotation.follow(&files, &agent.borrow_and_update());
         let rest = rest(&certificate, share);
@@ -66,7 +66,7 @@ pub(crate) async fn keep_valid(
         } else if !rest.is_zero() {
             // Check early when the agent's state changes: after a sleep or a change of the clock
             // the session ends.
-            match timeout(rest.min(LOOK), agent.changed()).await {
+            match timeout(rest.min(CHECK_INTERVAL), agent.changed()).await {
                 Ok(Err(_)) => return,
                 Ok(Ok(())) | Err(_) => continue,
             }
@@ -77,7 +77,7 @@ pub(crate) async fn keep_valid(
                 logged.clear();
                 tracing::info!("the node's certificate was renewed");
                 if credentials.certificate().is_some_and(|it| is_valid(&it)) {
-                    pause = SOON;
+                    pause = INVALID_CERT_RETRY_DELAY;
                     if rotation.follow(&files, &agent.borrow()) {
                         // The manager that signed it does not know of the rotation yet.
                         sleep(pause).await;
@@ -86,7 +86,7 @@ pub(crate) async fn keep_valid(
                     // A further certificate is invalid too until the clock is corrected.
                     tracing::warn!("it is not valid now: a clock is wrong, here or at a manager");
                     sleep(pause).await;
-                    pause = RETRY.min(2 * pause);
+                    pause = RETRY_DELAY.min(2 * pause);
                 }
             }
             Err(error) => {
@@ -99,7 +99,7 @@ pub(crate) async fn keep_valid(
                     logged = error;
                 }
                 let can_wait = is_valid(&certificate) && !needs_issuer;
-                sleep(if can_wait { RETRY } else { SOON }).await;
+                sleep(if can_wait { RETRY_DELAY } else { INVALID_CERT_RETRY_DELAY }).await;
             }
         }
     }
@@ -216,7 +216,7 @@ impl Signer {
     /// Waits so that not all nodes ask the managers at once.
     async fn spread(&self) {
         if let Self::Session(..) = self {
-            let most = 1000 * SPREAD;
+            let most = 1000 * MAX_JITTER_SECS;
             sleep(Duration::from_millis(IdSource::system().between(0, most).into())).await;
         }
     }
@@ -234,7 +234,7 @@ impl Signer {
                 let channel = tls::channel(&manager, credentials);
                 let mut ca = CaClient::new(channel.map_err(|error| error.to_string())?);
                 let request = v1::RenewNodeCertificateRequest { csr };
-                match timeout(ANSWER, ca.renew_node_certificate(request)).await {
+                match timeout(RENEWAL_TIMEOUT, ca.renew_node_certificate(request)).await {
                     Ok(Ok(answer)) => Ok(answer.into_inner().chain),
                     Ok(Err(refusal)) => Err(format!("{manager}: {}", refusal.message())),
                     Err(_) => Err(format!("{manager}: no answer in time")),

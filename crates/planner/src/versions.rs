@@ -8,7 +8,7 @@ use swarm_types::Change;
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
 
 /// Longest name of a secret or config.
-const LONGEST: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 
 /// A secret or config that has a name, or had it.
 pub struct Version<'a, I> {
@@ -60,7 +60,7 @@ pub(crate) fn older<I>(present: &Annotations, all: &[Version<'_, I>]) -> Annotat
         |name: &String| all.iter().all(|it| !it.annotations.name.eq_ignore_ascii_case(name));
     let mut names = (last.saturating_add(1)..).map(|number| {
         let ending = format!(".v{number}");
-        let begin = present.name.chars().take(LONGEST - ending.len());
+        let begin = present.name.chars().take(MAX_NAME_LEN - ending.len());
         begin.collect::<String>() + &ending
     });
     let mut labels = present.labels.clone();
@@ -110,12 +110,12 @@ mod tests {
 
     #[test]
     fn the_longest_name_has_versions_too() {
-        let name = "n".repeat(LONGEST);
+        let name = "n".repeat(MAX_NAME_LEN);
         let present = annotations(&name, None);
 
         let older = older(&present, &[Version { id: (), annotations: &present, is_wanted: false }]);
 
-        assert_eq!((older.name.len(), older.version_of()), (LONGEST, Some(name.as_str())));
+        assert_eq!((older.name.len(), older.version_of()), (MAX_NAME_LEN, Some(name.as_str())));
         assert!(older.name.ends_with("n.v1"));
     }
 }

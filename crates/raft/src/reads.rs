@@ -34,7 +34,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(2800);
 /// The last part of it, for a status request to all members.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum time for one answer of the leader. Another member may lead then.
-const ATTEMPT: Duration = Duration::from_millis(600);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(600);
 /// Pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Time after which a full queue of reads has been answered.
@@ -166,7 +166,7 @@ impl ReadIndexBatcher {
     /// The last committed entry, from the leader; `None` at the deadline.
     async fn index(&self, deadline: Instant) -> Option<Option<LogId>> {
         loop {
-            let left = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT);
+            let left = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT_TIMEOUT);
             if left.is_zero() {
                 return None;
             }

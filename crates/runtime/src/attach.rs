@@ -22,7 +22,7 @@ use crate::logs::flush::{self, Writer};
 use crate::logs::follow::ended;
 use crate::logs::live::{self, Content, HEAD, TIME};
 use crate::logs::pipes;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, LogStream, Runtime, Status, TerminalSize};
 
 /// Most that is read at once.
@@ -169,7 +169,9 @@ impl Runtime {
                 width: size.columns,
                 height: size.rows,
             };
-            rpc("resize a terminal", QUICK, self.link.tasks().resize_pty(request)).await.map(drop)
+            rpc("resize a terminal", RPC_TIMEOUT, self.link.tasks().resize_pty(request))
+                .await
+                .map(drop)
         })
     }
 }

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::Error;
 use crate::error::Tolerate;
-use crate::rpc::{Link, QUICK, refusal, rpc};
+use crate::rpc::{Link, RPC_TIMEOUT, refusal, rpc};
 
 pub(crate) type Labels = HashMap<String, String>;
 
@@ -44,7 +44,7 @@ pub(crate) async fn write(
     source: impl AsyncRead + Unpin,
 ) -> Result<(), Error> {
     let name = format!("swarm-{}-{:016x}", upload.digest, rand::random::<u64>());
-    let deadline = QUICK * 6 + Duration::from_secs(upload.size / SLOWEST);
+    let deadline = RPC_TIMEOUT * 6 + Duration::from_secs(upload.size / SLOWEST);
     let late = Error::TimedOut { call: "write content", waited: deadline };
     let written = append(link, &name, upload, 0, source);
     let written = tokio::time::timeout(deadline, written).await.unwrap_or(Err(late));
@@ -70,7 +70,7 @@ pub(crate) async fn append(
         sent = &mut sent => Err(sent),
         fed = feed(name, upload, offset, source, sender) => Ok(fed),
     };
-    let deadline = QUICK * 6 + Duration::from_secs(upload.size / SLOWEST);
+    let deadline = RPC_TIMEOUT * 6 + Duration::from_secs(upload.size / SLOWEST);
     let late = Error::TimedOut { call: "write content", waited: deadline };
     let written = match fed {
         // containerd hung up: it says why, unless the connection went.
@@ -79,7 +79,7 @@ pub(crate) async fn append(
         Ok(Err(broken)) => {
             // If the source failed, the incomplete write is only a consequence. Waits until
             // containerd has written what was sent, because the name is locked until then.
-            let _ = tokio::time::timeout(QUICK, sent).await;
+            let _ = tokio::time::timeout(RPC_TIMEOUT, sent).await;
             return Err(broken);
         }
     };
@@ -92,13 +92,14 @@ pub(crate) async fn append(
 /// Throws an unfinished write away.
 pub(crate) async fn abort(link: &Link, name: &str) -> Result<(), Error> {
     let request = AbortRequest { r#ref: name.into() };
-    rpc("abort content", QUICK, link.content().abort(request)).await.or_absent().map(drop)
+    rpc("abort content", RPC_TIMEOUT, link.content().abort(request)).await.or_absent().map(drop)
 }
 
 /// Bytes an unfinished write of that name has.
 pub(crate) async fn unfinished(link: &Link, name: &str) -> Result<u64, Error> {
     let request = StatusRequest { r#ref: name.into() };
-    let found = rpc("stat content", QUICK, link.content().status(request)).await.or_absent()?;
+    let found =
+        rpc("stat content", RPC_TIMEOUT, link.content().status(request)).await.or_absent()?;
     let status = found.and_then(|found| found.status);
     Ok(status.map_or(0, |status| u64::try_from(status.offset).unwrap_or(0)))
 }
@@ -106,7 +107,7 @@ pub(crate) async fn unfinished(link: &Link, name: &str) -> Result<u64, Error> {
 /// True when the blob is there, whole.
 pub(crate) async fn holds(link: &Link, digest: &str) -> Result<bool, Error> {
     let request = InfoRequest { digest: digest.into() };
-    let found = rpc("stat content", QUICK, link.content().info(request)).await;
+    let found = rpc("stat content", RPC_TIMEOUT, link.content().info(request)).await;
     Ok(found.or_absent()?.is_some())
 }
 
@@ -136,8 +137,8 @@ async fn feed(
         labels: Labels::new(),
     };
     let pass = async |request| {
-        let late = Error::TimedOut { call: "write content", waited: QUICK * 6 };
-        tokio::time::timeout(QUICK * 6, requests.send(request)).await.map_err(|_| late)
+        let late = Error::TimedOut { call: "write content", waited: RPC_TIMEOUT * 6 };
+        tokio::time::timeout(RPC_TIMEOUT * 6, requests.send(request)).await.map_err(|_| late)
     };
     loop {
         let mut data = Vec::with_capacity(CHUNK);
@@ -172,7 +173,7 @@ async fn relabel(link: &Link, upload: Upload<'_>) -> Result<(), Error> {
         Info { digest: upload.digest.into(), labels: upload.labels.clone(), ..Info::default() };
     let request =
         UpdateRequest { info: Some(info), update_mask: Some(prost_types::FieldMask { paths }) };
-    rpc("label content", QUICK, link.content().update(request)).await.map(drop)
+    rpc("label content", RPC_TIMEOUT, link.content().update(request)).await.map(drop)
 }
 
 /// Reads a document; `None` when it is not there.
@@ -193,8 +194,8 @@ pub(crate) async fn read(link: &Link, digest: &str) -> Result<Option<Vec<u8>>, E
         }
         Ok(bytes)
     };
-    let late = Error::TimedOut { call: "read content", waited: QUICK };
-    tokio::time::timeout(QUICK, all).await.unwrap_or(Err(late)).or_absent()
+    let late = Error::TimedOut { call: "read content", waited: RPC_TIMEOUT };
+    tokio::time::timeout(RPC_TIMEOUT, all).await.unwrap_or(Err(late)).or_absent()
 }
 
 /// The bytes of a blob, as they are read.
@@ -204,13 +205,13 @@ pub(crate) fn pieces(
 ) -> impl Stream<Item = Result<Vec<u8>, Error>> + Send + use<> {
     let request = ReadContentRequest { digest: digest.into(), offset: 0, size: 0 };
     let refused = |status| refusal("read content", status);
-    let late = |_| Error::TimedOut { call: "read content", waited: QUICK };
+    let late = |_| Error::TimedOut { call: "read content", waited: RPC_TIMEOUT };
     let mut client = link.content();
     let begin = async move {
-        let answer = tokio::time::timeout(QUICK, client.read(request)).await.map_err(late)?;
+        let answer = tokio::time::timeout(RPC_TIMEOUT, client.read(request)).await.map_err(late)?;
         let parts = answer.map_err(refused)?.into_inner();
         Ok(futures::stream::try_unfold(parts, move |mut parts| async move {
-            let part = tokio::time::timeout(QUICK, parts.message()).await.map_err(late)?;
+            let part = tokio::time::timeout(RPC_TIMEOUT, parts.message()).await.map_err(late)?;
             Ok(part.map_err(refused)?.map(|part| (part.data, parts)))
         }))
     };
@@ -235,6 +236,6 @@ pub(crate) async fn copy(
 /// The value of a label; `None` when the blob or the label is not there.
 pub(crate) async fn label(link: &Link, digest: &str, key: &str) -> Result<Option<String>, Error> {
     let request = InfoRequest { digest: digest.into() };
-    let found = rpc("stat content", QUICK, link.content().info(request)).await.or_absent()?;
+    let found = rpc("stat content", RPC_TIMEOUT, link.content().info(request)).await.or_absent()?;
     Ok(found.and_then(|found| found.info?.labels.remove(key)))
 }

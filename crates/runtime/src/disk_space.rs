@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::error::DiskFull;
 use crate::free_space::FreeSpace;
-use crate::rpc::{Link, QUICK, rpc};
+use crate::rpc::{Link, RPC_TIMEOUT, rpc};
 use crate::{Error, Options};
 
 /// Interval between two checks of the disk. Containerd writes up to 100 MiB in this time.
@@ -56,7 +56,7 @@ impl DiskSpace {
         let snapshotter = &options.snapshotter;
         let filter = format!(r#"type=="io.containerd.snapshotter.v1",id=="{snapshotter}""#);
         let request = PluginsRequest { filters: vec![filter] };
-        let found = rpc("list plugins", QUICK, link.introspection().plugins(request)).await?;
+        let found = rpc("list plugins", RPC_TIMEOUT, link.introspection().plugins(request)).await?;
         let mut plugins = found.plugins.into_iter();
         let dir = plugins.find_map(|mut plugin| plugin.exports.remove("root"));
         let layers = dir.map(|dir| FreeSpace::of(Path::new(&dir), options.disk_reserve));

@@ -9,7 +9,7 @@ use swarm_disk::Space;
 use crate::error::DiskFull;
 
 /// Inodes that images leave free: some file systems have a fixed number of them.
-const INODES: u64 = 10_000;
+const INODE_RESERVE: u64 = 10_000;
 
 /// A directory, and the bytes that stay free on its file system.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,8 +28,8 @@ impl FreeSpace {
         let Some(space) = self.space() else { return Ok(()) };
         let limit = if space.free < self.reserve {
             format!("{} MiB", self.reserve >> 20)
-        } else if space.inodes.is_some_and(|inodes| inodes < INODES) && self.reserve > 0 {
-            format!("{INODES} inodes")
+        } else if space.inodes.is_some_and(|inodes| inodes < INODE_RESERVE) && self.reserve > 0 {
+            format!("{INODE_RESERVE} inodes")
         } else {
             return Ok(());
         };

@@ -9,7 +9,7 @@ use tokio::net::unix::pipe::Sender;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Tolerate;
-use crate::rpc::{PROCESS, rpc};
+use crate::rpc::{PROCESS_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 /// Time between two checks whether the shim has begun to read.
@@ -36,14 +36,14 @@ impl InputPipe {
     /// Ends the input of a process that was started. `exec` is empty for the first process.
     pub(crate) async fn close(self, runtime: &Runtime, id: &str, exec: &str) -> Result<(), Error> {
         // The shim opens the FIFO in the background, perhaps after the start has returned.
-        let deadline = Instant::now() + PROCESS;
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
         while self.is_unread() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
         // The shim also keeps the input open, so closing our end is not enough.
         let request = CloseIoRequest { container_id: id.into(), exec_id: exec.into(), stdin: true };
         let mut tasks = runtime.link.tasks();
-        rpc("close the input", PROCESS, tasks.close_io(request)).await.or_absent().map(drop)
+        rpc("close the input", PROCESS_TIMEOUT, tasks.close_io(request)).await.or_absent().map(drop)
     }
 
     /// Whether the FIFO still has everything that was written to it.

@@ -12,23 +12,23 @@ use containerd_client::services::v1::{
 
 use crate::Error;
 use crate::error::Tolerate;
-use crate::rpc::{Link, QUICK, rpc};
+use crate::rpc::{Link, RPC_TIMEOUT, rpc};
 
 /// After this time containerd gives up a lease; what needs one ends before.
-pub(crate) const LIFE: Duration = Duration::from_secs(6 * 3600);
+pub(crate) const LEASE_EXPIRY: Duration = Duration::from_secs(6 * 3600);
 /// Says what a lease is for.
 const PURPOSE: &str = "swarm/for";
 
 /// Takes a lease; its name.
 pub(crate) async fn take(link: &Link, purpose: &str) -> Result<String, Error> {
     let id = format!("swarm-{:016x}", rand::random::<u64>());
-    let expires = jiff::Timestamp::now() + LIFE;
+    let expires = jiff::Timestamp::now() + LEASE_EXPIRY;
     let labels = HashMap::from([
         ("containerd.io/gc.expire".to_owned(), expires.to_string()),
         (PURPOSE.to_owned(), purpose.to_owned()),
     ]);
     let request = CreateRequest { id: id.clone(), labels };
-    rpc("create lease", QUICK, link.leases().create(request)).await?;
+    rpc("create lease", RPC_TIMEOUT, link.leases().create(request)).await?;
     Ok(id)
 }
 
@@ -43,21 +43,22 @@ pub(crate) async fn release(link: &Link, lease: &str) -> Result<(), Error> {
 pub(crate) async fn hold(link: &Link, lease: &str, kind: &str, id: &str) -> Result<(), Error> {
     let resource = Some(Resource { id: id.into(), r#type: kind.into() });
     let request = AddResourceRequest { id: lease.into(), resource };
-    rpc("hold", QUICK, link.leases().add_resource(request)).await.map(drop)
+    rpc("hold", RPC_TIMEOUT, link.leases().add_resource(request)).await.map(drop)
 }
 
 /// Puts what earlier leases of the same purpose hold under this one, and ends them.
 pub(crate) async fn adopt(link: &Link, lease: &str, purpose: &str) -> Result<(), Error> {
     let filters = vec![format!("labels.\"{PURPOSE}\"=={}", quoted(purpose))];
-    let found = rpc("list leases", QUICK, link.leases().list(ListRequest { filters })).await?;
+    let found =
+        rpc("list leases", RPC_TIMEOUT, link.leases().list(ListRequest { filters })).await?;
     for earlier in found.leases.into_iter().filter(|earlier| earlier.id != lease) {
         let request = ListResourcesRequest { id: earlier.id.clone() };
-        let held = rpc("list a lease", QUICK, link.leases().list_resources(request)).await;
+        let held = rpc("list a lease", RPC_TIMEOUT, link.leases().list_resources(request)).await;
         for resource in held.or_absent()?.map(|held| held.resources).unwrap_or_default() {
             hold(link, lease, &resource.r#type, &resource.id).await?;
         }
         let request = DeleteRequest { id: earlier.id, sync: false };
-        rpc("delete lease", QUICK, link.leases().delete(request)).await.or_absent()?;
+        rpc("delete lease", RPC_TIMEOUT, link.leases().delete(request)).await.or_absent()?;
     }
     Ok(())
 }

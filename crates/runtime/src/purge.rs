@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::Tolerate;
 use crate::image::Dropped;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime, Spare, lease};
 
 /// How long containerd may take to see that the namespace is empty.
@@ -59,12 +59,14 @@ impl Runtime {
         }
         // Check first: the requests below would create the namespace.
         let request = ListNamespacesRequest::default();
-        let found = rpc("list namespaces", QUICK, self.link.namespaces().list(request)).await?;
+        let found =
+            rpc("list namespaces", RPC_TIMEOUT, self.link.namespaces().list(request)).await?;
         if !found.namespaces.iter().any(|it| it.name == self.options.namespace) {
             return Ok(());
         }
         let request = ListImagesRequest::default();
-        let images = rpc("list images", QUICK, self.link.images().list(request)).await?.images;
+        let images =
+            rpc("list images", RPC_TIMEOUT, self.link.images().list(request)).await?.images;
         for image in images {
             if self.drop_name(&image, Spare::Used).await? == Dropped::Gone {
                 purged.images.push(image.name);
@@ -73,7 +75,8 @@ impl Runtime {
         // This lease is deleted last. Containerd then deletes everything that nothing refers to.
         let last = lease::take(&self.link, "purge").await?;
         let request = ListRequest::default();
-        let leases = rpc("list leases", QUICK, self.link.leases().list(request)).await?.leases;
+        let leases =
+            rpc("list leases", RPC_TIMEOUT, self.link.leases().list(request)).await?.leases;
         for lease in leases.iter().filter(|lease| lease.id != last) {
             lease::release(&self.link, &lease.id).await?;
         }
@@ -87,7 +90,8 @@ impl Runtime {
     async fn everything(&self) -> Result<BTreeSet<String>, Error> {
         let records = self.container_records().await?;
         let request = ListTasksRequest::default();
-        let tasks = rpc("list tasks", QUICK * 3, self.link.tasks().list(request)).await?.tasks;
+        let tasks =
+            rpc("list tasks", RPC_TIMEOUT * 3, self.link.tasks().list(request)).await?.tasks;
         let ids = records.into_iter().map(|it| it.id);
         Ok(ids.chain(tasks.into_iter().map(|it| it.id)).collect())
     }
@@ -97,7 +101,8 @@ impl Runtime {
         loop {
             let request = DeleteNamespaceRequest { name: self.options.namespace.clone() };
             let mut namespaces = self.link.namespaces();
-            match rpc("delete namespace", QUICK, namespaces.delete(request)).await.or_absent() {
+            match rpc("delete namespace", RPC_TIMEOUT, namespaces.delete(request)).await.or_absent()
+            {
                 Ok(_) => return Ok(()),
                 // containerd counts collected objects for a moment longer.
                 Err(refusal) if refusal.is(tonic::Code::FailedPrecondition) => {
@@ -121,5 +126,5 @@ impl Runtime {
 /// [`Error::Unavailable`] when containerd does not answer.
 pub async fn containerd_version(socket: &std::path::Path) -> Result<String, Error> {
     let link = crate::rpc::Link::new(socket, "swarm")?;
-    Ok(rpc("version", QUICK, link.version().version(())).await?.version)
+    Ok(rpc("version", RPC_TIMEOUT, link.version().version(())).await?.version)
 }

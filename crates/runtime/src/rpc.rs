@@ -31,14 +31,14 @@ use tonic::{Request, Response, Status};
 use crate::Error;
 
 /// Reads and small writes.
-pub(crate) const QUICK: Duration = Duration::from_secs(10);
+pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Calls that start or end processes.
-pub(crate) const PROCESS: Duration = Duration::from_secs(60);
+pub(crate) const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Unpacking one layer: 100 GiB at 30 MiB/s.
-pub(crate) const UNPACK: Duration = Duration::from_secs(3600);
+pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Largest answer read, and the largest that containerd sends.
-const ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub(crate) type Wire = InterceptedService<Channel, Headers>;
 
@@ -71,7 +71,7 @@ macro_rules! clients {
         impl Link {
             $(pub(crate) fn $name(&self) -> $client<Wire> {
                 $client::with_interceptor(self.channel.clone(), self.headers.clone())
-                    .max_decoding_message_size(ANSWER)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
             })*
         }
     };
@@ -102,7 +102,7 @@ impl Link {
         });
         // The address is required and never looked at.
         let channel = Endpoint::from_static("http://containerd")
-            .connect_timeout(QUICK)
+            .connect_timeout(RPC_TIMEOUT)
             .connect_with_connector_lazy(connector);
         Ok(Self { channel, headers: Headers { namespace, lease: None } })
     }
@@ -123,11 +123,11 @@ impl Link {
         request: PrepareSnapshotRequest,
     ) -> Result<PrepareSnapshotResponse, Error> {
         let call = "prepare snapshot";
-        match rpc(call, QUICK, self.snapshots().prepare(request.clone())).await {
+        match rpc(call, RPC_TIMEOUT, self.snapshots().prepare(request.clone())).await {
             Err(Error::Containerd { status, .. })
                 if status.message().contains("failed to rename") =>
             {
-                rpc(call, QUICK, self.snapshots().prepare(request)).await
+                rpc(call, RPC_TIMEOUT, self.snapshots().prepare(request)).await
             }
             prepared => prepared,
         }

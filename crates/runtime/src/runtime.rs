@@ -10,7 +10,7 @@ use crate::clients::Clients;
 use crate::error::Tolerate;
 use crate::image::shared::Shared;
 use crate::locks::Locks;
-use crate::rpc::{Link, QUICK, rpc};
+use crate::rpc::{Link, RPC_TIMEOUT, rpc};
 use crate::volumes::counters::Activity;
 use crate::{Error, Events, Options};
 
@@ -55,7 +55,7 @@ impl Runtime {
             let namespace = Some(Namespace { name, ..Namespace::default() });
             let request = CreateNamespaceRequest { namespace };
             let mut namespaces = runtime.link.namespaces();
-            rpc("create namespace", QUICK, namespaces.create(request)).await.or_present()?;
+            rpc("create namespace", RPC_TIMEOUT, namespaces.create(request)).await.or_present()?;
             runtime.end_left_execs();
             crate::apparmor::load().await;
             runtime.resize_ballasts(swarm_disk::Ballast::fill).await;
@@ -71,7 +71,7 @@ impl Runtime {
     pub fn open(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let link = Link::new(&options.socket, &options.namespace)?;
-            let version = rpc("version", QUICK, link.version().version(())).await?.version;
+            let version = rpc("version", RPC_TIMEOUT, link.version().version(())).await?.version;
             let images = Shared::new(&link, &options).await?;
             let starts = Arc::new(Semaphore::new(starts_at_once()));
             Ok(Self {

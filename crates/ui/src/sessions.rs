@@ -10,11 +10,11 @@ use swarm_types::SessionId;
 use tokio::time::Instant;
 
 /// How long a printed address works.
-const INVITATION: Duration = Duration::from_secs(5 * 60);
+const INVITATION_EXPIRY: Duration = Duration::from_secs(5 * 60);
 /// How long a session lasts without a request. An open page asks all the time.
-const IDLE: Duration = Duration::from_secs(30 * 60);
+const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How long a session lasts at most.
-const LONGEST: Duration = Duration::from_secs(12 * 3600);
+const MAX_SESSION_AGE: Duration = Duration::from_secs(12 * 3600);
 /// Maximum number of sessions, and of invitations. The oldest is evicted.
 const MAX_SESSIONS: usize = 32;
 
@@ -38,7 +38,7 @@ impl Sessions {
         if self.invitations.len() == MAX_SESSIONS {
             self.invitations.remove(0);
         }
-        self.invitations.push((id, now + INVITATION));
+        self.invitations.push((id, now + INVITATION_EXPIRY));
     }
 
     /// Uses up an invitation, and begins the session `id`. False without a valid invitation.
@@ -50,7 +50,7 @@ impl Sessions {
         if self.sessions.len() == MAX_SESSIONS {
             self.sessions.remove(0);
         }
-        self.sessions.push(Session { id, used: now, ends: now + LONGEST });
+        self.sessions.push(Session { id, used: now, ends: now + MAX_SESSION_AGE });
         true
     }
 
@@ -76,7 +76,7 @@ impl Sessions {
 
 impl Session {
     fn end(&self) -> Instant {
-        self.ends.min(self.used + IDLE)
+        self.ends.min(self.used + SESSION_IDLE_TIMEOUT)
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
         assert!(sessions.use_now(id.as_str(), now) && !sessions.use_now(other.as_str(), now));
 
         sessions.invite(invitation, now);
-        assert!(!sessions.begin(invitation.as_str(), other, now + INVITATION));
+        assert!(!sessions.begin(invitation.as_str(), other, now + INVITATION_EXPIRY));
     }
 
     #[test]
@@ -126,18 +126,18 @@ mod tests {
             (Sessions::default(), ids(), Instant::now());
         assert_eq!(sessions.next_end(began), None);
         sessions.invite(invitation, began);
-        assert_eq!(sessions.next_end(began), Some(began + INVITATION));
+        assert_eq!(sessions.next_end(began), Some(began + INVITATION_EXPIRY));
         assert!(sessions.begin(invitation.as_str(), id, began));
 
         let mut now = began;
         while sessions.use_now(id.as_str(), now) {
-            now += IDLE / 2;
+            now += SESSION_IDLE_TIMEOUT / 2;
         }
-        assert_eq!(now, began + LONGEST);
+        assert_eq!(now, began + MAX_SESSION_AGE);
         assert_eq!(sessions.next_end(now), None);
 
         sessions.invite(invitation, began);
         assert!(sessions.begin(invitation.as_str(), id, began));
-        assert!(!sessions.use_now(id.as_str(), began + IDLE));
+        assert!(!sessions.use_now(id.as_str(), began + SESSION_IDLE_TIMEOUT));
     }
 }

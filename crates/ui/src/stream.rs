@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::follow::{Rendered, Updates};
 
 /// Interval of keep-alive events to the browser.
-const TICK: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// An event. Markup has no newlines, so it is one line.
 pub(crate) fn event(kind: Option<&str>, data: &str) -> Bytes {
@@ -46,6 +46,6 @@ pub(crate) async fn changes(
 /// Sends keep-alive events to the browser. Returns when the session has ended.
 pub(crate) async fn ticks(sender: &Sender, lasts: impl Fn() -> bool) {
     while lasts() && sender.send(event(Some("tick"), "")).await {
-        sleep(TICK).await;
+        sleep(KEEP_ALIVE_INTERVAL).await;
     }
 }

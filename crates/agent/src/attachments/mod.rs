@@ -28,9 +28,9 @@ use crate::session::SessionStreams;
 use crate::store::LocalTasks;
 
 /// How long an assigned task may take to connect its container.
-const CONNECT: Duration = Duration::from_secs(12);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a task may take to end.
-const END: Duration = Duration::from_secs(10);
+const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait until the managers know that the attachment has ended. Only then can a user
 /// remove the network.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -197,7 +197,7 @@ impl Attachments {
         };
         let mut tasks = self.tasks.subscribe();
         let settled = tasks.wait_for(|tasks| state(tasks) >= TaskState::Running);
-        if timeout(CONNECT, settled).await.is_err() {
+        if timeout(CONNECT_TIMEOUT, settled).await.is_err() {
             return Err(AttachError::Failed("its network did not arrive in time".to_owned()));
         }
         let tasks = self.tasks.subscribe();
@@ -236,7 +236,7 @@ impl Attachments {
         let is_over = |tasks: &BTreeMap<TaskId, LocalTask>| {
             tasks.get(&task).is_none_or(|local| local.task.status.state.is_terminal())
         };
-        if timeout(END, tasks.wait_for(is_over)).await.is_err() {
+        if timeout(END_TIMEOUT, tasks.wait_for(is_over)).await.is_err() {
             return Err(AttachError::Failed("its links are still being removed".to_owned()));
         }
         // The managers may be unreachable, so this wait has a limit.

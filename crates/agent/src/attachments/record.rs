@@ -19,9 +19,9 @@ use tokio::time::sleep;
 /// Directory of the files, below the run directory.
 const DIR: &str = "attachments";
 /// Interval between two checks whether a container still exists.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest id of a container. The id and the interface together are the name of a file.
-const LONGEST: usize = 200;
+const MAX_CONTAINER_ID_LEN: usize = 200;
 
 /// A container and the name of its link. CNI runtimes identify an attachment by these two.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,7 +32,8 @@ impl Key {
     pub(crate) fn of(container: &str, interface: &str) -> Option<Self> {
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'/' | b':');
         let begins = container.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
-        let is_named = begins && container.len() <= LONGEST && container.bytes().all(is_plain);
+        let is_named =
+            begins && container.len() <= MAX_CONTAINER_ID_LEN && container.bytes().all(is_plain);
         let has_link = (1..16).contains(&interface.len()) && interface.bytes().all(is_plain);
         (is_named && has_link).then(|| Self(format!("{container}:{interface}")))
     }
@@ -65,7 +66,7 @@ impl Record {
             return Key::of(&request.container, &request.interface);
         }
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'/' | b':');
-        let has_name = (1..=LONGEST).contains(&request.network.len());
+        let has_name = (1..=MAX_CONTAINER_ID_LEN).contains(&request.network.len());
         (has_name && request.network.bytes().all(is_plain))
             .then(|| Key(format!("{}:{}", request.container, request.network)))
     }
@@ -143,7 +144,7 @@ impl Records {
         let Some(key) = self.of(task).and_then(|record| record.key()) else { return };
         while self.get(&key).is_some_and(|record| record.task == task && record.lasts()) {
             tokio::select! {
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
                 // The sender is a part of `self`.
                 _ = removed.changed() => {}
             }

@@ -56,7 +56,7 @@ use crate::network::{LocalNetworkError, Networks};
 use crate::payloads::Payloads;
 
 /// Commands that wait for a container that is being changed.
-const WAITING: usize = 16;
+const MAX_QUEUED_COMMANDS: usize = 16;
 /// How long a container may take to end after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -276,7 +276,7 @@ impl Containers {
     fn spawn(&self, record: ContainerRecord, by: WrittenBy) -> Result<TaskId, ContainerError> {
         let task = records::task(&record)?;
         let id = task.id;
-        let (requests, inbox) = mpsc::channel(WAITING);
+        let (requests, inbox) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let (view, seen) = watch::channel(ContainerView::default());
         let view = Arc::new(view);
         let readers = Arc::new(RwLock::default());

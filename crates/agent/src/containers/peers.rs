@@ -24,7 +24,7 @@ use super::owner::Owner;
 use crate::executor::Executor;
 
 /// How long a container waits for the daemon to take over those that it has links to.
-const ADOPTION: Duration = Duration::from_secs(5);
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All containers of the node.
 pub(super) type Peers = BTreeMap<TaskId, Peer>;
@@ -117,7 +117,7 @@ impl Owner {
             }
         };
         // Their addresses are added when they are known.
-        let _ = timeout(ADOPTION, adopted).await;
+        let _ = timeout(ADOPTION_TIMEOUT, adopted).await;
     }
 
     /// Reacts to a change of another container.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use swarm_proto::v1::{ContainerRecord, RestartMode};
 
 /// The first pause before a restart. It doubles with each.
-const FIRST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(60);
-/// After a run of this length, the next pause is [`FIRST`] again.
+const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
+/// After a run of this length, the next pause is [`INITIAL_RESTART_DELAY`] again.
 const LONG_RUN: Duration = Duration::from_secs(10);
 
 /// The pause before a container that has ended starts again; `None` if it does not start again. `last` is the
@@ -25,7 +25,11 @@ pub(super) fn pause(record: &ContainerRecord, last: Duration) -> Option<Duration
     };
     let ran = record.finished_at_ns.saturating_sub(record.started_at_ns);
     let ran = Duration::from_nanos(u64::try_from(ran).unwrap_or(0));
-    let pause = if ran >= LONG_RUN { FIRST } else { (last * 2).clamp(FIRST, LONGEST) };
+    let pause = if ran >= LONG_RUN {
+        INITIAL_RESTART_DELAY
+    } else {
+        (last * 2).clamp(INITIAL_RESTART_DELAY, MAX_RESTART_DELAY)
+    };
     starts.then_some(pause)
 }
 

@@ -10,7 +10,7 @@ use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use super::local::LocalNetworkError;
 
 /// Size of the subnets that are chosen.
-const PREFIX: u8 = 20;
+const LOCAL_SUBNET_SIZE: u8 = 20;
 
 /// The subnet of the spec, or the next free one, with a gateway.
 pub(super) fn choose_subnet(
@@ -49,12 +49,12 @@ pub(super) fn check_subnet(config: &IpamConfig) -> Result<(), LocalNetworkError>
 /// The subnets to choose from: the private ones that Docker uses, in smaller parts.
 fn pool() -> impl Iterator<Item = Ipv4Network> {
     let all = |from: [u8; 4], to: [u8; 4]| {
-        let step = 1_usize << (32 - PREFIX);
+        let step = 1_usize << (32 - LOCAL_SUBNET_SIZE);
         (Ipv4Addr::from(from).to_bits()..=Ipv4Addr::from(to).to_bits()).step_by(step)
     };
     let starts = all([172, 18, 0, 0], [172, 31, 255, 255])
         .chain(all([192, 168, 0, 0], [192, 168, 255, 255]));
-    starts.filter_map(|start| Ipv4Network::new(Ipv4Addr::from_bits(start), PREFIX).ok())
+    starts.filter_map(|start| Ipv4Network::new(Ipv4Addr::from_bits(start), LOCAL_SUBNET_SIZE).ok())
 }
 
 /// Returns `fixed` if it is given, otherwise the first free address that is not in `reserved`.

@@ -13,17 +13,17 @@ use super::streams::SessionStreams;
 use crate::network::held_ports::HeldPorts;
 
 /// Interval between comparisons of the host with the description that the managers have.
-const COMPARE: Duration = Duration::from_secs(5);
+const NODE_UPDATE_PERIOD: Duration = Duration::from_secs(5);
 /// Longest pause between two reports, for a host that changes constantly.
 const LONGEST_PAUSE: Duration = Duration::from_secs(120);
-/// Number of reports that changed ports of containers may cause within [`COMPARE`]. Managers accept 8
-/// descriptions and new sessions within 4 s.
+/// Number of reports that changed ports of containers may cause within [`NODE_UPDATE_PERIOD`].
+/// Managers accept 8 descriptions and new sessions within 4 s.
 const URGENT_REPORTS: u32 = 4;
 
 /// The pause after a report. `since` is the time since the previous report. Each report is an entry
 /// in the replicated log, so the pause doubles while the host keeps changing.
 fn next_pause(pause: Duration, since: Duration) -> Duration {
-    if since > pause * 2 { COMPARE } else { LONGEST_PAUSE.min(pause * 2) }
+    if since > pause * 2 { NODE_UPDATE_PERIOD } else { LONGEST_PAUSE.min(pause * 2) }
 }
 
 /// Reports changes of the description that opened the session. Ends the session when the node's
@@ -37,11 +37,11 @@ pub(super) async fn redescribe(
     mut reported: NodeDescription,
     mut session: SessionStreams,
 ) -> Ended {
-    let (mut pause, mut last) = (COMPARE, Instant::now());
+    let (mut pause, mut last) = (NODE_UPDATE_PERIOD, Instant::now());
     let mut ports = held_ports.subscribe();
     // The ports may have changed while the session was opened.
     let (mut is_urgent, mut budget) = (true, URGENT_REPORTS);
-    let mut compare = std::pin::pin!(sleep(COMPARE));
+    let mut compare = std::pin::pin!(sleep(NODE_UPDATE_PERIOD));
     loop {
         let present = describe();
         if present.tls != reported.tls {
@@ -71,7 +71,7 @@ pub(super) async fn redescribe(
             Ok(()) = tls.changed() => {}
             Ok(()) = ports.changed() => is_urgent = true,
             () = &mut compare => {
-                compare.set(sleep(COMPARE));
+                compare.set(sleep(NODE_UPDATE_PERIOD));
                 budget = URGENT_REPORTS;
             }
         }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_host_that_changes_all_the_time_reports_seldom() {
-        let mut pause = COMPARE;
+        let mut pause = NODE_UPDATE_PERIOD;
         let mut pauses = Vec::new();
         for _ in 0..7 {
             pauses.push(pause.as_secs());
@@ -92,6 +92,6 @@ mod tests {
         }
 
         assert_eq!(pauses, [5, 10, 20, 40, 80, 120, 120]);
-        assert_eq!(next_pause(pause, pause * 3), COMPARE, "it has calmed down");
+        assert_eq!(next_pause(pause, pause * 3), NODE_UPDATE_PERIOD, "it has calmed down");
     }
 }

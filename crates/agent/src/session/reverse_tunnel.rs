@@ -23,7 +23,7 @@ use crate::backoff::Backoff;
 pub type Calls = mpsc::Sender<DuplexStream>;
 
 /// How long a manager may take to accept the tunnel.
-const OPEN: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of buffered bytes in one direction.
 const WINDOW: usize = 64 << 10;
 /// Maximum number of bytes in one message.
@@ -58,10 +58,10 @@ async fn once(
     let late = |_| Status::deadline_exceeded("no answer in time");
     // The channel is empty, so there is room.
     let _ = up.try_send(v1::RelayUp { part: Some(Part::Open(open)) });
-    let down = timeout(OPEN, client.serve(ReceiverStream::new(receiver))).await;
+    let down = timeout(OPEN_TIMEOUT, client.serve(ReceiverStream::new(receiver))).await;
     let down = down.map_err(late)??.into_inner();
     let (ours, theirs) = duplex(WINDOW);
-    let taken = calls.send_timeout(theirs, OPEN).await;
+    let taken = calls.send_timeout(theirs, OPEN_TIMEOUT).await;
     taken.map_err(|_| Status::unavailable("this node serves no calls"))?;
     carry(ours, down, up).await;
     Ok(())

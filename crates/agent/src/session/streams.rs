@@ -30,7 +30,7 @@ use crate::worker::Worker;
 /// How long a manager may take to start the stream of assignments.
 const STREAM_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause before the stream is opened again after a lost message.
-const REOPEN: Duration = Duration::from_millis(100);
+const REOPEN_DELAY: Duration = Duration::from_millis(100);
 /// How long a manager may take to commit a report.
 const REPORT_DEADLINE: Duration = Duration::from_secs(10);
 /// How long a manager may take to commit the announcement of a stop.
@@ -178,7 +178,7 @@ impl SessionStreams {
                 }
                 ended => return ended,
             }
-            sleep(REOPEN).await;
+            sleep(REOPEN_DELAY).await;
         }
     }
 

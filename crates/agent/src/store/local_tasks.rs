@@ -95,7 +95,7 @@ impl LocalHealth {
     ) {
         (self.state, self.failing_streak) = (state, failing_streak);
         self.log.extend(probe);
-        while self.log.len() > PROBES {
+        while self.log.len() > MAX_HEALTH_LOG_ENTRIES {
             self.log.pop_front();
         }
     }
@@ -115,7 +115,7 @@ pub struct ProbeRecord {
 }
 
 /// Number of probes kept for each container, as in Docker.
-const PROBES: usize = 5;
+const MAX_HEALTH_LOG_ENTRIES: usize = 5;
 
 /// The tasks by id; clones share them.
 #[derive(Clone, Debug)]

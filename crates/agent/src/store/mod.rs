@@ -29,7 +29,7 @@ use self::table::Table;
 use crate::assignment::AppliedIndex;
 
 /// Maximum number of requests that wait for the thread.
-const WAITING: usize = 256;
+const MAX_QUEUED_REQUESTS: usize = 256;
 
 /// Interval between two checks of a full disk.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
@@ -161,7 +161,7 @@ impl Store {
         // sled panics on some damage.
         let damaged = |_| StoreError::Damaged { dir: dir.to_owned(), why: "unreadable".into() };
         let (table, stored) = opening.await.map_err(damaged)??;
-        let (requests, queue) = mpsc::channel(WAITING);
+        let (requests, queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let (failed, failure) = watch::channel(None);
         let (open, closed) = oneshot::channel();
         let thread = std::thread::Builder::new().name("worker-store".into());
@@ -227,7 +227,7 @@ impl Store {
     #[cfg(test)]
     pub(crate) fn in_test(dir: &Path) -> (Self, StoredState) {
         let (mut table, stored) = Table::open(dir).unwrap();
-        let (requests, mut queue) = mpsc::channel::<Request>(WAITING);
+        let (requests, mut queue) = mpsc::channel::<Request>(MAX_QUEUED_REQUESTS);
         let (failed, failure) = watch::channel(None);
         tokio::spawn(async move {
             let _failed = failed;
@@ -263,7 +263,7 @@ fn serve(
     failed: &watch::Sender<Option<String>>,
 ) {
     while let Some(first) = queue.blocking_recv() {
-        let rest = std::iter::from_fn(|| queue.try_recv().ok()).take(WAITING);
+        let rest = std::iter::from_fn(|| queue.try_recv().ok()).take(MAX_QUEUED_REQUESTS);
         let requests: Vec<Request> = std::iter::once(first).chain(rest).collect();
         if !has_room(&table, &queue) {
             return;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use swarm_types::spec::container::HealthConfig;
 
-const INTERVAL: Duration = Duration::from_secs(30);
-const TIMEOUT: Duration = Duration::from_secs(30);
-const START_INTERVAL: Duration = Duration::from_secs(5);
-const RETRIES: u32 = 3;
+const DEFAULT_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
+const DEFAULT_PROBE_RETRIES: u32 = 3;
 
 /// The health check of a container, with all defaults filled in.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,10 +35,10 @@ impl Check {
     ) -> Option<Self> {
         let mut check = configured.cloned().unwrap_or_default();
         let defaults = HealthConfig {
-            timeout: TIMEOUT,
-            interval: INTERVAL,
-            retries: RETRIES,
-            start_interval: START_INTERVAL,
+            timeout: DEFAULT_PROBE_TIMEOUT,
+            interval: DEFAULT_PROBE_INTERVAL,
+            retries: DEFAULT_PROBE_RETRIES,
+            start_interval: DEFAULT_START_INTERVAL,
             ..HealthConfig::default()
         };
         image.into_iter().chain([&defaults]).for_each(|it| check.inherit(it));

@@ -30,7 +30,7 @@ use crate::reporter::Reporter;
 use crate::store::{Change, Store, StoreError};
 
 /// Longest pause before a failed step is retried.
-const RETRY: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// How a piece of work ended.
 enum Done {
@@ -154,7 +154,7 @@ impl<E: Executor> Runner<E> {
                     .await
                     .is_err()
                 {
-                    sleep(RETRY).await;
+                    sleep(MAX_RETRY_DELAY).await;
                 }
             }
             std::future::pending().await
@@ -279,7 +279,7 @@ impl<E: Executor> Runner<E> {
             && !matches!(error, ExecError::Gone)
         {
             debug!(task = %self.task, error = error.in_full(), "cannot watch a task that is drained");
-            sleep(RETRY).await;
+            sleep(MAX_RETRY_DELAY).await;
         }
     }
 
@@ -428,7 +428,7 @@ impl<E: Executor> Runner<E> {
             warn!(task = %self.task, why, "tried again until it works");
             self.life.retry.logged = why;
         }
-        let pause = self.life.retry.backoff.next().min(RETRY);
+        let pause = self.life.retry.backoff.next().min(MAX_RETRY_DELAY);
         tokio::select! {
             () = sleep(pause) => {}
             // If the sender is gone, the next attempt detects it at once.

@@ -18,7 +18,7 @@ use crate::services::request_id;
 use crate::{Client, ClientError, ResolveImage};
 
 /// Maximum number of parallel requests to registries.
-const LOOKUPS: usize = 16;
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// How the images of a stack are looked up.
 #[derive(Clone, Debug, Default)]
@@ -75,7 +75,8 @@ impl Client {
                 ));
             }
             // A registry without an answer costs 3 s.
-            let pinned: Vec<_> = stream::iter(lookups).buffered(LOOKUPS).try_collect().await?;
+            let pinned: Vec<_> =
+                stream::iter(lookups).buffered(MAX_CONCURRENT_LOOKUPS).try_collect().await?;
             Ok((spec, pinned.into_iter().flatten().collect()))
         })
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::retry::call;
 use crate::services::{answer, request_id};
-use crate::wait::{LEADERLESS, POLL};
+use crate::wait::{NO_LEADER_TIMEOUT, POLL_INTERVAL};
 use crate::{Answer, Client, ClientError, Consistency};
 
 /// How long to wait, after a deployment has ended, until all nodes route to its tasks.
@@ -67,10 +67,10 @@ impl Client {
                         return Ok(Some(view));
                     }
                 }
-                Err(error) if error.may_pass() && answered.elapsed() < LEADERLESS => {}
+                Err(error) if error.may_pass() && answered.elapsed() < NO_LEADER_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

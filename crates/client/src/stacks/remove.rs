@@ -18,9 +18,9 @@ use crate::services::request_id;
 use crate::{Client, ClientError, Consistency, PayloadApi, TaskFilter};
 
 /// Interval between two checks of ending tasks.
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a task may take to end after its grace period.
-const MARGIN: Duration = Duration::from_secs(30);
+const STOP_MARGIN: Duration = Duration::from_secs(30);
 /// How often the services are removed again because one of them was already gone.
 const MAX_ATTEMPTS: usize = 5;
 /// Maximum number of tasks in an error message.
@@ -161,7 +161,7 @@ impl Client {
             let nodes = self.nodes(Consistency::Linearizable).await?.value;
             match have_ended(&tasks, &nodes, limit, started.elapsed()) {
                 Ok(true) => return Ok(None),
-                Ok(false) => tokio::time::sleep(POLL).await,
+                Ok(false) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(late) => return Ok(Some(late)),
             }
         }
@@ -200,7 +200,7 @@ fn have_ended(
 fn patience(task: &Task) -> Duration {
     let container = task.spec().container();
     let grace = container.map(|it| it.shutdown_delay.saturating_add(it.stop_grace_period));
-    grace.unwrap_or_default().saturating_add(MARGIN)
+    grace.unwrap_or_default().saturating_add(STOP_MARGIN)
 }
 
 /// Names and ids of the objects of the stack, by name.

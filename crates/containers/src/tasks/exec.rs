@@ -23,13 +23,13 @@ use super::first_process::FirstProcess;
 use super::{Callers, Sender, refused};
 
 /// How long the first message may take to come.
-const START: Duration = Duration::from_secs(10);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first message.
 pub(super) async fn start(
     requests: &mut Streaming<v1::ExecRequest>,
 ) -> Result<v1::ExecStart, Status> {
-    let first = timeout(START, requests.message()).await;
+    let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("no start came"))??;
     match first.and_then(|request| request.part) {
         Some(RequestPart::Start(start))

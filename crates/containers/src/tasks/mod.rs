@@ -46,11 +46,11 @@ use remote_logs::{Left, RemoteLogs};
 use samples::{Cluster, Samples};
 
 /// Commands that users may run at once on a node.
-const EXECS: usize = 64;
+const MAX_CONCURRENT_EXECS: usize = 64;
 /// Calls at once that read logs or stats.
-const READERS: usize = 256;
+const MAX_CONCURRENT_READERS: usize = 256;
 // The window of a connection is sized for this many calls.
-const _: () = assert!(EXECS + READERS <= MAX_CALLS as usize);
+const _: () = assert!(MAX_CONCURRENT_EXECS + MAX_CONCURRENT_READERS <= MAX_CALLS as usize);
 /// Most tasks of one request.
 const MAX_TASKS_PER_REQUEST: usize = 1000;
 /// How often a manager that calls is asked whether it is there, and how long it may take.

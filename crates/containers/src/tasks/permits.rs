@@ -6,7 +6,7 @@ use swarm_access::Caller;
 use tokio::sync::Semaphore;
 use tonic::Request;
 
-use super::{EXECS, READERS};
+use super::{MAX_CONCURRENT_EXECS, MAX_CONCURRENT_READERS};
 
 /// Viewers and deployers have their own permits, so that they cannot lock admins out.
 #[derive(Debug, Default)]
@@ -33,7 +33,10 @@ pub(super) struct Permits {
 
 impl Default for Permits {
     fn default() -> Self {
-        Self { execs: Arc::new(Semaphore::new(EXECS)), readers: Arc::new(Semaphore::new(READERS)) }
+        Self {
+            execs: Arc::new(Semaphore::new(MAX_CONCURRENT_EXECS)),
+            readers: Arc::new(Semaphore::new(MAX_CONCURRENT_READERS)),
+        }
     }
 }
 
@@ -54,7 +57,8 @@ mod tests {
             permit(&permits.of(&request).execs, "commands")
         };
 
-        let _running: Vec<_> = (0..EXECS).map(|_| exec(Role::Deployer).unwrap()).collect();
+        let _running: Vec<_> =
+            (0..MAX_CONCURRENT_EXECS).map(|_| exec(Role::Deployer).unwrap()).collect();
 
         assert!(exec(Role::Deployer).is_err());
         assert!(exec(Role::Admin).is_ok());

@@ -20,7 +20,7 @@ use super::exec::{grown, send};
 use super::{Callers, Sender, refused};
 
 /// How long the task may take to accept the connection.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes in one answer.
 const PIECE: usize = 32 << 10;
 
@@ -68,7 +68,8 @@ async fn network_of(runtime: &Runtime, task: TaskId) -> Result<File, Status> {
 async fn connect(network: File, port: u16) -> io::Result<TcpStream> {
     let (sender, connected) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || {
-        let to = |address: SocketAddr| std::net::TcpStream::connect_timeout(&address, CONNECT);
+        let to =
+            |address: SocketAddr| std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
         let stream = swarm_net::netns::enter(&network).and_then(|()| {
             to((Ipv4Addr::LOCALHOST, port).into())
                 .or_else(|error| to((Ipv6Addr::LOCALHOST, port).into()).map_err(|_| error))

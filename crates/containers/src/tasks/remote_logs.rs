@@ -18,7 +18,7 @@ use crate::LocalNode;
 
 /// How long a node may be unreachable after it was connected. A node whose manager fails connects to
 /// another manager before that.
-const BROKEN: Duration = Duration::from_secs(15);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(250);
 /// A connection that lasted this long does not count as a failed attempt.
@@ -71,7 +71,7 @@ impl RemoteLogs {
             return Ok(());
         }
         if began.elapsed() >= STEADY {
-            *deadline = Instant::now() + BROKEN;
+            *deadline = Instant::now() + RECONNECT_TIMEOUT;
         }
         Err(ended)
     }

@@ -20,7 +20,7 @@ use super::{Sender, task_id};
 use crate::LocalNode;
 
 /// How long a node may take for a sample.
-const SAMPLE: Duration = Duration::from_secs(5);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where a node's samples go.
 pub(super) type Latest = watch::Sender<v1::StatsResponse>;
@@ -137,11 +137,11 @@ impl OneNode {
 
     /// The newest sample since the last call, or a note that none came in time.
     async fn next(&mut self) -> v1::StatsResponse {
-        let max_wait = if self.is_silent { Duration::ZERO } else { SAMPLE };
+        let max_wait = if self.is_silent { Duration::ZERO } else { SAMPLE_TIMEOUT };
         let update = timeout(max_wait, self.latest.changed()).await;
         self.is_silent = !matches!(update, Ok(Ok(())));
         if self.is_silent {
-            let why = format!("{}: no sample within {} s", self.name, SAMPLE.as_secs());
+            let why = format!("{}: no sample within {} s", self.name, SAMPLE_TIMEOUT.as_secs());
             return missing(why);
         }
         self.latest.borrow_and_update().clone()

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::Key;
 
 /// How long a word is good.
-const LIFE: Duration = Duration::from_secs(30);
+const CHALLENGE_EXPIRY: Duration = Duration::from_secs(30);
 /// Digits of the time in a word.
 const TIME_LEN: usize = 16;
 /// Bytes of the MAC in a word: with the time it is not longer than a common name may be.
@@ -46,7 +46,7 @@ impl Challenges {
         // Compares hashes, because the time of a comparison shows how many bytes match. For hashes
         // this reveals nothing about the words.
         let is_ours = Sha256::digest(word) == Sha256::digest(self.word_of(peer, given));
-        is_ours && age.is_some_and(|age| age <= LIFE)
+        is_ours && age.is_some_and(|age| age <= CHALLENGE_EXPIRY)
     }
 
     fn word_of(&self, peer: SocketAddr, given_ms: u64) -> String {
@@ -83,8 +83,12 @@ mod tests {
 
         assert!(word.len() <= 64, "{word} is too long for a common name");
         assert!(challenges.is_good(&word, peer(1), NOW));
-        assert!(challenges.is_good(&word, peer(1), NOW + LIFE));
-        assert!(!challenges.is_good(&word, peer(1), NOW + LIFE + Duration::from_millis(1)));
+        assert!(challenges.is_good(&word, peer(1), NOW + CHALLENGE_EXPIRY));
+        assert!(!challenges.is_good(
+            &word,
+            peer(1),
+            NOW + CHALLENGE_EXPIRY + Duration::from_millis(1)
+        ));
         assert!(!challenges.is_good(&word, peer(1), NOW - Duration::from_millis(1)), "not yet");
         assert!(!challenges.is_good(&word, peer(2), NOW));
         assert!(!challenges.is_good(&word, ([10, 0, 0, 2], 1).into(), NOW));

@@ -23,11 +23,11 @@ use super::certificate::{ROOT_NAME, from_seconds};
 use super::{CaError, Fingerprint, Identity, NodeKey, from_pem, to_pem};
 
 /// Life of a root: 20 years.
-const ROOT_LIFE: Duration = Duration::from_secs(630_720_000);
+const ROOT_CA_EXPIRY: Duration = Duration::from_secs(630_720_000);
 /// A node's certificate asked to live less gets the default life.
-const SHORTEST_LIFE: Duration = Duration::from_secs(3600);
+const MIN_CERT_EXPIRY: Duration = Duration::from_secs(3600);
 /// Longest certificate request that is looked at.
-const CSR_LIMIT: usize = 8 * 1024;
+const MAX_CSR_BYTES: usize = 8 * 1024;
 
 /// Length of an uncompressed point on the curve P-256.
 const POINT_LEN: usize = 65;
@@ -101,7 +101,7 @@ impl RootCa {
     /// [`CaError::Sign`] when the system has no randomness or `now` is out of range.
     pub fn generate(now: Timestamp) -> Result<Self, CaError> {
         let key = NodeKey::generate()?;
-        let mut params = params(now, now.after(ROOT_LIFE))?;
+        let mut params = params(now, now.after(ROOT_CA_EXPIRY))?;
         params.distinguished_name.push(DnType::CommonName, ROOT_NAME);
         // Allows one certificate authority below this one: during a rotation, the present root
         // signs the next one.
@@ -177,7 +177,7 @@ impl RootCa {
         now: Timestamp,
     ) -> Result<String, CaError> {
         let request = read_request(csr)?;
-        let life = if valid_for < SHORTEST_LIFE { defaults::NODE_CERT_EXPIRY } else { valid_for };
+        let life = if valid_for < MIN_CERT_EXPIRY { defaults::NODE_CERT_EXPIRY } else { valid_for };
         let mut params = self.leaf(now, now.after(life))?;
         params.subject_alt_names = CertificateParams::new(identity.alternative_names())
             .map_err(CaError::Sign)?
@@ -269,7 +269,7 @@ pub fn requested_name(csr: &[u8]) -> Result<Option<String>, CaError> {
 
 /// A request whose signature shows that its sender has the key.
 pub(super) fn read_request(csr: &[u8]) -> Result<CertificateSigningRequestParams, CaError> {
-    if csr.len() > CSR_LIMIT {
+    if csr.len() > MAX_CSR_BYTES {
         return Err(CaError::BadRequest("it is too long"));
     }
     let request = CertificateSigningRequestParams::from_der(&csr.into())

@@ -14,8 +14,8 @@ use swarm_types::NodeId;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::{
-    MAX_CONNECTIONS_PER_USER_KEY, MAX_PEER_CONNECTIONS, MAX_PEER_CONNECTIONS_PER_NODE,
-    MAX_USER_CONNECTIONS, OF_WORKER, STRANGERS,
+    MAX_ANONYMOUS_CONNECTIONS, MAX_CONNECTIONS_PER_USER_KEY, MAX_CONNECTIONS_PER_WORKER,
+    MAX_PEER_CONNECTIONS, MAX_PEER_CONNECTIONS_PER_NODE, MAX_USER_CONNECTIONS,
 };
 use crate::ca::Fingerprint;
 
@@ -58,8 +58,8 @@ impl Limiters {
     /// would not end.
     pub(super) fn new(shutdown: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
-            strangers: ConnectionLimiter::new(STRANGERS, STRANGERS),
-            workers: ConnectionLimiter::new(usize::MAX, OF_WORKER),
+            strangers: ConnectionLimiter::new(MAX_ANONYMOUS_CONNECTIONS, MAX_ANONYMOUS_CONNECTIONS),
+            workers: ConnectionLimiter::new(usize::MAX, MAX_CONNECTIONS_PER_WORKER),
             users: ConnectionLimiter::until(
                 shutdown.clone(),
                 MAX_USER_CONNECTIONS,

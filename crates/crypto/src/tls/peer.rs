@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::connection_limits::{ClientKey, ConnectionPermit, Limiters};
-use super::{FIRST_BYTE, PEER_NAME, STAY};
+use super::{ANONYMOUS_CONNECTION_TIMEOUT, FIRST_BYTE_TIMEOUT, PEER_NAME};
 use crate::ca::{Certificate, Identity, UserCertificate, Voucher};
 
 /// Further certificates that are read of a manager's: more than it sends vouchers.
@@ -89,14 +89,14 @@ struct AnonymousDeadline {
 impl AnonymousDeadline {
     fn new() -> Self {
         let begun = Instant::now();
-        let over = Box::pin(sleep_until(begun + FIRST_BYTE));
+        let over = Box::pin(sleep_until(begun + FIRST_BYTE_TIMEOUT));
         Self { over, begun, spoke: false }
     }
 
     fn note_first_byte(&mut self) {
         if !self.spoke {
             self.spoke = true;
-            self.over.as_mut().reset(self.begun + STAY);
+            self.over.as_mut().reset(self.begun + ANONYMOUS_CONNECTION_TIMEOUT);
         }
     }
 }

@@ -32,7 +32,7 @@ use super::{Connection, Credentials, HANDSHAKE_DEADLINE, PEER_NAME};
 use crate::ca::{MANAGER_NAME, NodeKey};
 
 /// Handshakes in progress at once.
-const HANDSHAKES: usize = 256;
+const MAX_CONCURRENT_HANDSHAKES: usize = 256;
 /// Pause after the listener failed, such as for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -169,7 +169,7 @@ where
     }
 
     fn begin(&mut self, stream: TcpStream, addr: SocketAddr) {
-        if self.running.len() >= HANDSHAKES
+        if self.running.len() >= MAX_CONCURRENT_HANDSHAKES
             && let Some((_, oldest)) = self.running.pop_first()
         {
             oldest.abort();

@@ -8,7 +8,7 @@ use swarm_client::LocalState;
 
 use super::Shared;
 use crate::host::HostInfo;
-use crate::http::path::{ENGINE, NEWEST, OLDEST};
+use crate::http::path::{ENGINE, MAX_API_VERSION, MIN_API_VERSION};
 use crate::http::reply::{self, Outcome};
 
 /// Answers also without the node's state: clients negotiate the API version with this call.
@@ -41,11 +41,11 @@ pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
 pub(crate) async fn version(State(api): Shared) -> Outcome {
     let (versions, host) = (api.client.versions().await?, HostInfo::read());
     let engine = object!({
-        "ApiVersion": NEWEST.to_string(),
+        "ApiVersion": MAX_API_VERSION.to_string(),
         "Arch": host.go_architecture(),
         "Experimental": "false",
         "KernelVersion": host.kernel,
-        "MinAPIVersion": OLDEST.to_string(),
+        "MinAPIVersion": MIN_API_VERSION.to_string(),
         "Os": "linux",
     });
     let part = |name: &str, version: &str| object!({ "Name": name, "Version": version });
@@ -63,8 +63,8 @@ pub(crate) async fn version(State(api): Shared) -> Outcome {
         "Platform": { "Name": format!("Swarm {}", versions.daemon) },
         "Components": components,
         "Version": ENGINE,
-        "ApiVersion": NEWEST.to_string(),
-        "MinAPIVersion": OLDEST.to_string(),
+        "ApiVersion": MAX_API_VERSION.to_string(),
+        "MinAPIVersion": MIN_API_VERSION.to_string(),
         "GitCommit": "",
         "GoVersion": "",
         "Os": "linux",

@@ -12,13 +12,14 @@ use super::ApiError;
 pub(crate) struct Version(pub(crate) u16);
 
 /// The newest version that is served.
-pub(crate) const NEWEST: Version = Version(52);
-/// The release of the Docker Engine that introduced [`NEWEST`]. Tools choose features by this number.
+pub(crate) const MAX_API_VERSION: Version = Version(52);
+/// The release of the Docker Engine that introduced [`MAX_API_VERSION`]. Tools choose features by
+/// this number.
 pub(crate) const ENGINE: &str = "29.0.0";
 /// The version of paths without one. Old clients send them, and read fields that 1.52 has dropped.
 const UNVERSIONED: Version = Version(51);
 /// The oldest version that is served.
-pub(crate) const OLDEST: Version = Version(24);
+pub(crate) const MIN_API_VERSION: Version = Version(24);
 
 impl std::fmt::Display for Version {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -62,13 +63,13 @@ fn parse(text: &str) -> Result<Version, ApiError> {
     let number = text.strip_prefix("1.").and_then(|minor| minor.parse().ok()).map(Version);
     match number {
         // Clients that do not negotiate may be newer. They read the answers of the newest version here.
-        Some(version) if version >= OLDEST => Ok(version.min(NEWEST)),
+        Some(version) if version >= MIN_API_VERSION => Ok(version.min(MAX_API_VERSION)),
         Some(_) => Err(ApiError::invalid(format!(
-            "client version {text} is too old. Minimum supported API version is {OLDEST}, please \
-             upgrade your client to a newer version"
+            "client version {text} is too old. Minimum supported API version is \
+             {MIN_API_VERSION}, please upgrade your client to a newer version"
         ))),
         _ => Err(ApiError::invalid(format!(
-            "client version {text} is too new. Maximum supported API version is {NEWEST}"
+            "client version {text} is too new. Maximum supported API version is {MAX_API_VERSION}"
         ))),
     }
 }

@@ -19,7 +19,7 @@ use crate::access;
 use crate::clock::boot_time;
 
 /// How long a certificate can be renewed after it has expired.
-const RENEWABLE: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRED_CERT_GRACE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 impl Ca {
     pub(super) fn word(&self, peer: SocketAddr) -> String {
@@ -71,8 +71,8 @@ fn peer_certificate(
             "the request is by another key than the certificate",
         ));
     }
-    if peer_certificate.not_after.after(RENEWABLE) < Timestamp::now() {
-        let days = RENEWABLE.as_secs() / (24 * 3600);
+    if peer_certificate.not_after.after(EXPIRED_CERT_GRACE) < Timestamp::now() {
+        let days = EXPIRED_CERT_GRACE.as_secs() / (24 * 3600);
         return Err(Status::permission_denied(format!(
             "the certificate expired more than {days} days ago: run `swarm leave`, then join again"
         )));

@@ -23,7 +23,7 @@ use crate::errors;
 /// How long a call may take, including its waits for a quorum.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Maximum number of attempts if the cluster changes during a join.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 impl Ca {
     pub(super) async fn join(
@@ -35,7 +35,7 @@ impl Ca {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let token = token(request.token.as_ref())?;
         let deadline = Instant::now() + DEADLINE;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let read = self.core.raft.read(deadline).await;
             let snapshot = read.map_err(|error| errors::not_read(&error))?;
             let cluster = cluster(&snapshot)?;

@@ -18,7 +18,7 @@ use tonic::Status;
 pub(crate) use keys::Issuers;
 
 /// Tolerated difference between the clocks of issuer and manager, in seconds.
-const LEEWAY: u64 = 60;
+const CLOCK_SKEW_SECS: u64 = 60;
 /// Longest issuer and subject, in bytes.
 const MAX_CLAIM: usize = 1024;
 
@@ -53,7 +53,7 @@ impl Issuers {
         rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         rules.set_issuer(&[&identity.issuer]);
         rules.set_audience(&[cluster.as_str()]);
-        (rules.leeway, rules.validate_nbf) = (LEEWAY, true);
+        (rules.leeway, rules.validate_nbf) = (CLOCK_SKEW_SECS, true);
         accept(token, &key, &rules, &identity.subject)
     }
 }
@@ -68,7 +68,7 @@ fn accept(token: &[u8], key: &Jwk, rules: &Validation, subject: &str) -> Result<
         return Err(refused(&format!("its subject {found} is not the user's --oidc-subject")));
     }
     let expiry = claims["exp"].as_u64().ok_or_else(|| refused("its claim exp is no integer"))?;
-    let expiry = std::time::Duration::from_secs(expiry.saturating_add(LEEWAY + 1));
+    let expiry = std::time::Duration::from_secs(expiry.saturating_add(CLOCK_SKEW_SECS + 1));
     let expires_at = Timestamp::default().after(expiry);
     // The managers remember a token until it expires.
     if expires_at > Timestamp::now().after(2 * UserToken::LIFE) {

@@ -24,7 +24,7 @@ use crate::errors::{self, invalid};
 use crate::{Core, users};
 
 /// Life of the key and the certificate of a CI job.
-const OIDC_LIFE: Duration = Duration::from_secs(15 * 60);
+const OIDC_CERT_EXPIRY: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of keys of one user. A key is kept until it and its token have expired.
 const MAX_KEYS: usize = 256;
 /// How long a quorum may take for a read or a write.
@@ -189,7 +189,7 @@ fn with_job_key<'a>(
             user.name()
         )));
     }
-    let expires_at = Some(now.after(OIDC_LIFE));
+    let expires_at = Some(now.after(OIDC_CERT_EXPIRY));
     user.keys.push(UserKey { fingerprint: key.0.to_vec(), token: token.clone(), expires_at });
     Ok(user)
 }
@@ -251,14 +251,14 @@ mod tests {
 
     #[test]
     fn an_oidc_token_is_remembered_until_it_expires() {
-        let (long, later) = (token(7, 4 * OIDC_LIFE), NOW.after(2 * OIDC_LIFE));
+        let (long, later) = (token(7, 4 * OIDC_CERT_EXPIRY), NOW.after(2 * OIDC_CERT_EXPIRY));
         let add = |user: &User, key, token: &UserToken, now| {
             with_job_key(user, std::iter::once(user), key, token, now)
         };
 
         let first = add(&user(None), FIRST, &long, NOW).unwrap();
-        let second = add(&first, SECOND, &token(8, OIDC_LIFE), later).unwrap();
-        let third = add(&second, FIRST, &token(9, OIDC_LIFE), long.expires_at).unwrap();
+        let second = add(&first, SECOND, &token(8, OIDC_CERT_EXPIRY), later).unwrap();
+        let third = add(&second, FIRST, &token(9, OIDC_CERT_EXPIRY), long.expires_at).unwrap();
 
         assert_eq!(add(&first, FIRST, &long, later).unwrap(), first, "a repeat extends nothing");
         assert!(add(&second, Fingerprint([3; 32]), &long, later).is_err());

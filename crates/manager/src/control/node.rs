@@ -22,11 +22,11 @@ use crate::leader::role_manager;
 /// differences between clocks.
 const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of attempts if other managers change during a demotion.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 /// Maximum time for a transfer of the leadership.
-const TRANSFER: Duration = Duration::from_secs(15);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a removal waits for the demotion of the node.
-const DEMOTION: Duration = Duration::from_secs(10);
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Control {
     pub(super) async fn nodes(
@@ -75,7 +75,7 @@ impl Control {
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let what = Expected::SpecVersion(update.spec_version);
         let seen = Expect { object: ObjectId::Node(id), what };
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
             let (mut expect, mut warnings) = (vec![seen], Vec::new());
             // A repeated request gets the first answer, even if the node has changed since.
@@ -162,7 +162,11 @@ impl Control {
     ) -> Result<v1::TransferLeadershipResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
         snapshot.node(&id).ok_or_else(|| not_found(id))?;
-        let transferred = self.core.raft.transfer_leadership(id, Instant::now() + TRANSFER).await;
+        let transferred = self
+            .core
+            .raft
+            .transfer_leadership(id, Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT)
+            .await;
         transferred.map_err(|error| self.core.with_hostnames(&errors::not_changed(&error)))?;
         Ok(v1::TransferLeadershipResponse {})
     }
@@ -170,7 +174,7 @@ impl Control {
     /// Waits until a requested demotion is complete, and returns the state. Raft removes the member
     /// a moment after the request.
     async fn settled(&self, id: NodeId) -> Result<Snapshot, Status> {
-        let deadline = Instant::now() + DEMOTION;
+        let deadline = Instant::now() + DEMOTION_TIMEOUT;
         loop {
             let (_, mut watch) = self.core.raft.watch();
             let snapshot = self.view(false).await?.snapshot;

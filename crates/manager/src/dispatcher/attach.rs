@@ -26,7 +26,7 @@ use crate::errors;
 /// How long the commit of the task may take, and again its assignment.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Interval between two checks of the task.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of attachments of one node, so that a hostile node cannot fill the state of the
 /// cluster.
 const MAX_ATTACHMENTS: usize = 1_000;
@@ -81,7 +81,7 @@ impl Dispatcher {
                 .await?;
                 return Err(Status::failed_precondition(unassigned(task.as_deref())));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -1,7 +1,8 @@
 //! Limits how many task reports of a node are written to the Raft log.
 //!
-//! Each node has a bucket with [`BURST`] reports, which is refilled with [`RATE`] per second. A
-//! node that starts all of its tasks at once stays within the burst.
+//! Each node has a bucket with [`REPORT_BURST`] reports, which is refilled with
+//! [`REPORTS_PER_SECOND`] per second. A node that starts all of its tasks at once stays within the
+//! burst.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +10,11 @@ use std::time::Duration;
 use swarm_types::NodeId;
 
 /// Number of reports that a node may send at once.
-const BURST: f64 = 5_000.0;
+const REPORT_BURST: f64 = 5_000.0;
 /// Number of reports per second that a node may send permanently.
-const RATE: f64 = 250.0;
+const REPORTS_PER_SECOND: f64 = 250.0;
 
-/// For each node, the reports in excess of [`RATE`], at a point in time.
+/// For each node, the reports in excess of [`REPORTS_PER_SECOND`], at a point in time.
 #[derive(Debug, Default)]
 pub(crate) struct ReportRateLimit(BTreeMap<NodeId, (f64, Duration)>);
 
@@ -26,12 +27,12 @@ impl ReportRateLimit {
     /// monotonic clock.
     pub(crate) fn admit(&mut self, node: NodeId, reports: usize, now: Duration) -> bool {
         let left = |(debt, at): (f64, Duration)| {
-            (debt - RATE * now.saturating_sub(at).as_secs_f64()).max(0.0)
+            (debt - REPORTS_PER_SECOND * now.saturating_sub(at).as_secs_f64()).max(0.0)
         };
         self.0.retain(|_, debt| left(*debt) > 0.0);
         let debt = self.0.get(&node).copied().map_or(0.0, left);
         let debt_then = debt + f64::from(u32::try_from(reports).unwrap_or(u32::MAX));
-        let admitted = debt_then <= BURST;
+        let admitted = debt_then <= REPORT_BURST;
         self.0.insert(node, (if admitted { debt_then } else { debt }, now));
         admitted
     }

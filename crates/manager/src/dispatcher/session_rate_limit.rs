@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use swarm_types::NodeId;
 
-/// Maximum number of new sessions of a node within [`WINDOW`].
+/// Maximum number of new sessions of a node within [`RATE_LIMIT_PERIOD`].
 pub(crate) const MAX_SESSIONS: u32 = 8;
 /// Period for the limit. It is shorter than the time after which a silent node is declared down.
 /// Docker's limit of 3 sessions in 8 s can cause that.
-const WINDOW: Duration = Duration::from_secs(4);
+const RATE_LIMIT_PERIOD: Duration = Duration::from_secs(4);
 
 /// For each node, the start of the period and the number of sessions in it.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl SessionRateLimit {
     /// Whether the node may open a session now. If so, it is counted. `now` comes from a monotonic
     /// clock.
     pub(crate) fn admit(&mut self, node: NodeId, now: Duration) -> bool {
-        self.0.retain(|_, (since, _)| now.saturating_sub(*since) < WINDOW);
+        self.0.retain(|_, (since, _)| now.saturating_sub(*since) < RATE_LIMIT_PERIOD);
         let (_, count) = self.0.entry(node).or_insert((now, 0));
         let admitted = *count < MAX_SESSIONS;
         *count += u32::from(admitted);
@@ -49,10 +49,10 @@ mod tests {
 
         assert_eq!(admitted, MAX_SESSIONS as usize);
         assert!(limit.admit(calm, at(1000)));
-        assert!(!limit.admit(flapping, WINDOW - at(1)));
-        assert!(limit.admit(flapping, WINDOW));
+        assert!(!limit.admit(flapping, RATE_LIMIT_PERIOD - at(1)));
+        assert!(limit.admit(flapping, RATE_LIMIT_PERIOD));
         // Nodes without new sessions are removed from the table.
-        assert!(limit.admit(calm, WINDOW * 3));
+        assert!(limit.admit(calm, RATE_LIMIT_PERIOD * 3));
         assert_eq!(limit.0.len(), 1);
     }
 }

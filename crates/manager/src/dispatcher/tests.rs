@@ -13,13 +13,13 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use super::*;
-use crate::leader::node_liveness::MISSED;
+use crate::leader::node_liveness::MISSED_HEARTBEATS;
 use crate::testing::many::{Many, Seat, code, eventually, patiently};
 use crate::testing::{create, spec};
 
 /// Heartbeat interval in tests where nodes are declared down. The nodes send heartbeats more often.
 const PERIOD: Duration = Duration::from_millis(1200);
-const GRACE: Duration = PERIOD.saturating_mul(MISSED);
+const GRACE: Duration = PERIOD.saturating_mul(MISSED_HEARTBEATS);
 /// Longer than the time after which a node without heartbeats is declared down.
 const LONG: Duration = GRACE.saturating_add(Duration::from_millis(1500));
 const BEAT: Duration = Duration::from_millis(200);

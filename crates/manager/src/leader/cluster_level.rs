@@ -16,7 +16,7 @@ use super::while_leading;
 use crate::Core;
 
 /// Interval between two checks of the managers' versions.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the managers may take to answer, and a quorum to commit.
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -39,7 +39,7 @@ async fn lead(core: &Core, led: Leadership) {
                 }
             }
         }
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 

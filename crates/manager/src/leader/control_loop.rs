@@ -27,11 +27,11 @@ use super::while_leading;
 use crate::Core;
 
 /// Interval between full passes, which find anything that the events missed.
-const FULL_PASS: Duration = Duration::from_secs(60);
+const FULL_RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the commit of a decision may take.
 const DECIDE_DEADLINE: Duration = Duration::from_secs(20);
 /// Log a warning if the time of the state is ahead of this host's clock by more than this.
-const AHEAD: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(60);
 /// Pause after a round whose proposals were all rejected, to limit the load if they keep being
 /// rejected.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -122,7 +122,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 async fn lead(core: &Core, led: Leadership) {
     tracing::info!("leading");
     let ahead = core.raft.snapshot().at().since(Timestamp::now());
-    if ahead > AHEAD {
+    if ahead > CLOCK_SKEW_WARNING {
         tracing::warn!(
             ahead_s = ahead.as_secs(),
             "cluster time is ahead of the host clock, and is slowed by 10 % until they agree: \
@@ -173,7 +173,7 @@ struct LeaderLoop<'a> {
 impl LeaderLoop<'_> {
     /// Plans and proposes until an outcome is unknown.
     async fn drive(mut self) -> Result<(), WatchError> {
-        let mut full_pass = Instant::now() + FULL_PASS;
+        let mut full_pass = Instant::now() + FULL_RECONCILE_INTERVAL;
         loop {
             let (now, ahead) = self.core.raft.now_and_ahead();
             self.driver.set_clock_ahead(ahead);
@@ -201,7 +201,7 @@ impl LeaderLoop<'_> {
             }
             if Instant::now() >= full_pass {
                 self.driver.look_at_everything();
-                full_pass = Instant::now() + FULL_PASS;
+                full_pass = Instant::now() + FULL_RECONCILE_INTERVAL;
             }
             self.catch_up().await?;
         }

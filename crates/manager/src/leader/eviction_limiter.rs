@@ -18,12 +18,12 @@ use swarm_types::{Node, NodeId};
 use super::node_liveness::{Observation, Silent};
 
 /// Smallest number of nodes for which this limit applies.
-const FEWEST: usize = 4;
-/// One node in this many may be declared down within a [`WINDOW`].
-const SHARE: usize = 10;
-const WINDOW: Duration = Duration::from_secs(60);
+const MIN_LIMITED_NODES: usize = 4;
+/// One node in this many may be declared down within a [`EVICTION_WINDOW`].
+const NODES_PER_EVICTION: usize = 10;
+const EVICTION_WINDOW: Duration = Duration::from_secs(60);
 /// Longest time between two evictions in the same outage, including a change of leader.
-const LULL: Duration = Duration::from_secs(120);
+const MAX_EVICTION_GAP: Duration = Duration::from_secs(120);
 
 /// Limits how fast silent nodes are declared down.
 #[derive(Debug, Default)]
@@ -63,9 +63,10 @@ impl EvictionLimiter {
         let mut ages: Vec<_> = lost.to_vec();
         ages.sort_by_key(|(_, age)| *age);
         let newer = std::iter::once(Duration::ZERO).chain(ages.iter().map(|(_, age)| *age));
-        let in_a_row = ages.iter().zip(newer).take_while(|((_, age), newer)| *age - *newer < LULL);
+        let in_a_row =
+            ages.iter().zip(newer).take_while(|((_, age), newer)| *age - *newer < MAX_EVICTION_GAP);
         let nodes: BTreeSet<_> = in_a_row.map(|((node, _), _)| *node).collect();
-        let lately = ages.iter().filter(|(_, age)| *age < WINDOW);
+        let lately = ages.iter().filter(|(_, age)| *age < EVICTION_WINDOW);
         let evicted = lately.map(|(node, age)| (*node, now.saturating_sub(*age))).collect();
         *self = Self { evicted, slow: None, before: Before { nodes, began: now } };
     }
@@ -73,7 +74,7 @@ impl EvictionLimiter {
     /// Chooses which silent nodes are declared down now. The nodes that have been silent for
     /// longest come first.
     pub fn admit(&mut self, observation: Observation, grace: Duration, now: Duration) -> Verdicts {
-        let retention = WINDOW.max(grace);
+        let retention = EVICTION_WINDOW.max(grace);
         self.evicted.retain(|_, at| now.saturating_sub(*at) < retention);
         let alarm = self.check_outage(&observation, grace, now);
         let down =
@@ -93,7 +94,7 @@ impl EvictionLimiter {
         let gone = recent.map(|(node, _)| node).chain(before);
         let gone: BTreeSet<_> = gone.filter(|node| !observation.nodes.contains(node)).collect();
         let (of, silent) = (observation.nodes.len() + gone.len(), observation.quiet + gone.len());
-        let falls = of >= FEWEST && 2 * silent > of;
+        let falls = of >= MIN_LIMITED_NODES && 2 * silent > of;
         if !falls && observation.silent.is_empty() {
             self.slow = None;
             // A new leader cannot detect silent nodes before the end of their first grace period.
@@ -114,8 +115,9 @@ impl EvictionLimiter {
         if self.evicted.contains_key(&node) {
             return true;
         }
-        let most = self.slow.map(|of| (of / SHARE).max(1));
-        let lately = self.evicted.values().filter(|at| now.saturating_sub(**at) < WINDOW).count();
+        let most = self.slow.map(|of| (of / NODES_PER_EVICTION).max(1));
+        let lately =
+            self.evicted.values().filter(|at| now.saturating_sub(**at) < EVICTION_WINDOW).count();
         let may = most.is_none_or(|most| lately < most);
         if may {
             self.evicted.insert(node, now);
@@ -290,7 +292,8 @@ mod tests {
         let world = World::new(&silent).run_under(&leaders, Duration::from_secs(500));
 
         for (at, from) in world.down.iter().enumerate() {
-            let minute = world.down[at..].iter().filter(|it| **it - *from < WINDOW).count();
+            let minute =
+                world.down[at..].iter().filter(|it| **it - *from < EVICTION_WINDOW).count();
             assert!(minute <= 4, "{:?}", world.down);
         }
         assert!(world.down.len() >= 4 * 7, "{:?}", world.down);
@@ -326,9 +329,10 @@ mod tests {
             let leaders: Vec<_> = leaders.into_iter().map(Duration::from_secs).collect();
             let world = World::new(&silent).run_under(&leaders, Duration::from_secs(200));
 
-            let share = (count / SHARE).max(1);
+            let share = (count / NODES_PER_EVICTION).max(1);
             for (at, from) in world.down.iter().enumerate() {
-                let minute = world.down[at..].iter().filter(|it| **it - *from < WINDOW).count();
+                let minute =
+                    world.down[at..].iter().filter(|it| **it - *from < EVICTION_WINDOW).count();
                 prop_assert!(minute <= share, "{:?}", world.down);
             }
             prop_assert!(!world.down.is_empty());

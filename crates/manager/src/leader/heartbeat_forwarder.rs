@@ -20,10 +20,10 @@ use crate::Core;
 use crate::clock::boot_time;
 
 /// Interval between two calls.
-const EVERY: Duration = Duration::from_millis(500);
+const FORWARD_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between two calls while nodes apply a change of a network, because stopping tasks wait
 /// for it.
-const EVERY_WHILE_CHANGING: Duration = Duration::from_millis(50);
+const FORWARD_INTERVAL_WHILE_CHANGING: Duration = Duration::from_millis(50);
 /// How long a call may take. The next call has newer values.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -61,9 +61,9 @@ pub(crate) async fn run(core: Arc<Core>, credentials: Credentials) {
         }
         let is_everywhere = core.leader_contact().networks_everywhere() >= newest;
         tokio::select! {
-            () = sleep(if is_everywhere { EVERY } else { EVERY_WHILE_CHANGING }) => {}
+            () = sleep(if is_everywhere { FORWARD_INTERVAL } else { FORWARD_INTERVAL_WHILE_CHANGING }) => {}
             // Give the node some time to apply the change.
-            Ok(()) = changed.changed() => sleep(EVERY_WHILE_CHANGING).await,
+            Ok(()) = changed.changed() => sleep(FORWARD_INTERVAL_WHILE_CHANGING).await,
             changed = leadership.changed() => if changed.is_err() { return },
             // A changed member list can change the leader's address.
             changed = members.changed() => if changed.is_err() { return },

@@ -6,7 +6,7 @@ use swarm_types::NodeId;
 
 /// Number of failed checks in a row before a manager is reported as unreachable. A new leader has
 /// not contacted any manager yet.
-const LOOKS: u32 = 4;
+const UNREACHABLE_AFTER_CHECKS: u32 = 4;
 
 /// Number of failed checks in a row for each unreachable manager.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl UnreachableManagers {
         let mut news = Vec::new();
         self.0.retain(|node, looks| {
             let stays = managers.contains(node);
-            if stays && responding.contains(node) && *looks >= LOOKS {
+            if stays && responding.contains(node) && *looks >= UNREACHABLE_AFTER_CHECKS {
                 news.push((*node, ReachabilityChange::Back));
             }
             stays && !responding.contains(node)
@@ -39,7 +39,7 @@ impl UnreachableManagers {
         for node in managers.difference(responding) {
             let looks = self.0.entry(*node).or_default();
             *looks = looks.saturating_add(1);
-            if *looks == LOOKS {
+            if *looks == UNREACHABLE_AFTER_CHECKS {
                 news.push((*node, ReachabilityChange::Lost));
             }
         }
@@ -63,10 +63,10 @@ mod tests {
             reported.extend(unreachable.observe(managers, &responding.iter().copied().collect()));
         };
 
-        for _ in 1..LOOKS {
+        for _ in 1..UNREACHABLE_AFTER_CHECKS {
             look(&all, &[own]);
         }
-        for _ in 0..LOOKS {
+        for _ in 0..UNREACHABLE_AFTER_CHECKS {
             look(&all, &[own, blinks]);
         }
         look(&BTreeSet::from([own, lost, blinks]), &[own, lost, blinks]);

@@ -21,7 +21,7 @@ use super::while_leading;
 use crate::Core;
 
 /// Number of keys while there are encrypted networks.
-const KEYS: usize = 3;
+const KEYRING_SIZE: usize = 3;
 /// Shortest period. A new key has to reach all nodes within it.
 const SHORTEST_PERIOD: Duration = Duration::from_secs(60);
 /// How long the commit may take.
@@ -114,7 +114,7 @@ fn renewed(snapshot: &Snapshot, now: Timestamp) -> Next {
             }
         }
         (true, _) => {
-            let generations = (cluster.key_clock + 1..).take(KEYS);
+            let generations = (cluster.key_clock + 1..).take(KEYRING_SIZE);
             write(generations.map(|generation| key(generation, now)).collect())
         }
     }

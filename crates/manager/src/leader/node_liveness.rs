@@ -10,7 +10,7 @@ use std::time::Duration;
 use swarm_types::{Node, NodeId, SessionId, object::node::NodeState};
 
 /// Number of heartbeats that a node may miss before it is down.
-pub const MISSED: u32 = 3;
+pub const MISSED_HEARTBEATS: u32 = 3;
 /// How late a check may be before it counts as a pause.
 const SLACK: Duration = Duration::from_millis(500);
 
@@ -197,7 +197,7 @@ pub(crate) mod tests {
         let mut silent = Vec::new();
         for ms in (from..=to).step_by(500) {
             let now = Duration::from_millis(ms);
-            silent = watch.judge([node].into_iter(), PERIOD * MISSED, EVERY, now).silent;
+            silent = watch.judge([node].into_iter(), PERIOD * MISSED_HEARTBEATS, EVERY, now).silent;
         }
         silent
     }

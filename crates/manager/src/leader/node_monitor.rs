@@ -11,13 +11,13 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::eviction_limiter::{self, Alarm, EvictionLimiter};
 use super::manager_reachability::{ReachabilityChange, UnreachableManagers};
-use super::node_liveness::MISSED;
+use super::node_liveness::MISSED_HEARTBEATS;
 use super::stopped_nodes;
 use crate::Core;
 use crate::clock::boot_time;
 
 /// Interval between two checks.
-const EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the commit of a decision may take. After an error, the next check decides again.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let (mut term, mut began) = (None, boot_time());
     let (mut limiter, mut unreachable) =
         (EvictionLimiter::default(), UnreachableManagers::default());
-    let mut ticks = interval(EVERY);
+    let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -83,9 +83,9 @@ fn listen(core: &Core, unreachable: &mut UnreachableManagers) {
 fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(NodeId, Change)> {
     let snapshot = core.raft.snapshot();
     let Some(cluster) = snapshot.cluster() else { return Vec::new() };
-    let (now, grace) = (boot_time(), cluster.spec.heartbeat_period * MISSED);
+    let (now, grace) = (boot_time(), cluster.spec.heartbeat_period * MISSED_HEARTBEATS);
     let nodes = snapshot.nodes().map(AsRef::as_ref);
-    let observation = core.sessions.liveness().judge(nodes, grace, EVERY, now);
+    let observation = core.sessions.liveness().judge(nodes, grace, CHECK_INTERVAL, now);
     let verdicts = limiter.admit(observation, grace, now);
     if let Some(Alarm { silent, of }) = verdicts.alarm {
         tracing::error!(

@@ -9,9 +9,9 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 
 /// Maximum number of waiting queries of all tasks.
-const QUERIES: usize = 1024;
+const MAX_QUERIES: usize = 1024;
 /// Maximum number of waiting queries of one task.
-const QUERIES_OF_TASK: usize = 256;
+const MAX_QUERIES_PER_TASK: usize = 256;
 
 /// The waiting queries of each task, oldest first. Tasks and queries have consecutive numbers.
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ impl Backlog {
         let mut tasks = self.tasks.borrow_mut();
         let own = tasks.entry(task).or_default();
         own.insert(query, holds);
-        let loser = if own.len() > QUERIES_OF_TASK {
+        let loser = if own.len() > MAX_QUERIES_PER_TASK {
             Some(task)
-        } else if tasks.values().map(BTreeMap::len).sum::<usize>() > QUERIES {
+        } else if tasks.values().map(BTreeMap::len).sum::<usize>() > MAX_QUERIES {
             let size = |queries: &BTreeMap<u64, _>| {
                 (queries.len(), Reverse(queries.keys().next().copied()))
             };
@@ -94,7 +94,7 @@ mod tests {
         let backlog = Rc::new(Backlog::default());
         let enter = |task, count| (0..count).map(|_| backlog.enter(task)).collect::<Vec<_>>();
         let mut few = enter(1, 30);
-        let busy = [2, 3, 4, 5].map(|task| enter(task, QUERIES_OF_TASK));
+        let busy = [2, 3, 4, 5].map(|task| enter(task, MAX_QUERIES_PER_TASK));
         let mut late = enter(6, 30);
 
         assert_eq!((lost(&mut few), lost(&mut late)), (vec![], vec![]));
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn full_backlog_evicts_queries_of_same_task() {
         let backlog = Rc::new(Backlog::default());
-        let mut places: Vec<_> = (0..=QUERIES_OF_TASK).map(|_| backlog.enter(1)).collect();
+        let mut places: Vec<_> = (0..=MAX_QUERIES_PER_TASK).map(|_| backlog.enter(1)).collect();
 
         assert_eq!(lost(&mut places), [0]);
         drop(places);

@@ -18,11 +18,11 @@ use crate::error::NetError;
 
 const PORT: u16 = 53;
 /// Maximum number of servers to query.
-const SERVERS: usize = 3;
+const MAX_UPSTREAM_SERVERS: usize = 3;
 /// Time until the next server is queried in parallel. Earlier servers may still answer.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(1500);
 /// Time after which the query has failed. Clients repeat a query after 5 s.
-const DEADLINE: Duration = Duration::from_millis(4500);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_millis(4500);
 /// Largest message.
 const MESSAGE: usize = 65_535;
 const HEADER: usize = 12;
@@ -37,7 +37,7 @@ pub(super) struct Upstream {
 
 impl Upstream {
     /// Queries the servers in order, the next one after a failure or after [`NEXT_SERVER_DELAY`]. Returns
-    /// the first successful answer; `None` without one within [`DEADLINE`].
+    /// the first successful answer; `None` without one within [`UPSTREAM_TIMEOUT`].
     pub(super) async fn ask(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let ask = |server: &IpAddr| {
             let server = SocketAddr::new(*server, PORT);
@@ -48,7 +48,7 @@ impl Upstream {
                 }
             }
         };
-        first_success(self.servers.iter().take(SERVERS).map(ask)).await
+        first_success(self.servers.iter().take(MAX_UPSTREAM_SERVERS).map(ask)).await
     }
 
     async fn ask_by_udp(&self, server: SocketAddr, query: &[u8]) -> Result<Vec<u8>, NetError> {
@@ -98,14 +98,14 @@ impl Upstream {
 async fn first_success<T, E>(
     attempts: impl ExactSizeIterator<Item = impl Future<Output = Result<T, E>>>,
 ) -> Option<T> {
-    let deadline = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + UPSTREAM_TIMEOUT;
     let (mut attempts, mut running) = (attempts, FuturesUnordered::new());
     loop {
         running.extend(attempts.next());
         if running.is_empty() {
             return None;
         }
-        let wait = if attempts.len() > 0 { NEXT_SERVER_DELAY } else { DEADLINE };
+        let wait = if attempts.len() > 0 { NEXT_SERVER_DELAY } else { UPSTREAM_TIMEOUT };
         tokio::select! {
             done = running.next() => if let Some(Ok(answer)) = done { return Some(answer) },
             () = sleep(wait) => {}

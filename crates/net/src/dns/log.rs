@@ -9,14 +9,14 @@ use std::time::SystemTime;
 use crate::error::NetError;
 
 /// Size in bytes at which the log is truncated.
-const MAX: u64 = 256 << 10;
+const MAX_LOG_BYTES: u64 = 256 << 10;
 
 /// Writes one line. Errors are ignored, because there is no other place to report them.
 pub(super) fn log(text: &str) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let mut error = io::stderr().lock();
     if let Ok(file) = error.as_fd().try_clone_to_owned().map(File::from)
-        && file.metadata().is_ok_and(|file| file.is_file() && file.len() >= MAX)
+        && file.metadata().is_ok_and(|file| file.is_file() && file.len() >= MAX_LOG_BYTES)
     {
         let _ = file.set_len(0);
     }

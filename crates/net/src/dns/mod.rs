@@ -42,7 +42,7 @@ use crate::error::NetError;
 use files::Files;
 
 /// Longest wait until the resolver answers in a task's namespace.
-const START: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Query for the address of `localhost`. The resolver answers it without other servers.
 const PROBE: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x09localhost\0\0\x01\0\x01";
 
@@ -94,7 +94,7 @@ pub async fn write_task(run_dir: &Path, id: &str, task: &TaskResolver) -> Result
     with_task_files(|| files.write_task(id, task))?;
     let path = task.netns.clone();
     sockets::inside(path.clone(), move || {
-        await_answer(Instant::now() + START)
+        await_answer(Instant::now() + START_TIMEOUT)
             .map_err(|source| NetError::file("get an answer from the resolver in", path, source))
     })
     .await

@@ -27,9 +27,9 @@ use crate::error::NetError;
 use crate::private;
 
 /// Longest wait until a new process holds the lock.
-const START: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait until an unused process exits.
-const END: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(5);
 /// Pause before an ended process is started again. It doubles if the process ends at once.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -128,7 +128,7 @@ pub async fn ensure_running(program: &Path, run_dir: &Path) -> Result<(), NetErr
     let mut command = tokio::process::Command::from(command(program, run_dir));
     // The runtime reaps the child when it exits, even though this handle is dropped.
     let mut child = command.spawn().map_err(failed)?;
-    let deadline = Instant::now() + START;
+    let deadline = Instant::now() + START_TIMEOUT;
     while running(&files).map_err(failed)?.is_none() {
         let ended = child.try_wait().map_err(failed)?;
         if ended.is_some() || Instant::now() >= deadline {
@@ -194,7 +194,7 @@ pub async fn remove(run_dir: &Path) -> Result<(), NetError> {
         }
     }
     if let Some(process) = process
-        && timeout(END, process.readable()).await.is_err()
+        && timeout(EXIT_TIMEOUT, process.readable()).await.is_err()
     {
         let killed = pidfd_send_signal(process.get_ref(), Signal::KILL);
         killed.map_err(|source| NetError::kernel("end the resolver", source.into()))?;

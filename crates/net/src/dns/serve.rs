@@ -29,11 +29,11 @@ use crate::netns::{THREAD, number};
 use crate::watch::{next_notification, polled};
 
 /// Maximum number of TCP connections of one task.
-const CONNECTIONS: usize = 32;
+const MAX_CONNECTIONS_PER_TASK: usize = 32;
 /// Number of queries of one task that are read before it is the turn of other tasks.
 const TURN: usize = 64;
 /// How long an idle connection stays open.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before sockets are opened again after an error. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -203,7 +203,7 @@ async fn serve(client: &Rc<Client>, sockets: &Rc<Sockets>) -> io::Result<()> {
                 yield_now().await;
                 while queries.try_join_next().is_some() {}
             }
-            stream = accept(&tcp), if connections.len() < CONNECTIONS => {
+            stream = accept(&tcp), if connections.len() < MAX_CONNECTIONS_PER_TASK => {
                 connections.spawn_local(converse(Rc::clone(client), stream));
             }
             Some(_) = queries.join_next() => {}
@@ -265,7 +265,7 @@ async fn converse(client: Rc<Client>, mut stream: TcpStream) {
     let mut replaced = client.shared.replaced.subscribe();
     loop {
         let query = tokio::select! {
-            query = timeout(IDLE, read_message(&mut stream)) => query,
+            query = timeout(IDLE_TIMEOUT, read_message(&mut stream)) => query,
             _ = replaced.changed() => return,
         };
         let Ok(Ok(query)) = query else { return };
@@ -275,7 +275,7 @@ async fn converse(client: Rc<Client>, mut stream: TcpStream) {
             Reply::Ignore => None,
         };
         let Some(answer) = answer else { return };
-        let written = timeout(IDLE, write_message(&mut stream, &answer)).await;
+        let written = timeout(IDLE_TIMEOUT, write_message(&mut stream, &answer)).await;
         if !matches!(written, Ok(Ok(()))) {
             return;
         }

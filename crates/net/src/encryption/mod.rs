@@ -34,7 +34,7 @@ use crate::observe::Kernel;
 const TABLE: &str = "swarm-ipsec";
 /// Number of packets after which managers renew a key: half of the 2^32 packets that the kernel
 /// encrypts with one key.
-const WORN: u64 = 1 << 31;
+const REKEY_AFTER_PACKETS: u64 = 1 << 31;
 
 /// State of this host's encryption.
 #[derive(Debug, Default)]
@@ -82,14 +82,15 @@ impl Encryption {
         *is_supported
     }
 
-    /// Newest generation among the keys that have encrypted [`WORN`] packets; 0 if there is none.
+    /// Newest generation among the keys that have encrypted [`REKEY_AFTER_PACKETS`] packets; 0 if
+    /// there is none.
     pub(crate) fn worn_key(&self) -> io::Result<u64> {
         let Some(keys) = lock(&self.keys).clone().filter(|keys| !keys.is_empty()) else {
             return Ok(0);
         };
         let found = ipsec::associations(&mut Socket::open_ipsec()?)?;
         let is_worn = |key: &&DataPathKey| {
-            found.iter().any(|(it, packets)| it.key == tag(key) && *packets > WORN)
+            found.iter().any(|(it, packets)| it.key == tag(key) && *packets > REKEY_AFTER_PACKETS)
         };
         Ok(keys.iter().filter(is_worn).map(|key| key.generation).max().unwrap_or_default())
     }

@@ -286,8 +286,8 @@ fn choose_port(
     ports::candidates().filter(unused).find(|port| free(protocol, at(*port))).ok_or(
         NetError::NoPortLeft {
             protocol: protocol.as_str(),
-            first: ports::FIRST,
-            last: ports::LAST,
+            first: ports::DYNAMIC_PORT_START,
+            last: ports::DYNAMIC_PORT_END,
         },
     )
 }

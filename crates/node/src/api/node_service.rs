@@ -34,7 +34,7 @@ use crate::{NodeError, advertise, backup};
 /// How long `Info` and `Metrics` wait for a change of the node's state.
 const BUSY: Duration = Duration::from_millis(200);
 /// How long other calls wait for it.
-const CHANGE: Duration = Duration::from_secs(5);
+const STATE_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's own service.
 #[derive(Clone, Debug)]
@@ -241,7 +241,10 @@ impl NodeService {
     }
 
     async fn view(&self) -> Result<View, Status> {
-        self.lifecycle.settled(CHANGE).await.ok_or_else(|| Status::unavailable(CHANGING))
+        self.lifecycle
+            .settled(STATE_CHANGE_TIMEOUT)
+            .await
+            .ok_or_else(|| Status::unavailable(CHANGING))
     }
 
     async fn member(&self) -> Result<MemberView, Status> {

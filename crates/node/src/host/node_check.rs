@@ -18,9 +18,9 @@ use crate::daemon::Daemon;
 use crate::peer_port;
 
 /// How long a manager or name server may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long each of the other checks may take. Managers wait 6 s for the whole answer.
-const CHECK: Duration = Duration::from_secs(4);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of managers in a request.
 const MAX_MANAGERS: usize = 64;
 const DNS: u16 = 53;
@@ -67,8 +67,8 @@ async fn in_time<T>(
     what: &str,
     check: impl Future<Output = Result<Vec<T>, String>>,
 ) -> Result<Vec<T>, HostFinding> {
-    let late = || format!("no result within {} s", CHECK.as_secs());
-    let found = timeout(CHECK, check).await.unwrap_or_else(|_| Err(late()));
+    let late = || format!("no result within {} s", CHECK_TIMEOUT.as_secs());
+    let found = timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| Err(late()));
     found.map_err(|why| HostFinding {
         what: format!("{what} failed: {why}"),
         fix: "see `journalctl --unit swarm` on it, and look for an overloaded CPU or disk"
@@ -124,7 +124,7 @@ async fn disks(daemon: &Daemon) -> Result<Vec<Disk>, String> {
 
 /// Connects to a manager. Returns it if that fails.
 async fn connect(address: String) -> Option<Silent> {
-    let why = match timeout(ANSWER, TcpStream::connect(&address)).await {
+    let why = match timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer".to_owned(),
@@ -144,7 +144,7 @@ async fn ask(server: IpAddr, port: u16) -> Option<Silent> {
         socket.send(&QUESTION).await?;
         socket.recv(&mut [0; 512]).await
     };
-    let why = match timeout(ANSWER, answered).await {
+    let why = match timeout(RESPONSE_TIMEOUT, answered).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => return None,
         Ok(Err(error)) => error.to_string(),

@@ -17,8 +17,8 @@ use crate::{NodeError, Options};
 pub const HOST_STOPS: i32 = Signal::SIGPWR as i32;
 
 /// Time that a daemon has to stop; it has deadlines of its own.
-const DAEMON: Duration = Duration::from_secs(80);
-const LOOK: Duration = Duration::from_millis(100);
+const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(80);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Has the daemon move its tasks to other nodes and stop, then stops the containers that still run,
 /// with their stop signals and grace periods. Returns how many it stopped itself.
@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// [`NodeError::Taken`] when the daemon does not stop, [`NodeError::Containerd`] when containerd
 /// does not answer, or does not stop a container.
 pub async fn stop_tasks(options: &Options) -> Result<usize, NodeError> {
-    let deadline = Instant::now() + DAEMON;
+    let deadline = Instant::now() + DAEMON_STOP_TIMEOUT;
     let mut notified = None;
     // A new daemon must not start while the containers stop.
     let _only = loop {
@@ -42,7 +42,7 @@ pub async fn stop_tasks(options: &Options) -> Result<usize, NodeError> {
             let _ = kill(Pid::from_raw(pid), Signal::SIGPWR);
             notified = daemon;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     };
     let runtime = connect(options, None).await?;
     let stopped = swarm_agent::stop_containers(&runtime).await;

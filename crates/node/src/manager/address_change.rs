@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::advertise;
 
 /// Time between two checks. An address counts once two of them found it.
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the host has another address than `advertise`. Returns the addresses of the other
 /// managers.
@@ -25,7 +25,7 @@ pub(crate) async fn changed(
 ) -> Vec<String> {
     let mut found = None;
     loop {
-        sleep(CHECK).await;
+        sleep(CHECK_INTERVAL).await;
         let members = raft.info().members.into_values();
         let others: Vec<_> = members.filter(|it| it.node != node).map(|it| it.addr).collect();
         let now = advertise::moved(advertise, listened, &others, &advertise::interfaces());

@@ -20,9 +20,9 @@ use super::own_key::{LOOK, LOOK_UNSETTLED, OwnKey};
 use crate::role_change::node_of;
 
 /// How long a quorum may take to confirm the unlock key.
-const ANSWER: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after an error.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Keeps the key file, and the manager's own key, under the cluster's unlock key. `disk_lock`
 /// reports this unlock key to the manager.
@@ -38,7 +38,7 @@ pub(crate) async fn follow(
         if !is_right(file, snapshot.cluster().map(AsRef::as_ref)) {
             if let Err(why) = settled(raft, file, path).await {
                 tracing::warn!(why, "the key file is not under the cluster's unlock key yet");
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
             continue;
         }
@@ -51,7 +51,7 @@ pub(crate) async fn follow(
             Ok(is_settled) => is_settled,
             Err(why) => {
                 tracing::warn!(why, "the manager's key is not under the cluster's unlock key yet");
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
         };
@@ -75,7 +75,7 @@ pub(crate) async fn follow(
                     Err(error) => {
                         let why = with_causes(&error);
                         tracing::warn!(why, "the key file keeps the store's older key for now");
-                        sleep(RETRY).await;
+                        sleep(RETRY_DELAY).await;
                     }
                 }
             }
@@ -115,7 +115,8 @@ async fn cluster_changed(watch: &mut Watch) -> bool {
 /// Encrypts the file with the unlock key that a quorum confirms. A replica that has just started may
 /// have an older key, which users may have deleted.
 async fn settled(raft: &Raft, file: &mut KeyFile, path: &Path) -> Result<(), String> {
-    let snapshot = raft.read(Instant::now() + ANSWER).await.map_err(|error| error.to_string())?;
+    let snapshot =
+        raft.read(Instant::now() + QUORUM_TIMEOUT).await.map_err(|error| error.to_string())?;
     let Some(lock) = wanted(snapshot.cluster().map(AsRef::as_ref)) else { return Ok(()) };
     let done = match lock? {
         // With a new unlock key, replace the data key too: the old unlock key must not open later

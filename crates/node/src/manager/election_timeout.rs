@@ -20,7 +20,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The file that is written; it is removed while it is still open.
 const FILE: &str = ".sync-delay";
 /// The longest timeout that is chosen: the setting of the cluster can be longer.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The election timeout for a store in `dir`, and for the managers at these addresses.
 pub(crate) async fn choose(dir: &Path, managers: &[String]) -> Duration {
@@ -55,7 +55,7 @@ pub(crate) async fn choose(dir: &Path, managers: &[String]) -> Duration {
 /// A heartbeat, a tenth of the timeout, has to outlast a round trip. A leader whose disk hangs for a
 /// third of the timeout still answers within its lease.
 fn chosen(disk: Duration, network: Duration) -> Duration {
-    (10 * network).max(3 * disk).clamp(ELECTION_TIMEOUT, LONGEST)
+    (10 * network).max(3 * disk).clamp(ELECTION_TIMEOUT, MAX_ELECTION_TIMEOUT)
 }
 
 fn slowest_sync(dir: &Path) -> io::Result<Duration> {

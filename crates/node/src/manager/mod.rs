@@ -109,7 +109,7 @@ impl ManagerParts {
     /// `node.toml` is removed. If the answer is lost, the manager keeps running: the group may list it
     /// as a voter, and a missing voter can cost the quorum.
     async fn admitted(mut self, daemon: &Daemon, join: RaftJoin) -> Result<Self, NodeError> {
-        let admitted = daemon.unless_stopping(join.within(raft_join::ADMISSION)).await;
+        let admitted = daemon.unless_stopping(join.within(raft_join::ADMISSION_TIMEOUT)).await;
         let Err(error) = admitted.and_then(|admitted| admitted) else { return Ok(self) };
         self.undecided = raft_join::undecided(&error, &self.raft);
         if self.undecided.is_some() {

@@ -17,11 +17,11 @@ use crate::state_dir::StateDir;
 use crate::{NodeError, advertise};
 
 /// How long managers are asked for the epoch. The node has no agent during this time.
-const EPOCH: Duration = Duration::from_secs(4);
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause after all managers were asked.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a manager may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Updates this manager's address if the host's address has changed, and takes the addresses of its
 /// peers from the agent's last session. The agent must not run.
@@ -66,9 +66,9 @@ async fn first_epoch(
     credentials: &Credentials,
     csr: &[u8],
 ) -> Result<u64, String> {
-    let deadline = Instant::now() + EPOCH;
+    let deadline = Instant::now() + EPOCH_TIMEOUT;
     loop {
-        let max_wait = ANSWER.min(deadline - Instant::now());
+        let max_wait = RESPONSE_TIMEOUT.min(deadline - Instant::now());
         let ask =
             |manager: &String| ask(manager.clone(), credentials.clone(), csr.to_vec(), max_wait);
         let mut answers: FuturesOrdered<_> = managers.iter().map(ask).collect();
@@ -130,6 +130,6 @@ mod tests {
         let epoch = first_epoch(&known, &credentials, &[]).await;
 
         assert!(epoch.unwrap_err().ends_with("no answer in time"));
-        assert!(began.elapsed() < 2 * EPOCH, "{:?}", began.elapsed());
+        assert!(began.elapsed() < 2 * EPOCH_TIMEOUT, "{:?}", began.elapsed());
     }
 }

@@ -27,17 +27,17 @@ use crate::identity::NodeIdentity;
 use crate::node_config::NodeConfig;
 
 /// How long the managers may take to admit a node that joins as a manager.
-pub(crate) const ADMISSION: Duration = Duration::from_secs(40);
+pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a manager may take to add a store: the store gets all data first.
-const ANSWER: Duration = Duration::from_secs(35);
+const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long a request may take before the next manager is asked as well.
 const NEXT_MANAGER_DELAY: Duration = Duration::from_secs(3);
 /// Pause after all managers were asked.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time between two checks of the membership.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without contact to a leader after which the node asks to be added.
-const SILENCE: Duration = Duration::from_secs(5);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A store, and how to ask for it.
 #[derive(Clone, Debug)]
@@ -112,14 +112,14 @@ impl RaftJoin {
                     }
                 }
             }
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// Whether the store votes at its address, according to the local log.
     fn is_in(&self) -> bool {
         let info = self.raft.info();
-        let has_contact = self.raft.stale().age.is_some_and(|age| age < SILENCE);
+        let has_contact = self.raft.stale().age.is_some_and(|age| age < NO_LEADER_TIMEOUT);
         has_contact && info.voters.contains(&info.member) && self.is_at_home(&info)
     }
 
@@ -137,7 +137,7 @@ impl RaftJoin {
         if self.is_at_home(&self.raft.info()) {
             return;
         }
-        let deadline = Instant::now() + ANSWER;
+        let deadline = Instant::now() + ADD_MEMBER_TIMEOUT;
         match self.raft.readdress(self.node, self.addr.clone(), deadline.into_std()).await {
             Ok(()) => tracing::info!(addr = self.addr, "the cluster knows the new address"),
             Err(error @ MembershipError::Copy { .. }) => self.give_way(&error.to_string()),
@@ -196,7 +196,7 @@ impl RaftJoin {
         let info = self.raft.info();
         let (member, epoch) = (info.member, info.epoch);
         let request = v1::AdmitRequest { member, addr: self.addr.clone(), epoch };
-        match timeout(ANSWER, ManagersClient::new(channel).admit(request)).await {
+        match timeout(ADD_MEMBER_TIMEOUT, ManagersClient::new(channel).admit(request)).await {
             Ok(answer) => {
                 let stored = self.credentials.vouchers().add(answer?.into_inner().vouchers);
                 if let Err(error) = stored {
@@ -281,7 +281,7 @@ mod tests {
     async fn requests(managers: &[&str]) -> (Result<(), Code>, Duration) {
         let began = Instant::now();
         let managers = managers.iter().map(|&it| it.to_owned()).collect();
-        let outcome = timeout(ANSWER, first_to_agree(managers, ask)).await;
+        let outcome = timeout(ADD_MEMBER_TIMEOUT, first_to_agree(managers, ask)).await;
         let outcome = outcome.unwrap_or_else(|_| Err((String::new(), Status::cancelled("late"))));
         (outcome.map_err(|(_, refusal)| refusal.code()), began.elapsed())
     }
@@ -309,7 +309,7 @@ mod tests {
             ask(if refusals.get() > 2 { "agrees".to_owned() } else { manager })
         });
 
-        assert!(timeout(ANSWER, agreed).await.is_ok_and(|agreed| agreed.is_ok()));
+        assert!(timeout(ADD_MEMBER_TIMEOUT, agreed).await.is_ok_and(|agreed| agreed.is_ok()));
         assert_eq!(
             (refusals.get(), began.elapsed().as_secs()),
             (3, 2 * NEXT_MANAGER_DELAY.as_secs())

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::error::reason;
-use crate::renewal::{ANSWER, own, root, take};
+use crate::renewal::{RENEWAL_TIMEOUT, own, root, take};
 
 /// Gets a new certificate from one of these managers, saves it, and uses it.
 pub(crate) async fn renew_by(
@@ -29,7 +29,7 @@ pub(crate) async fn renew_by(
     let stranger = stranger.map_err(|error| with_causes(&error))?;
     let mut last = "no manager is known".to_owned();
     for manager in managers {
-        match timeout(ANSWER, ask(manager, &stranger, &own)).await {
+        match timeout(RENEWAL_TIMEOUT, ask(manager, &stranger, &own)).await {
             Ok(Ok(chain)) => {
                 take(files, credentials, own, chain)?;
                 tracing::info!(manager, "the node's certificate {flaw}, and was renewed");

@@ -18,7 +18,7 @@ use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
 
 /// Time in which a node that returns reports the tasks that ended while it was away, as after a reboot.
-const REPORT: Duration = Duration::from_secs(10);
+const REPORT_GRACE: Duration = Duration::from_secs(10);
 
 /// When a slot may get a new task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,8 +92,8 @@ fn report_due(builder: &PlanBuilder<'_>, task: &Task) -> Option<Timestamp> {
     let node = task.node.and_then(|node| builder.view.node(&node))?;
     let opened = node.session.as_ref()?.opened_at;
     let is_old = task.status.state == TaskState::Running && task.status.applied_at < opened;
-    let due = opened.after(REPORT);
-    (is_old && !succession::is_over(due, REPORT, builder.now)).then_some(due)
+    let due = opened.after(REPORT_GRACE);
+    (is_old && !succession::is_over(due, REPORT_GRACE, builder.now)).then_some(due)
 }
 
 /// Takes the next step in replacing `old` by `new`.

@@ -9,7 +9,7 @@ use swarm_types::schedule::{DEFAULT_ATTEMPTS, SCHEDULE_LABEL};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{Reason, Task, TaskState, Template, Timestamp};
 
-use super::restart_delay::SKEW;
+use super::restart_delay::MAX_CLOCK_SKEW;
 
 /// Maximum number of start times in a task. A higher limit within a window can never be reached.
 const MAX_STARTS: usize = 1_000;
@@ -109,7 +109,7 @@ impl Attempts {
 /// order to stop counts, or else `now`.
 ///
 /// The leader's clock can be behind the times in the state. So with a window, a restart more than
-/// [`SKEW`] after `now` is ignored, and restarts with equal times count as one.
+/// [`MAX_CLOCK_SKEW`] after `now` is ignored, and restarts with equal times count as one.
 pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool) -> bool {
     if is_restarted(task) {
         return true;
@@ -134,7 +134,7 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool
         false if task.wanted() => now,
         false => task.meta.updated_at,
     };
-    let last = ended.min(now.after(SKEW));
+    let last = ended.min(now.after(MAX_CLOCK_SKEW));
     let mut restarts = attempts.restarts();
     restarts.retain(|start| *start <= last && ended.since(*start) <= policy.window);
     restarts.dedup();

@@ -21,7 +21,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 pub(crate) const FENCE_MARGIN: Duration = Duration::from_secs(3);
 
 /// Largest expected difference between the clocks of two managers.
-pub(super) const SKEW: Duration = Duration::from_secs(60);
+pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// When the restart delay of a task is over. `slot` has all tasks of its slot.
 ///
@@ -29,7 +29,11 @@ pub(super) const SKEW: Duration = Duration::from_secs(60);
 /// end was stored. The remaining delay is then unknown, and counts as over.
 pub(super) fn delay_ends(task: &Task, slot: &[&Task], now: Timestamp) -> Timestamp {
     let longest = slot.iter().map(|task| task.spec().restart.delay).max().unwrap_or_default();
-    if task.start_after > now.after(longest.saturating_add(SKEW)) { now } else { task.start_after }
+    if task.start_after > now.after(longest.saturating_add(MAX_CLOCK_SKEW)) {
+        now
+    } else {
+        task.start_after
+    }
 }
 
 /// When a task may start even if its predecessors have not ended. This is never before

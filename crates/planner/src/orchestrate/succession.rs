@@ -21,11 +21,11 @@ use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{Task, TaskState, Timestamp};
 
 /// How long a new task may wait for a node, since the last change of the reason.
-const PLACEMENT: Duration = Duration::from_secs(30);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same if the old task must leave its node.
-const DEPARTURE: Duration = Duration::from_secs(10);
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to pull the image and create the container.
-const PREPARATION: Duration = Duration::from_secs(15 * 60);
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// State of the new task.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -95,8 +95,8 @@ pub(crate) fn is_over(at: Timestamp, span: Duration, now: Timestamp) -> bool {
 /// When a task that is not READY yet counts as failed; `None` for any other task.
 pub(super) fn deadline(task: &Task, now: Timestamp) -> Option<Timestamp> {
     let limit = match task.status.state {
-        state if state < TaskState::Assigned => PLACEMENT,
-        state if state < TaskState::Ready => PREPARATION,
+        state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
+        state if state < TaskState::Ready => PREPARATION_TIMEOUT,
         _ => return None,
     };
     Some(ends(task, limit, now))
@@ -111,7 +111,7 @@ fn ends(task: &Task, limit: Duration, now: Timestamp) -> Timestamp {
 /// When an outgoing task stops waiting for `new`; `None` once `new` is READY.
 pub(super) fn departure(new: &Task, now: Timestamp) -> Option<Timestamp> {
     match new.status.state {
-        state if state < TaskState::Assigned => Some(ends(new, DEPARTURE, now)),
+        state if state < TaskState::Assigned => Some(ends(new, DEPARTURE_TIMEOUT, now)),
         _ => deadline(new, now),
     }
 }

@@ -1,10 +1,10 @@
 //! Finds tasks to move, so that the nodes have equal numbers of tasks. Clusters have to ask for it.
 //!
-//! A task may move if it has served for [`STEADY`], keeps nothing on its node, and no change of its
-//! service is in progress. Each move makes the cluster more even, in the order in which the scheduler
-//! spreads tasks: over the branches of the placement preferences, over the nodes of the service, and
-//! by the total. A more important number never gets worse for a less important one, so the moves come
-//! to an end. Jobs do not count: services would move each time a job ends.
+//! A task may move if it has served for [`MIN_UPTIME`], keeps nothing on its node, and no change of
+//! its service is in progress. Each move makes the cluster more even, in the order in which the
+//! scheduler spreads tasks: over the branches of the placement preferences, over the nodes of the
+//! service, and by the total. A more important number never gets worse for a less important one, so
+//! the moves come to an end. Jobs do not count: services would move each time a job ends.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,10 +24,10 @@ use super::node_info::used;
 use super::requirements::Requirements;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
-const STEADY: Duration = Duration::from_secs(60);
+const MIN_UPTIME: Duration = Duration::from_secs(60);
 
 /// If a task fails within this time after a move, its service stays where it is until its next update.
-const TRIAL: Duration = Duration::from_secs(300);
+const MOVE_MONITOR: Duration = Duration::from_secs(300);
 
 /// A task that another node should run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -164,7 +164,7 @@ impl<'v> Balance<'v> {
 
     /// Whether the task has run for long enough. Otherwise remembers when that will be so.
     fn is_steady(&mut self, task: &Task) -> bool {
-        let at = task.ran_at.after(STEADY);
+        let at = task.ran_at.after(MIN_UPTIME);
         let is_steady = self.now.is_none_or(|now| at <= now);
         if !is_steady {
             self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));
@@ -334,7 +334,7 @@ fn failed_after_move(service: &Service, task: &Task) -> bool {
         never if never == Timestamp::default() => Duration::ZERO,
         at => task.status.applied_at.since(at),
     };
-    is_present && task.is_move && task.ended_by_itself() && ran < TRIAL
+    is_present && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR
 }
 
 /// Whether the service runs all the time, and no change of it is in progress.

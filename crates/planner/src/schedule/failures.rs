@@ -9,9 +9,9 @@ use std::time::Duration;
 use swarm_types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 
 /// Period in which a failure counts.
-const WINDOW: Duration = Duration::from_secs(300);
+const FAILURE_WINDOW: Duration = Duration::from_secs(300);
 /// Number of failures from which a node is avoided.
-pub(super) const MANY: u32 = 5;
+pub(super) const FAULTY_NODE_FAILURES: u32 = 5;
 /// Maximum number of stored failures of a service on a node.
 const MAX_FAILURES: usize = 64;
 
@@ -66,7 +66,7 @@ impl Failures {
         };
         let counts = nodes.into_iter().flatten().map(|(node, failures)| (*node, count(failures)));
         let counts = counts.filter_map(|(node, count)| Some((node, u32::try_from(count).ok()?)));
-        Many(counts.filter(|(_, count)| *count >= MANY).collect())
+        Many(counts.filter(|(_, count)| *count >= FAULTY_NODE_FAILURES).collect())
     }
 }
 
@@ -81,5 +81,5 @@ impl Many {
 }
 
 fn is_recent(at: Timestamp, now: Timestamp) -> bool {
-    now.since(at) < WINDOW
+    now.since(at) < FAILURE_WINDOW
 }

@@ -22,7 +22,7 @@ use crate::types::{Member, MemberId};
 
 /// Maximum duration of a transfer, in leases: one to finish proposals, one without heartbeats, two
 /// for the election, and one to wait for a membership change.
-const LEASES: u32 = 5;
+const TRANSFER_TIMEOUT_LEASES: u32 = 5;
 /// Interval between two checks whether the leader's disk is full.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed transfer from a full disk. The leader refuses proposals during each
@@ -33,7 +33,7 @@ impl Raft {
     /// Maximum duration of [`Raft::hand_over`].
     #[must_use]
     pub fn hand_over_time(&self) -> Duration {
-        LEASES * self.0.lease.shortest()
+        TRANSFER_TIMEOUT_LEASES * self.0.lease.shortest()
     }
 
     /// Transfers the leadership to the voter with the longest log, for a graceful stop. `Ok` if

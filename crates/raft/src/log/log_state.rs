@@ -13,7 +13,7 @@ use crate::log::manifest::{Anchor, SnapshotRef};
 use crate::types::{LeaderId, LogEntry, LogId, Membership, Vote};
 
 /// Maximum encoded size of the entries in memory.
-const CACHE: u64 = 8 << 20;
+const MAX_CACHE_BYTES: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
@@ -67,7 +67,7 @@ impl LogState {
         self.total += u64::from(size);
         self.since_snapshot += u64::from(size);
         self.cached += u64::from(size);
-        while self.cached > CACHE && self.cache.len() > 1 {
+        while self.cached > MAX_CACHE_BYTES && self.cache.len() > 1 {
             let Some(oldest) = self.cache.pop_front() else { break };
             self.cached -= u64::from(self.size(oldest.log_id.index));
         }

@@ -42,7 +42,7 @@ use crate::types::{
 
 /// Maximum size of the entries in one request: openraft waits one heartbeat for it, so a larger one
 /// would never arrive over a slow line.
-const BATCH: u64 = 512 << 10;
+const MAX_APPEND_BYTES: u64 = 512 << 10;
 
 /// Interval between two checks of the free space on the disk.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -214,7 +214,7 @@ impl RaftLogReader<Types> for Log {
         end: u64,
     ) -> Result<Vec<LogEntry>, StorageError> {
         let end = if start < end {
-            self.shared.state().limited(start, end, BATCH)
+            self.shared.state().limited(start, end, MAX_APPEND_BYTES)
         } else {
             return Ok(Vec::new());
         };

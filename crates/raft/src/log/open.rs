@@ -34,7 +34,7 @@ use crate::records::{RecordError, Tag, log_id, stored_entry, vote};
 use crate::types::{LogEntry, LogId, Member, MemberId, Vote};
 
 /// Maximum number of requests that wait for the thread.
-const WAITING: usize = 64;
+const MAX_QUEUED_REQUESTS: usize = 64;
 
 /// The directory of the store, and how its files are written.
 #[derive(Clone, Debug)]
@@ -215,7 +215,7 @@ async fn run<P>(store: StoreOptions, prepare: P) -> Result<OpenedLog, OpenError>
 where
     P: FnOnce(&StoreOptions) -> Result<Opened, OpenError> + Send + 'static,
 {
-    let (requests, inbox) = mpsc::channel(WAITING);
+    let (requests, inbox) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let shared = std::sync::Arc::new(Shared::default());
     let (log_fault, db) = (store.fault.clone(), store.tree().join("db"));
     let (send_manifest, manifest) = tokio::sync::oneshot::channel();

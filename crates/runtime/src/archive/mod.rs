@@ -52,7 +52,7 @@ impl Default for ArchiveLimits {
 
 /// Maximum number of layers of an image. With the container's own layers, the kernel's overlay file
 /// system allows no more.
-const LAYERS: usize = 125;
+const MAX_LAYERS: usize = 125;
 
 /// Images of one archive, and names of each.
 const IMAGES: usize = 128;
@@ -151,7 +151,7 @@ pub(crate) fn check_config(
     if !config.is_for(platform) {
         return Err(BadArchive::Platform(platform.to_string()));
     }
-    within(layers, LAYERS, "layers")?;
+    within(layers, MAX_LAYERS, "layers")?;
     let diff_ids = &config.rootfs.diff_ids;
     if layers == 0 || diff_ids.len() != layers {
         return Err(BadArchive::Mismatch {

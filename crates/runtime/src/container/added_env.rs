@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use prost_types::{Any, FieldMask};
 
 use super::list;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 /// Annotation with the number of added variables. They come last in the environment.
@@ -39,7 +39,9 @@ impl Runtime {
                 container: Some(Container { id: id.into(), spec, ..Container::default() }),
                 update_mask: Some(FieldMask { paths: vec!["spec".into()] }),
             };
-            rpc("update container", QUICK, self.link.containers().update(request)).await.map(drop)
+            rpc("update container", RPC_TIMEOUT, self.link.containers().update(request))
+                .await
+                .map(drop)
         })
     }
 }

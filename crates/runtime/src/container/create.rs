@@ -15,7 +15,7 @@ use super::{ContainerConfig, EXTENSION_KEY, IMAGE, NAME, RecordExtension, user};
 use crate::content::Labels;
 use crate::error::Tolerate;
 use crate::image::Unpacked;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::volumes::Held;
 use crate::{Error, Runtime, Signal};
 
@@ -62,7 +62,7 @@ impl Runtime {
             let (record, _held) = supplied?;
             let request = CreateContainerRequest { container: Some(record) };
             let created =
-                rpc("create container", QUICK, self.link.containers().create(request)).await;
+                rpc("create container", RPC_TIMEOUT, self.link.containers().create(request)).await;
             created.or_present()?;
             // Until the record stood, containerd's garbage collector may have taken the snapshot.
             self.prepare(&config.id, &image).await.map(drop)
@@ -114,7 +114,7 @@ impl Runtime {
     pub(crate) async fn mounts(&self, id: &str) -> Result<Option<Vec<Mount>>, Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
         let request = MountsRequest { snapshotter, key };
-        let found = rpc("get mounts", QUICK, self.link.snapshots().mounts(request)).await;
+        let found = rpc("get mounts", RPC_TIMEOUT, self.link.snapshots().mounts(request)).await;
         Ok(found.or_absent()?.map(|found| found.mounts))
     }
 

@@ -14,7 +14,7 @@ use super::{
     ContainerState, ENDED, EXTENSION_KEY, Exit, IMAGE, RecordExtension, STARTED, Status, time,
 };
 use crate::error::Tolerate;
-use crate::rpc::{QUICK, refusal, rpc};
+use crate::rpc::{RPC_TIMEOUT, refusal, rpc};
 use crate::{Error, Runtime};
 
 impl Runtime {
@@ -28,7 +28,8 @@ impl Runtime {
             // Records first: a container made in between is left out, not shown without its process.
             let records = self.container_records().await?;
             let request = ListTasksRequest::default();
-            let tasks = rpc("list tasks", QUICK * 3, self.link.tasks().list(request)).await?.tasks;
+            let tasks =
+                rpc("list tasks", RPC_TIMEOUT * 3, self.link.tasks().list(request)).await?.tasks;
             let tasks: HashMap<String, Process> =
                 tasks.into_iter().map(|task| (task.id.clone(), task)).collect();
             let state = |record: Container| state(tasks.get(&record.id), record);
@@ -64,8 +65,8 @@ impl Runtime {
             }
             Ok(records)
         };
-        let late = Error::TimedOut { call: "list containers", waited: QUICK * 3 };
-        tokio::time::timeout(QUICK * 3, all).await.unwrap_or(Err(late))
+        let late = Error::TimedOut { call: "list containers", waited: RPC_TIMEOUT * 3 };
+        tokio::time::timeout(RPC_TIMEOUT * 3, all).await.unwrap_or(Err(late))
     }
 
     /// Whether a container has a terminal.
@@ -76,7 +77,7 @@ impl Runtime {
     /// The record of a container.
     pub(crate) async fn container(&self, id: &str) -> Result<Container, Error> {
         let request = GetContainerRequest { id: id.into() };
-        let found = rpc("get container", QUICK, self.link.containers().get(request)).await;
+        let found = rpc("get container", RPC_TIMEOUT, self.link.containers().get(request)).await;
         let found = found.or_absent()?.and_then(|found| found.container);
         found.ok_or_else(|| Error::NotFound { id: id.into() })
     }
@@ -84,7 +85,7 @@ impl Runtime {
     /// The process of a container; `None` when it has none.
     pub(super) async fn process(&self, id: &str) -> Result<Option<Process>, Error> {
         let request = GetRequest { container_id: id.into(), exec_id: String::new() };
-        let found = rpc("get task", QUICK, self.link.tasks().get(request)).await;
+        let found = rpc("get task", RPC_TIMEOUT, self.link.tasks().get(request)).await;
         match found.or_absent()?.and_then(|found| found.process) {
             // The shim did not answer containerd in time, so the state of the process is unknown.
             Some(process) if process.status() == TaskStatus::Unknown => {

@@ -8,7 +8,7 @@ use super::create::check_id;
 use super::shim::Shim;
 use super::{Status, list};
 use crate::error::Tolerate;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 impl Runtime {
@@ -47,7 +47,7 @@ impl Runtime {
             self.remove_mount_points(id, extension.unwrap_or_default().mount_points).await?;
             let request = DeleteContainerRequest { id: id.into() };
             let record =
-                rpc("delete container", QUICK, self.link.containers().delete(request)).await;
+                rpc("delete container", RPC_TIMEOUT, self.link.containers().delete(request)).await;
             let snapshot = self.remove_snapshot(id).await;
             self.remove_execs(id);
             let output = self.remove_logs(id).await;
@@ -73,7 +73,7 @@ impl Runtime {
         let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
         let request = RemoveSnapshotRequest { snapshotter, key };
         let removed =
-            rpc("remove snapshot", QUICK * 3, self.link.snapshots().remove(request)).await;
+            rpc("remove snapshot", RPC_TIMEOUT * 3, self.link.snapshots().remove(request)).await;
         removed.or_absent().map(drop)
     }
 }

@@ -6,7 +6,7 @@ use containerd_client::services::v1::{
 use futures::future::BoxFuture;
 
 use super::{ENDED, STARTED, Status, list};
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 impl Runtime {
@@ -35,7 +35,9 @@ impl Runtime {
                 container: Some(container),
                 update_mask: Some(prost_types::FieldMask { paths }),
             };
-            rpc("mark container", QUICK, self.link.containers().update(request)).await.map(drop)
+            rpc("mark container", RPC_TIMEOUT, self.link.containers().update(request))
+                .await
+                .map(drop)
         })
     }
 
@@ -47,7 +49,7 @@ impl Runtime {
     pub fn pause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let request = PauseTaskRequest { container_id: id.into() };
-            rpc("pause", QUICK, self.link.tasks().pause(request)).await.map(drop)
+            rpc("pause", RPC_TIMEOUT, self.link.tasks().pause(request)).await.map(drop)
         })
     }
 
@@ -59,7 +61,7 @@ impl Runtime {
     pub fn resume<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let request = ResumeTaskRequest { container_id: id.into() };
-            rpc("resume", QUICK, self.link.tasks().resume(request)).await.map(drop)
+            rpc("resume", RPC_TIMEOUT, self.link.tasks().resume(request)).await.map(drop)
         })
     }
 }

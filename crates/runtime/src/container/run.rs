@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, mount_targets, top_layer};
 use crate::error::{Tolerate, plain_cause};
 use crate::rootfs::Layers;
-use crate::rpc::{PROCESS, QUICK, rpc};
+use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime, Signal};
 
 /// One round of waiting; a wait is as many rounds as it takes.
@@ -73,7 +73,7 @@ impl Runtime {
         self.unmount_subpaths(id, &extension).await?;
         self.mark(id, STARTED, "1".into()).await?;
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
-        let started = rpc("start task", PROCESS, self.link.tasks().start(request)).await;
+        let started = rpc("start task", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;
         self.count_start(extension.volumes.iter().map(|volume| &volume.name));
         match started.map_err(|refused| not_started(id, refused)) {
             Ok(started) => {
@@ -219,7 +219,7 @@ impl Runtime {
     async fn end_once(&self, id: &str) -> Result<Option<Exit>, Error> {
         self.signal(id, Signal::KILL).await?;
         let request = WaitRequest { container_id: id.into(), exec_id: String::new() };
-        let ended = rpc("wait", PROCESS, self.link.tasks().wait(request)).await;
+        let ended = rpc("wait", PROCESS_TIMEOUT, self.link.tasks().wait(request)).await;
         Ok(ended.or_absent()?.map(|ended| list::exit(ended.exit_status, ended.exited_at)))
     }
 
@@ -231,7 +231,7 @@ impl Runtime {
             signal: signal.number(),
             all: false,
         };
-        rpc("kill", QUICK, self.link.tasks().kill(request)).await.or_absent()
+        rpc("kill", RPC_TIMEOUT, self.link.tasks().kill(request)).await.or_absent()
     }
 
     /// False when there is a task already.
@@ -270,7 +270,8 @@ impl Runtime {
         let mut looks = SHIM_LOOKS;
         loop {
             let request = request.clone();
-            let created = rpc("create task", PROCESS, self.link.tasks().create(request)).await;
+            let created =
+                rpc("create task", PROCESS_TIMEOUT, self.link.tasks().create(request)).await;
             let created = created.or_present();
             match created.map_err(|refused| not_started(id, refused)) {
                 Err(Error::NotStarted { why, .. }) if looks > 0 && is_left_behind(&why) => {
@@ -294,13 +295,16 @@ impl Runtime {
             container: Some(container),
             update_mask: Some(prost_types::FieldMask { paths }),
         };
-        rpc("mark container", QUICK, self.link.containers().update(request)).await.map(drop)
+        rpc("mark container", RPC_TIMEOUT, self.link.containers().update(request)).await.map(drop)
     }
 
     /// Deletes an ended process and its shim.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), Error> {
         let request = DeleteTaskRequest { container_id: id.into() };
-        rpc("delete task", PROCESS, self.link.tasks().delete(request)).await.or_absent().map(drop)
+        rpc("delete task", PROCESS_TIMEOUT, self.link.tasks().delete(request))
+            .await
+            .or_absent()
+            .map(drop)
     }
 }
 

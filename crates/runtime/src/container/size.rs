@@ -7,7 +7,7 @@ use containerd_client::services::v1::snapshots::StatSnapshotRequest;
 use futures::future::BoxFuture;
 
 use super::top_layer;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::volumes::size::measure;
 use crate::{Error, Runtime};
 
@@ -56,7 +56,7 @@ impl Runtime {
     async fn parent_snapshot(&self, snapshot: &str) -> Result<String, Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), snapshot.to_owned());
         let request = StatSnapshotRequest { snapshotter, key };
-        let found = rpc("stat snapshot", QUICK, self.link.snapshots().stat(request)).await?;
+        let found = rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await?;
         Ok(found.info.unwrap_or_default().parent)
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::spec::{self, HostFeatures};
 use super::{CgroupSettings, Resources, Status, list};
-use crate::rpc::{PROCESS, QUICK, rpc};
+use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 const RESOURCES: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
@@ -38,7 +38,7 @@ impl Runtime {
                 let container_id = id.to_owned();
                 let request =
                     UpdateTaskRequest { container_id, resources, ..UpdateTaskRequest::default() };
-                rpc("change limits", PROCESS, self.link.tasks().update(request)).await?;
+                rpc("change limits", PROCESS_TIMEOUT, self.link.tasks().update(request)).await?;
             }
             if let Some(extension) =
                 spec.linux_mut().as_mut().and_then(|linux| linux.resources_mut().as_mut())
@@ -60,7 +60,7 @@ impl Runtime {
             container: Some(Container { id: record.id.clone(), spec, ..Container::default() }),
             update_mask: Some(FieldMask { paths: vec!["spec".into()] }),
         };
-        rpc("update container", QUICK, self.link.containers().update(request)).await.map(drop)
+        rpc("update container", RPC_TIMEOUT, self.link.containers().update(request)).await.map(drop)
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{fifo, session};
 use crate::error::Tolerate;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime, Signal};
 
 /// One round of waiting; a wait is as many rounds as it takes.
@@ -88,7 +88,8 @@ impl Name {
             signal: signal.number(),
             all: false,
         };
-        let sent = rpc("kill a command", QUICK, self.runtime.link.tasks().kill(request)).await;
+        let sent =
+            rpc("kill a command", RPC_TIMEOUT, self.runtime.link.tasks().kill(request)).await;
         sent.or_absent().map(drop)
     }
 
@@ -116,7 +117,7 @@ impl Name {
     /// Id of the command's first process on this host, also after it has ended; `None` before it starts.
     async fn pid(&self) -> Result<Option<u32>, Error> {
         let request = GetRequest { container_id: self.id.clone(), exec_id: self.exec.clone() };
-        let found = rpc("get a command", QUICK, self.runtime.link.tasks().get(request)).await;
+        let found = rpc("get a command", RPC_TIMEOUT, self.runtime.link.tasks().get(request)).await;
         let process = found.or_absent()?.and_then(|found| found.process);
         Ok(process.map(|process| process.pid).filter(|pid| *pid > 0))
     }
@@ -126,7 +127,7 @@ impl Name {
         let (container_id, exec_id) = (self.id.clone(), self.exec.clone());
         let request = DeleteProcessRequest { container_id, exec_id };
         let mut tasks = self.runtime.link.tasks();
-        let deleted = rpc("delete a command", QUICK, tasks.delete_process(request)).await;
+        let deleted = rpc("delete a command", RPC_TIMEOUT, tasks.delete_process(request)).await;
         deleted.or_absent().map(drop)
     }
 

@@ -25,7 +25,7 @@ pub use stream::{Exec, ExecControl, ExecEvent, ExecInput};
 
 use crate::container::check_id;
 use crate::error::plain_cause;
-use crate::rpc::{PROCESS, QUICK, rpc};
+use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime, Status};
 use end::{Name, Running};
 use fifo::Fifos;
@@ -120,9 +120,10 @@ impl Runtime {
                 spec: Some(spec),
                 exec_id: exec.clone(),
             };
-            rpc("add a command", QUICK, self.link.tasks().exec(request)).await?;
+            rpc("add a command", RPC_TIMEOUT, self.link.tasks().exec(request)).await?;
             let request = StartRequest { container_id: id.into(), exec_id: exec };
-            let started = rpc("start a command", PROCESS, self.link.tasks().start(request)).await;
+            let started =
+                rpc("start a command", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;
             let pid = started.map_err(|refused| not_executed(id, refused))?.pid;
             Ok(Exec::new(running, &name, fifos, pid))
         })

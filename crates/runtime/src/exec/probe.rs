@@ -8,7 +8,7 @@ use super::{ExecConfig, ExecEvent};
 use crate::{Error, Runtime, Signal};
 
 /// Most output that is kept of a probe.
-const OUTPUT: usize = 4096;
+const MAX_PROBE_OUTPUT_BYTES: usize = 4096;
 
 /// Result of a probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +45,8 @@ impl Runtime {
             let config = ExecConfig { stdin: super::Stdin::Empty, ..config.clone() };
             let mut exec = match self.exec(id, &config).await {
                 Err(Error::NotExecuted { code, why, .. }) => {
-                    let output = why.into_bytes().into_iter().take(OUTPUT).collect();
+                    let output =
+                        why.into_bytes().into_iter().take(MAX_PROBE_OUTPUT_BYTES).collect();
                     return Ok(Probe { end: ProbeEnd::Exited(code), output });
                 }
                 started => started?,
@@ -55,7 +56,7 @@ impl Runtime {
                 loop {
                     match exec.next().await? {
                         ExecEvent::Stdout(bytes) | ExecEvent::Stderr(bytes) => {
-                            let room = OUTPUT - output.len();
+                            let room = MAX_PROBE_OUTPUT_BYTES - output.len();
                             output.extend(bytes.into_iter().take(room));
                         }
                         ExecEvent::Exit(code) => return Ok::<u32, Error>(code),

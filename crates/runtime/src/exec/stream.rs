@@ -18,7 +18,7 @@ use super::end::{Name, Running};
 use super::fifo::Fifos;
 use crate::error::Tolerate;
 use crate::input::InputPipe;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Signal};
 
 /// Most that is read at once.
@@ -207,7 +207,7 @@ impl ExecControl {
                 height: size.rows,
             };
             let mut tasks = name.runtime.link.tasks();
-            let resized = rpc("resize a terminal", QUICK, tasks.resize_pty(request));
+            let resized = rpc("resize a terminal", RPC_TIMEOUT, tasks.resize_pty(request));
             match resized.await.or_absent() {
                 // The command has just ended, which the caller could not know yet.
                 Err(Error::Containerd { status, .. }) if status.message().contains("stopped") => {

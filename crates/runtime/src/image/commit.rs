@@ -10,7 +10,7 @@ use swarm_types::image::NAMELESS;
 use super::store::{Named, Store, chain, manifest_labels};
 use crate::archive::{BadArchive, Descriptor, Manifest, digest};
 use crate::content::{self, Labels};
-use crate::rpc::{QUICK, UNPACK, rpc};
+use crate::rpc::{RPC_TIMEOUT, UNPACK_TIMEOUT, rpc};
 use crate::{Error, Runtime, full_name, lease};
 
 /// Label of a compressed layer: the digest of its tar.
@@ -110,7 +110,8 @@ impl Runtime {
     async fn image_of(&self, id: &str) -> Result<(String, Manifest, Value), Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
         let request = StatSnapshotRequest { snapshotter, key };
-        let snapshot = rpc("stat snapshot", QUICK, self.link.snapshots().stat(request)).await?;
+        let snapshot =
+            rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await?;
         let top = snapshot.info.unwrap_or_default().parent;
         for record in self.records().await? {
             let target = record.target.unwrap_or_default();
@@ -148,7 +149,7 @@ impl Runtime {
             source_date_epoch: None,
         };
         let mut client = store.link.diff();
-        let made = rpc("write layer", UNPACK, client.diff(request));
+        let made = rpc("write layer", UNPACK_TIMEOUT, client.diff(request));
         let made = store.shared.disk.guard("of the commit", made).await?.diff.unwrap_or_default();
         Ok(Descriptor {
             media_type: media_type.into(),

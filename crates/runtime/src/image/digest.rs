@@ -12,11 +12,11 @@ use crate::registry::Remote;
 use crate::{Auth, Error, RegistryError, Runtime, reference, registry};
 
 /// Limit for all requests to a registry and its mirrors together.
-const DEADLINE: Duration = Duration::from_secs(3);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a node that checks its image before a task starts.
-const CHECK: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for all requests of a login.
-const LOGIN: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where an image of this node is from.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,8 +52,8 @@ impl Runtime {
             // Only a host that an image can name: the name is part of a path.
             let image = reference::parse(&format!("{registry}/login"))?;
             let asked = registry::login(image.domain(), auth, self.options.registries());
-            let late = |_| no_answer(registry, LOGIN);
-            Ok(tokio::time::timeout(LOGIN, asked).await.map_err(late)??)
+            let late = |_| no_answer(registry, LOGIN_TIMEOUT);
+            Ok(tokio::time::timeout(LOGIN_TIMEOUT, asked).await.map_err(late)??)
         })
     }
 
@@ -97,8 +97,8 @@ impl Runtime {
                 return Ok(false);
             }
             let remote = Remote::open(&image, auth, self.options.registries())?;
-            let found = tokio::time::timeout(CHECK, pull::current(&remote, &image)).await;
-            Ok(found.map_err(|_| no_answer(image.domain(), CHECK))??.digest != pulled)
+            let found = tokio::time::timeout(CHECK_TIMEOUT, pull::current(&remote, &image)).await;
+            Ok(found.map_err(|_| no_answer(image.domain(), CHECK_TIMEOUT))??.digest != pulled)
         })
     }
 
@@ -124,8 +124,8 @@ impl Runtime {
                 None => None,
             };
             let remote = Remote::open(&image, auth, self.options.registries())?;
-            let deadline = Instant::now() + DEADLINE;
-            let late = |_| no_answer(image.domain(), DEADLINE);
+            let deadline = Instant::now() + RESOLVE_TIMEOUT;
+            let late = |_| no_answer(image.domain(), RESOLVE_TIMEOUT);
             let found = timeout_at(deadline, pull::current(&remote, &image)).await.map_err(late)?;
             let found = match (found, pulled) {
                 (Err(RegistryError::NotFound { .. }), Some(digest)) => {

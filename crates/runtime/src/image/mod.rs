@@ -45,7 +45,7 @@ use crate::content;
 use crate::error::Tolerate;
 use crate::free_space::FreeSpace;
 use crate::reference::repository;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
 
 pub use crate::archive::import::Import;
@@ -254,12 +254,12 @@ impl Runtime {
 
     async fn records(&self) -> Result<Vec<Record>, Error> {
         let request = ListImagesRequest::default();
-        Ok(rpc("list images", QUICK, self.link.images().list(request)).await?.images)
+        Ok(rpc("list images", RPC_TIMEOUT, self.link.images().list(request)).await?.images)
     }
 
     async fn record(&self, name: String) -> Result<Option<Record>, Error> {
         let request = GetImageRequest { name };
-        let found = rpc("get image", QUICK, self.link.images().get(request)).await;
+        let found = rpc("get image", RPC_TIMEOUT, self.link.images().get(request)).await;
         Ok(found.or_absent()?.and_then(|found| found.image))
     }
 

@@ -24,7 +24,7 @@ use resolve::Found;
 pub(super) use resolve::{current, platforms};
 
 /// Layers transferred at a time.
-pub(super) const AT_ONCE: usize = 4;
+pub(super) const MAX_CONCURRENT_LAYERS: usize = 4;
 
 /// How far a layer is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -143,8 +143,8 @@ impl Runtime {
             self.images.disk.admit(&found.document.digest, pulled).await
         };
         // Else the lease would end below a slow one. The next one has a new lease and goes on.
-        let late = Error::TimedOut { call: "pull", waited: lease::LIFE / 2 };
-        let stored = tokio::time::timeout(lease::LIFE / 2, stored).await;
+        let late = Error::TimedOut { call: "pull", waited: lease::LEASE_EXPIRY / 2 };
+        let stored = tokio::time::timeout(lease::LEASE_EXPIRY / 2, stored).await;
         match stored.unwrap_or(Err(late)) {
             Ok(record) => {
                 lease::release(&self.link, &lease).await?;
@@ -198,7 +198,7 @@ impl Store<'_> {
         let reports: Vec<Report<'_>> =
             different.into_iter().map(|layer| Report::new(layer, progress)).collect();
         futures::stream::iter(reports.iter().map(Ok))
-            .try_for_each_concurrent(AT_ONCE, |report| self.fetch(remote, report))
+            .try_for_each_concurrent(MAX_CONCURRENT_LAYERS, |report| self.fetch(remote, report))
             .await?;
 
         let diff_ids = &found.config.rootfs.diff_ids;

@@ -14,17 +14,17 @@ use swarm_types::image::ImageRef;
 use tokio::time::{Instant, timeout};
 
 use super::DIGEST;
-use super::pull::{AT_ONCE, Listener, Phase, Progress, Report};
+use super::pull::{Listener, MAX_CONCURRENT_LAYERS, Phase, Progress, Report};
 use super::store::{Named, Store};
 use crate::archive::{Descriptor, Manifest};
 use crate::registry::{Backoff, Destination};
 use crate::{Auth, Error, RegistryError, Runtime, content, lease, reference};
 
 /// Between two looks at an upload.
-const QUIET: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest time without progress of an upload, including the time that the registry needs to store a
 /// blob.
-const SILENCE: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An image that a registry has.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,8 +50,9 @@ impl Runtime {
     ) -> Result<Pushed, Error> {
         let image = reference::parse(reference)?;
         let lease = lease::take(&self.link, "push").await?;
-        let late = Error::TimedOut { call: "push", waited: lease::LIFE / 2 };
-        let pushed = timeout(lease::LIFE / 2, self.upload(&image, &lease, auth, &progress)).await;
+        let late = Error::TimedOut { call: "push", waited: lease::LEASE_EXPIRY / 2 };
+        let pushed =
+            timeout(lease::LEASE_EXPIRY / 2, self.upload(&image, &lease, auth, &progress)).await;
         let released = lease::release(&self.link, &lease).await;
         let pushed = pushed.unwrap_or(Err(late))?;
         released.map(|()| pushed)
@@ -80,7 +81,7 @@ impl Runtime {
         let reports = blobs.into_values().map(|blob| Report::new(blob, progress));
         let reports: Vec<Report<'_>> = reports.collect();
         futures::stream::iter(reports.iter().map(Ok))
-            .try_for_each_concurrent(AT_ONCE, |report| {
+            .try_for_each_concurrent(MAX_CONCURRENT_LAYERS, |report| {
                 self.send(&to, report, elsewhere.get(&report.layer.digest))
             })
             .await?;
@@ -175,15 +176,15 @@ async fn watch(
     let mut upload = std::pin::pin!(upload);
     let (mut last, mut since) = (0, Instant::now());
     loop {
-        if let Ok(done) = timeout(QUIET, &mut upload).await {
+        if let Ok(done) = timeout(PROGRESS_INTERVAL, &mut upload).await {
             return done;
         }
         let now = sent.load(Ordering::Relaxed);
         if now != last {
             (last, since) = (now, Instant::now());
             report.bytes(Phase::Uploading, now);
-        } else if since.elapsed() > SILENCE {
-            let why = format!("it took no bytes for {} s", SILENCE.as_secs());
+        } else if since.elapsed() > STALL_TIMEOUT {
+            let why = format!("it took no bytes for {} s", STALL_TIMEOUT.as_secs());
             return Err(RegistryError::Unreachable { host: "the registry".into(), why });
         }
     }

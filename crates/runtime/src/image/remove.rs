@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use super::store::chain;
 use crate::error::Tolerate;
-use crate::rpc::{QUICK, rpc};
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{ContainerState, Error, Runtime, Status, content, full_name, lease};
 
 /// Removed names and digests.
@@ -111,7 +111,8 @@ impl Runtime {
     pub(crate) async fn layer_size(&self, name: &str) -> Result<Option<u64>, Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), name.to_owned());
         let request = UsageRequest { snapshotter, key };
-        let found = rpc("measure snapshot", QUICK, self.link.snapshots().usage(request)).await;
+        let found =
+            rpc("measure snapshot", RPC_TIMEOUT, self.link.snapshots().usage(request)).await;
         Ok(found.or_absent()?.map(|usage| u64::try_from(usage.size).unwrap_or_default()))
     }
 
@@ -127,7 +128,7 @@ impl Runtime {
         self.check_unused(std::slice::from_ref(record), spare).await?;
         self.make_room().await;
         let request = DeleteImageRequest { name: name.clone(), ..DeleteImageRequest::default() };
-        rpc("delete image", QUICK, self.link.images().delete(request)).await.or_absent()?;
+        rpc("delete image", RPC_TIMEOUT, self.link.images().delete(request)).await.or_absent()?;
         Ok(Dropped::Gone)
     }
 

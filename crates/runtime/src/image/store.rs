@@ -18,7 +18,7 @@ use crate::container::IMAGE;
 use crate::content::{self, Labels, Upload};
 use crate::error::Tolerate;
 use crate::reference::repository;
-use crate::rpc::{Link, QUICK, UNPACK, rpc};
+use crate::rpc::{Link, RPC_TIMEOUT, UNPACK_TIMEOUT, rpc};
 use crate::{Error, Runtime, lease};
 
 /// One load or pull under its lease.
@@ -166,7 +166,7 @@ impl<'a> Store<'a> {
             .await?;
         let (snapshotter, key) = (self.snapshotter.into(), name.into());
         let request = StatSnapshotRequest { snapshotter, key };
-        let found = rpc("stat snapshot", QUICK, self.link.snapshots().stat(request)).await;
+        let found = rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await;
         Ok(found.or_absent()?.is_some())
     }
 
@@ -195,7 +195,7 @@ impl<'a> Store<'a> {
         let request = ApplyRequest { diff, mounts, ..ApplyRequest::default() };
         let mut client = self.link.diff();
         // containerd ends the unpacking when the call is dropped.
-        let applied = rpc("unpack layer", UNPACK, client.apply(request));
+        let applied = rpc("unpack layer", UNPACK_TIMEOUT, client.apply(request));
         let applied = self.shared.disk.guard(&layer.digest, applied).await?;
         let found = applied.applied.unwrap_or_default().digest;
         if found != diff_id {
@@ -213,7 +213,7 @@ impl<'a> Store<'a> {
             labels: Labels::new(),
         };
         let committed =
-            rpc("commit snapshot", QUICK * 6, self.link.snapshots().commit(request)).await;
+            rpc("commit snapshot", RPC_TIMEOUT * 6, self.link.snapshots().commit(request)).await;
         if committed.or_present()?.is_none() {
             // Another daemon on this containerd was quicker.
             self.discard(key).await;
@@ -225,7 +225,7 @@ impl<'a> Store<'a> {
     async fn discard(&self, key: &str) {
         let request =
             RemoveSnapshotRequest { snapshotter: self.snapshotter.into(), key: key.into() };
-        let _ = rpc("remove snapshot", QUICK, self.link.snapshots().remove(request)).await;
+        let _ = rpc("remove snapshot", RPC_TIMEOUT, self.link.snapshots().remove(request)).await;
     }
 
     /// Makes or replaces the record that keeps an image, while no container is made of it.
@@ -247,7 +247,7 @@ impl<'a> Store<'a> {
         let image = Some(record.clone());
         let _alone = self.shared.records.lock(named.name).await;
         let request = CreateImageRequest { image: image.clone(), ..CreateImageRequest::default() };
-        let created = rpc("create image", QUICK, self.link.images().create(request)).await;
+        let created = rpc("create image", RPC_TIMEOUT, self.link.images().create(request)).await;
         if created.or_present()?.is_none() {
             self.keep_for_containers(&named).await?;
             let mask = prost_types::FieldMask { paths: vec!["target".into(), "labels".into()] };
@@ -256,7 +256,7 @@ impl<'a> Store<'a> {
                 update_mask: Some(mask),
                 ..UpdateImageRequest::default()
             };
-            rpc("update image", QUICK, self.link.images().update(request)).await?;
+            rpc("update image", RPC_TIMEOUT, self.link.images().update(request)).await?;
         }
         Ok(record)
     }
@@ -281,7 +281,10 @@ impl<'a> Store<'a> {
             format!("{}@{}", repository(&old.name), old.labels.get(DIGEST).unwrap_or(&digest));
         let image = Some(Record { name, ..old.clone() });
         let request = CreateImageRequest { image, ..CreateImageRequest::default() };
-        rpc("create image", QUICK, self.link.images().create(request)).await.or_present().map(drop)
+        rpc("create image", RPC_TIMEOUT, self.link.images().create(request))
+            .await
+            .or_present()
+            .map(drop)
     }
 }
 

@@ -28,13 +28,13 @@ use crate::image::Unpacked;
 /// Socket of systemd's journal.
 pub const JOURNAL: &str = "/run/systemd/journal/socket";
 /// While this many bytes of messages wait, further lines are dropped.
-const QUEUE: usize = 1 << 20;
+const MAX_BUFFER_BYTES: usize = 1 << 20;
 /// Longest wait for a TCP connection.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two attempts to connect.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time for messages that wait when the container has ended.
-const LAST: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest waits for output while messages wait: for the first attempt to connect, and otherwise.
 const SOON: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 const LATER: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
@@ -147,7 +147,7 @@ impl ServerLink {
     pub(super) fn take(&mut self, frames: &[u8]) {
         for (record, _) in records(frames) {
             // If the queue is full, the line is dropped before it is compressed.
-            let line = self.messages.line(&record).filter(|_| self.waiting < QUEUE);
+            let line = self.messages.line(&record).filter(|_| self.waiting < MAX_BUFFER_BYTES);
             for message in line.iter().flat_map(|line| self.messages.encode(&record, line)) {
                 self.waiting += message.len();
                 self.queue.push_back(message);
@@ -221,7 +221,7 @@ impl ServerLink {
     /// Sends what is left when the container has ended, for a limited time. Does not wait for a server that
     /// is missing.
     pub(super) fn finish(&mut self) {
-        let end = Instant::now() + LAST;
+        let end = Instant::now() + FLUSH_TIMEOUT;
         self.send();
         while !self.queue.is_empty() && !self.is_missing && Instant::now() < end {
             let socket = self.full_socket();
@@ -251,7 +251,7 @@ fn connect(server: &LogServer) -> io::Result<Socket> {
             Ok(Socket::of(socket))
         }
         LogAddress::Tcp(name) => {
-            let socket = TcpStream::connect_timeout(&first(name)?, CONNECT)?;
+            let socket = TcpStream::connect_timeout(&first(name)?, CONNECT_TIMEOUT)?;
             socket.set_nonblocking(true)?;
             Ok(Socket::of(socket))
         }
@@ -365,7 +365,7 @@ mod tests {
             link.send();
         }
 
-        assert!(link.waiting < QUEUE + 11_000 && link.queue.len() >= 100);
+        assert!(link.waiting < MAX_BUFFER_BYTES + 11_000 && link.queue.len() >= 100);
         link.finish();
         assert!(link.is_missing && link.next() == Some(LATER));
         assert!(ServerLink::open(&dir.path().join("other")).is_none());

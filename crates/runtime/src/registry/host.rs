@@ -14,16 +14,16 @@ use super::auth::{Challenge, Kind, Token};
 use super::hosts::{Endpoint, is_loopback};
 use super::{Auth, RegistryError, tls};
 
-pub(super) const CONNECT: Duration = Duration::from_secs(15);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A registry may be silent for so long.
-pub(super) const STALL: Duration = Duration::from_secs(30);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of a refusal or of a token that are read.
-const ANSWER: usize = 256 << 10;
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
 /// Characters of a refusal that are shown.
 const MAX_ERROR_CHARS: usize = 300;
-const REDIRECTS: usize = 5;
+const MAX_REDIRECTS: usize = 5;
 /// A document may take so long, however steadily it comes.
-const DOCUMENT: Duration = Duration::from_secs(120);
+const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct RegistryHost {
     endpoint: Endpoint,
@@ -50,7 +50,7 @@ impl RegistryHost {
         scope: &str,
         auth: &Auth,
     ) -> Result<Self, RegistryError> {
-        Self::silent_for(Some(STALL), endpoint, domain, scope, auth)
+        Self::silent_for(Some(STALL_TIMEOUT), endpoint, domain, scope, auth)
     }
 
     /// For uploads: a registry sends no bytes while it receives a blob.
@@ -74,7 +74,7 @@ impl RegistryHost {
         let origin = endpoint.url.split_once("://").map_or("", |(_, origin)| origin);
         let mut client = Client::builder()
             .user_agent(concat!("swarm/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .redirect(Policy::custom(redirect))
             .tls_backend_preconfigured(tls::config(&endpoint.tls)?);
         if is_loopback(origin) {
@@ -112,7 +112,7 @@ impl RegistryHost {
             url = format!("{url}?ns={}", self.domain);
         }
         let url = self.url(&url)?;
-        self.request(path, (Method::GET, &url), CONNECT + STALL, headers).await
+        self.request(path, (Method::GET, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
     }
 
     /// Makes a request, with credentials when they are asked for. `path` names it in errors, `fill` adds
@@ -241,12 +241,13 @@ impl RegistryHost {
             url.query_pairs_mut().extend_pairs(fields);
             self.client.get(url)
         };
-        let response = self.send(request, self.auth.basic().as_ref(), CONNECT + STALL).await?;
+        let response =
+            self.send(request, self.auth.basic().as_ref(), CONNECT_TIMEOUT + STALL_TIMEOUT).await?;
         if !response.status().is_success() {
             let refusal = self.refusal(path, response).await;
             return Err(if refusal.is_transient() { refusal } else { denied("it gives no token") });
         }
-        let bytes = Zeroizing::new(bounded(response, ANSWER, "token").await?);
+        let bytes = Zeroizing::new(bounded(response, MAX_RESPONSE_BYTES, "token").await?);
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
         token.and_then(Token::header).ok_or_else(|| denied("its token server answers without one"))
     }
@@ -256,7 +257,7 @@ impl RegistryHost {
         let (host, what) = (self.endpoint.url.clone(), named(path));
         let wait = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let wait = wait.and_then(|value| value.trim().parse().ok()).map(Duration::from_secs);
-        let error_body = bounded(response, ANSWER, path).await.unwrap_or_default();
+        let error_body = bounded(response, MAX_RESPONSE_BYTES, path).await.unwrap_or_default();
         let why = match explained(&error_body) {
             Some(why) => format!("{} ({why})", status.as_u16()),
             None => status.to_string(),
@@ -300,7 +301,11 @@ fn form(mut url: Url, fields: &[(&str, &str)]) -> String {
 fn redirect(attempt: reqwest::redirect::Attempt<'_>) -> reqwest::redirect::Action {
     let secure = |url: &Url| url.scheme() == "https";
     let weaker = attempt.previous().iter().any(secure) && !secure(attempt.url());
-    if weaker || attempt.previous().len() > REDIRECTS { attempt.stop() } else { attempt.follow() }
+    if weaker || attempt.previous().len() > MAX_REDIRECTS {
+        attempt.stop()
+    } else {
+        attempt.follow()
+    }
 }
 
 /// The whole body, refused when it is longer than `most`.
@@ -322,7 +327,7 @@ pub(super) async fn bounded(
         Ok(bytes)
     };
     let late = || RegistryError::Unreachable { host: host.clone(), why: "too slow".into() };
-    tokio::time::timeout(DOCUMENT, read).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout(DOCUMENT_TIMEOUT, read).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// The TLS error behind a failed connection, if there is one.

@@ -34,13 +34,13 @@ pub(crate) use hosts::Settings;
 pub(crate) use upload::Destination;
 
 /// Times a request is made before its failure counts.
-const ATTEMPTS: u32 = 6;
+const MAX_ATTEMPTS: u32 = 6;
 /// Before the second attempt; doubled for each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// Longest pause, also when the registry asks for more.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Bytes of a manifest or configuration.
-const DOCUMENT: usize = 4 << 20;
+const MAX_MANIFEST_BYTES: usize = 4 << 20;
 
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
@@ -71,7 +71,7 @@ pub(crate) struct Backoff {
 impl Default for Backoff {
     fn default() -> Self {
         let pauses = ExponentialBuilder::new().with_min_delay(FIRST_PAUSE);
-        Self { pauses: pauses.with_max_times(ATTEMPTS as usize - 1).build() }
+        Self { pauses: pauses.with_max_times(MAX_ATTEMPTS as usize - 1).build() }
     }
 }
 
@@ -132,7 +132,7 @@ impl Remote {
         let media_type = response.headers().get(CONTENT_TYPE);
         let media_type = media_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
-        let bytes = host::bounded(response, DOCUMENT, &path).await?;
+        let bytes = host::bounded(response, MAX_MANIFEST_BYTES, &path).await?;
         let digest = crate::archive::digest(&bytes);
         if is_digest && digest != which {
             return Err(mismatch(&path, digest, which));
@@ -145,7 +145,8 @@ impl Remote {
         let mut backoff = Backoff::default();
         loop {
             let read = async {
-                let most = usize::try_from(size).unwrap_or(DOCUMENT).min(DOCUMENT);
+                let most =
+                    usize::try_from(size).unwrap_or(MAX_MANIFEST_BYTES).min(MAX_MANIFEST_BYTES);
                 host::bounded(self.blob(digest, 0).await?.0, most, digest).await
             };
             match read.await {

@@ -6,11 +6,11 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use reqwest::{Body, Method, RequestBuilder, Response, StatusCode, Url};
 use swarm_types::image::ImageRef;
 
-use super::host::{CONNECT, RegistryHost, STALL};
+use super::host::{CONNECT_TIMEOUT, RegistryHost, STALL_TIMEOUT};
 use super::{Auth, RegistryError, Settings, hosts};
 
 /// For the answer to a blob, however slowly it is taken. Callers watch how it gets on.
-const UPLOAD: Duration = Duration::from_secs(6 * 3600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// A repository that an image is written to.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Destination {
     ) -> Result<Response, RegistryError> {
         let path = format!("{}/{path}", self.repository);
         let url = self.host.url(&format!("/v2/{path}"))?;
-        self.host.request(&path, (method, &url), CONNECT + STALL, fill).await
+        self.host.request(&path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, fill).await
     }
 
     /// Whether the repository has a blob.
@@ -116,7 +116,7 @@ impl Destination {
             request.header(CONTENT_LENGTH, size).body(body())
         };
         let path = format!("{}/blobs/{digest}", self.repository);
-        self.host.request(&path, (Method::PUT, &place), UPLOAD, fill).await.map(drop)
+        self.host.request(&path, (Method::PUT, &place), UPLOAD_TIMEOUT, fill).await.map(drop)
     }
 
     /// Writes a manifest, whose blobs the repository has, under a tag or its digest.

@@ -46,7 +46,7 @@ pub use staging::StagingDir;
 /// Longest wait for disks and for the servers of mounted volumes.
 const IO_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum wait for the lock of a volume. Callers can try again later.
-const TURN: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The right to change some volumes, and to make or remove containers that use them.
 pub(crate) type Held = Arc<Vec<OwnedRwLockWriteGuard<()>>>;
@@ -227,8 +227,8 @@ async fn hold(turns: &Locks<()>, names: BTreeSet<String>) -> Result<Held, Error>
         }
         Arc::new(held)
     };
-    let late = |_| Error::TimedOut { call: "a request for a busy volume", waited: TURN };
-    tokio::time::timeout(TURN, all).await.map_err(late)
+    let late = |_| Error::TimedOut { call: "a request for a busy volume", waited: LOCK_TIMEOUT };
+    tokio::time::timeout(LOCK_TIMEOUT, all).await.map_err(late)
 }
 
 #[cfg(test)]

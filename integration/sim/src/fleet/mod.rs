@@ -15,7 +15,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use swarm_manager::pure::{EvictionLimiter, MISSED, lost};
+use swarm_manager::pure::{EvictionLimiter, MISSED_HEARTBEATS, lost};
 use swarm_manager::{Driver, Outcome};
 use swarm_raft::ProposeError;
 use swarm_types::spec::node::Availability;
@@ -396,10 +396,10 @@ impl Fleet {
         }
         let (nodes, period) =
             (view.nodes().map(AsRef::as_ref), TICK * u32::try_from(BEAT).unwrap());
-        let look = self.managers[at].liveness.judge(nodes, period * MISSED, TICK, boot);
+        let look = self.managers[at].liveness.judge(nodes, period * MISSED_HEARTBEATS, TICK, boot);
         let Some(seat) = &mut self.seat else { return };
         let since = seat.since;
-        for silent in seat.limiter.admit(look, period * MISSED, boot).down {
+        for silent in seat.limiter.admit(look, period * MISSED_HEARTBEATS, boot).down {
             self.truth.is_silent(&silent, boot, since);
             let (node, session) = (silent.node, silent.session);
             let message = "heartbeat failure".to_owned();

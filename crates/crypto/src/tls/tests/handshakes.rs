@@ -148,7 +148,7 @@ async fn a_stranger_has_to_speak_soon_and_to_leave_soon() {
     let end = async |mut stream: TlsStream<TcpStream>| {
         let mut rest = Vec::new();
         let begun = tokio::time::Instant::now();
-        let read = timeout(2 * STAY, stream.read_to_end(&mut rest)).await;
+        let read = timeout(2 * ANONYMOUS_CONNECTION_TIMEOUT, stream.read_to_end(&mut rest)).await;
         assert!(read.is_ok(), "it stays");
         begun.elapsed()
     };
@@ -158,8 +158,12 @@ async fn a_stranger_has_to_speak_soon_and_to_leave_soon() {
     speaking.write_all(PREFACE).await.unwrap();
     let spoken = end(speaking).await;
 
-    assert!(silent <= FIRST_BYTE + Duration::from_secs(1), "{silent:?}");
-    assert!(spoken > FIRST_BYTE && spoken <= STAY + Duration::from_secs(1), "{spoken:?}");
+    assert!(silent <= FIRST_BYTE_TIMEOUT + Duration::from_secs(1), "{silent:?}");
+    assert!(
+        spoken > FIRST_BYTE_TIMEOUT
+            && spoken <= ANONYMOUS_CONNECTION_TIMEOUT + Duration::from_secs(1),
+        "{spoken:?}"
+    );
     server.stop().await;
 }
 
@@ -170,7 +174,7 @@ async fn anonymous_client_connects_while_another_host_fills_the_limit() {
     let server = start(&node(&ca, 1, MANAGER)).await;
     let stranger = Arc::new(config(&ca, None, &rustls::version::TLS13));
     let mut inside = Vec::new();
-    for _ in 0..STRANGERS {
+    for _ in 0..MAX_ANONYMOUS_CONNECTIONS {
         let mut stream = enter(stranger.clone(), server.addr).await.unwrap();
         stream.write_all(PREFACE).await.unwrap();
         inside.push(stream);

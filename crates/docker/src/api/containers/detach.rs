@@ -3,13 +3,13 @@
 use crate::http::ApiError;
 
 /// Ctrl-P, then Ctrl-Q.
-const DEFAULT: &[u8] = &[0x10, 0x11];
+const DEFAULT_DETACH_KEYS: &[u8] = &[0x10, 0x11];
 
 /// The keys that detach, if a client has asked for `keys`. Without a terminal, all input is data.
 pub(super) const fn in_effect(keys: &[u8], tty: bool) -> &[u8] {
     match (tty, keys.is_empty()) {
         (false, _) => &[],
-        (true, true) => DEFAULT,
+        (true, true) => DEFAULT_DETACH_KEYS,
         (true, false) => keys,
     }
 }

@@ -19,7 +19,7 @@ use crate::http::reply::{self, Outcome};
 use crate::view::json;
 
 /// Time that a container gets to end on top of its grace period.
-const MARGIN: Duration = Duration::from_secs(10);
+const STOP_MARGIN: Duration = Duration::from_secs(10);
 
 pub(crate) async fn kill(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let signal = match query.text("signal") {
@@ -51,7 +51,7 @@ pub(super) fn is_kill(signal: &str) -> bool {
 /// Returns when the container has ended.
 async fn kill_task(api: &Api, task: &Task) -> Result<(), ApiError> {
     api.client.signal_task(task.id, "SIGKILL").await?;
-    if has_ended(api, task, MARGIN).await {
+    if has_ended(api, task, STOP_MARGIN).await {
         return Ok(());
     }
     let text = format!("container {} has not ended after SIGKILL: check its node", task.name());
@@ -178,7 +178,7 @@ async fn replace(
     may_signal: bool,
 ) -> Result<(), ApiError> {
     match api.client.restart_task(task.id).await {
-        Ok(()) => kill_after(api, task, grace + MARGIN).await,
+        Ok(()) => kill_after(api, task, grace + STOP_MARGIN).await,
         // Workers cannot ask for a new task. The service starts one only if its restart policy allows it.
         Err(error) if may_signal && error.is_in_the_way() => signal(api, task, grace).await,
         Err(error) => Err(error.into()),

@@ -56,7 +56,7 @@ pub(crate) const ALL: [&str; 41] = [
 ];
 
 /// Docker's default capabilities.
-const DEFAULT: [&str; 14] = [
+const DEFAULT_CAPABILITIES: [&str; 14] = [
     "CHOWN",
     "DAC_OVERRIDE",
     "FSETID",
@@ -97,7 +97,9 @@ pub(super) fn bounding(config: &ContainerConfig, host: &HostFeatures) -> Result<
         // Adding and dropping `ALL` leaves only the capabilities that are added by name, as in
         // Docker.
         Selection::All => all.filter(retained).collect(),
-        Selection::Some(add) => DEFAULT.into_iter().filter(retained).chain(add).collect(),
+        Selection::Some(add) => {
+            DEFAULT_CAPABILITIES.into_iter().filter(retained).chain(add).collect()
+        }
     })
 }
 
@@ -158,7 +160,7 @@ mod tests {
 
     #[test]
     fn adding_and_dropping_is_as_in_docker() {
-        let mut default = DEFAULT.to_vec();
+        let mut default = DEFAULT_CAPABILITIES.to_vec();
         default.sort_unstable();
         assert_eq!(bounding("", ""), Some(default.clone()));
         assert_eq!(bounding("", "ALL"), Some(vec![]));

@@ -17,7 +17,7 @@ use crate::container::{BindOptions, ContainerConfig, Network, Propagation, Tmpfs
 
 const DEV: &str = "/dev";
 /// Destination, type, source, options.
-const DEFAULT: [(&str, &str, &str, &[&str]); 7] = [
+const DEFAULT_MOUNTS: [(&str, &str, &str, &[&str]); 7] = [
     ("/proc", "proc", "proc", &["nosuid", "noexec", "nodev"]),
     ("/dev", "tmpfs", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
     (
@@ -86,7 +86,7 @@ pub(in crate::container) enum Source {
 pub(super) fn mounts(parts: &Parts<'_>) -> Result<Vec<Mount>, Error> {
     let planned = |to: &str| parts.mounts.iter().any(|mount| mount.target == to);
     let replaced = |to: &str| planned(to) || (planned("/dev") && to.starts_with("/dev/"));
-    let default = DEFAULT.iter().filter(|(to, ..)| !replaced(to));
+    let default = DEFAULT_MOUNTS.iter().filter(|(to, ..)| !replaced(to));
     let mut all: Vec<Mount> =
         default.map(|usual| usual_mount(*usual, parts.config)).collect::<Result<_, _>>()?;
     let mut wanted: Vec<(&str, Mount)> = Vec::new();

@@ -15,7 +15,7 @@ use crate::registry::{Backoff, Remote};
 use crate::{Error, RegistryError, lease};
 
 /// Between two words of progress.
-const QUIET: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells how far a layer is.
 pub(in crate::image) struct Report<'a> {
@@ -38,7 +38,7 @@ impl<'a> Report<'a> {
     /// Reports the bytes that were transferred, at most ten times a second.
     pub(in crate::image) fn bytes(&self, phase: Phase, done: u64) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= QUIET) {
+        if last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL) {
             *last = Some(Instant::now());
             drop(last);
             self.report_progress(phase, done);

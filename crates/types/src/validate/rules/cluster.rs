@@ -9,7 +9,7 @@ use crate::defaults::CLUSTER_NAME;
 use crate::spec::cluster::{ClusterSpec, ExternalCa};
 use crate::text;
 
-const EXPIRY_MIN: Duration = Duration::from_secs(3600);
+const MIN_NODE_CERT_EXPIRY: Duration = Duration::from_secs(3600);
 /// A key has to reach all nodes before one of them sends with it.
 const NETWORK_KEY_PERIOD_MIN: Duration = Duration::from_secs(60);
 /// A shorter timeout causes needless elections. A longer one leaves the cluster without a leader
@@ -41,10 +41,10 @@ pub(super) const RULES: &[Rule<ClusterSpec>] = &[
         says: "the minimum certificate expiry time is 1h0m0s",
         found: |spec| {
             let expiry = spec.ca.node_cert_expiry;
-            let short = (expiry < EXPIRY_MIN).then(|| text::format_duration(expiry));
+            let short = (expiry < MIN_NODE_CERT_EXPIRY).then(|| text::format_duration(expiry));
             short.or_else(|| too_long(&[expiry]))
         },
-        breaks: |spec| spec.ca.node_cert_expiry = EXPIRY_MIN - Duration::from_secs(1),
+        breaks: |spec| spec.ca.node_cert_expiry = MIN_NODE_CERT_EXPIRY - Duration::from_secs(1),
     },
     Rule {
         id: "heartbeat",

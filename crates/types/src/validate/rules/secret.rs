@@ -7,9 +7,9 @@ use crate::spec::Driver;
 use crate::spec::secret::{ConfigSpec, SecretSpec};
 
 /// A secret has fewer bytes than this.
-const SECRET_LIMIT: usize = 512_000;
+const MAX_SECRET_SIZE: usize = 512_000;
 /// A config has fewer bytes than this.
-const CONFIG_LIMIT: usize = 1_024_000;
+const MAX_CONFIG_SIZE: usize = 1_024_000;
 
 pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
     Rule {
@@ -32,10 +32,10 @@ pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
         says: "secret data must be larger than 0 and less than 512000 bytes",
         found: |spec| {
             let len = spec.data.expose().len();
-            let good = spec.driver.is_some() || (1..SECRET_LIMIT).contains(&len);
+            let good = spec.driver.is_some() || (1..MAX_SECRET_SIZE).contains(&len);
             (!good).then(|| format!("{len} bytes"))
         },
-        breaks: |spec| spec.data = Sensitive::new(vec![0; SECRET_LIMIT]),
+        breaks: |spec| spec.data = Sensitive::new(vec![0; MAX_SECRET_SIZE]),
     },
     Rule {
         id: "secret-driver",
@@ -78,7 +78,7 @@ pub(super) const CONFIG_RULES: &[Rule<ConfigSpec>] = &[
         says: "config data must be larger than 0 and less than 1024000 bytes",
         found: |spec| {
             let len = spec.data.len();
-            (!(1..CONFIG_LIMIT).contains(&len)).then(|| format!("{len} bytes"))
+            (!(1..MAX_CONFIG_SIZE).contains(&len)).then(|| format!("{len} bytes"))
         },
         breaks: |spec| spec.data = Vec::new(),
     },

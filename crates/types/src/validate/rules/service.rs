@@ -286,11 +286,11 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
     },
 ];
 
-const WHOLE: u32 = 1_000_000;
+const MAX_FAILURE_RATIO_MILLIONTHS: u32 = 1_000_000;
 
 fn bad_ratio(config: Option<&UpdateConfig>) -> Option<String> {
     let ratio = config?.max_failure_millionths;
-    (ratio > WHOLE).then(|| format!("{ratio} millionths"))
+    (ratio > MAX_FAILURE_RATIO_MILLIONTHS).then(|| format!("{ratio} millionths"))
 }
 
 fn bad_duration(config: Option<&UpdateConfig>) -> Option<String> {
@@ -298,7 +298,10 @@ fn bad_duration(config: Option<&UpdateConfig>) -> Option<String> {
 }
 
 fn all_and_one() -> UpdateConfig {
-    UpdateConfig { max_failure_millionths: WHOLE + 1, ..UpdateConfig::default() }
+    UpdateConfig {
+        max_failure_millionths: MAX_FAILURE_RATIO_MILLIONTHS + 1,
+        ..UpdateConfig::default()
+    }
 }
 
 fn endless() -> UpdateConfig {
