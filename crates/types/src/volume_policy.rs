@@ -1,9 +1,12 @@
 //! The labels of a volume that are options of Swarm. Compose files can set labels, and have no other
 //! field for this.
 
+mod backup_retention;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use self::backup_retention::Retention;
 use crate::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
 use crate::schedule::{Overlap, Schedule};
 use crate::text::{parse_bytes, parse_duration};
@@ -48,90 +51,6 @@ pub struct VolumePolicy {
     pub max_pause: Option<Duration>,
     /// See [`RATE_LIMIT_LABEL`].
     pub rate_limit: Option<u64>,
-}
-
-/// Which backups stay. The rules are those of `restic forget --keep-*`; zero means unused. Without
-/// any rule, all backups stay.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Retention {
-    /// All backups of this time before the newest one.
-    pub within: Duration,
-    /// The newest backups.
-    pub last: u32,
-    /// The last backup of that many hours.
-    pub hourly: u32,
-    /// The last backup of that many days.
-    pub daily: u32,
-    /// The last backup of that many weeks.
-    pub weekly: u32,
-    /// The last backup of that many months.
-    pub monthly: u32,
-    /// The last backup of that many years.
-    pub yearly: u32,
-}
-
-impl Default for Retention {
-    fn default() -> Self {
-        Self { within: Duration::from_secs(48 * 3600), daily: 7, weekly: 4, ..Self::ALL }
-    }
-}
-
-impl Retention {
-    /// No backup is deleted.
-    pub const ALL: Self = Self {
-        within: Duration::ZERO,
-        last: 0,
-        hourly: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-        yearly: 0,
-    };
-
-    /// The rules for volumes that are saved together. A restore needs a snapshot of
-    /// each volume, so a backup stays if the rules of any of them keep it. The default applies only
-    /// if none has rules.
-    #[must_use]
-    pub fn of_group(policies: &[VolumePolicy]) -> Self {
-        policies.iter().filter_map(|it| it.retention).reduce(Self::union).unwrap_or_default()
-    }
-
-    fn union(self, other: Self) -> Self {
-        if self == Self::ALL || other == Self::ALL {
-            return Self::ALL;
-        }
-        Self {
-            within: self.within.max(other.within),
-            last: self.last.max(other.last),
-            hourly: self.hourly.max(other.hourly),
-            daily: self.daily.max(other.daily),
-            weekly: self.weekly.max(other.weekly),
-            monthly: self.monthly.max(other.monthly),
-            yearly: self.yearly.max(other.yearly),
-        }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut rules = Self::ALL;
-        for rule in text.split(',').filter(|_| text != "all") {
-            let (name, value) = rule.trim().split_once('=')?;
-            let count = match name {
-                "within" => {
-                    rules.within = duration(value, Duration::from_secs(3600))?;
-                    continue;
-                }
-                "last" => &mut rules.last,
-                "hourly" => &mut rules.hourly,
-                "daily" => &mut rules.daily,
-                "weekly" => &mut rules.weekly,
-                "monthly" => &mut rules.monthly,
-                "yearly" => &mut rules.yearly,
-                _ => return None,
-            };
-            *count = value.parse().ok().filter(|count| *count > 0)?;
-        }
-        Some(rules)
-    }
 }
 
 impl VolumePolicy {

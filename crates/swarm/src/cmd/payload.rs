@@ -11,6 +11,7 @@ use swarm_client::{Client, ClientError, Consistency, PayloadApi};
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
+use swarm_types::validate::MAX_CONFIG_SIZE;
 use swarm_types::{Config, Meta, Secret, Sensitive, Service, Timestamp};
 
 use super::service::wait::{self, Wait};
@@ -21,7 +22,7 @@ use crate::view::{ago, json, pretty};
 
 /// Maximum number of bytes to read: twice the managers' limit. So managers refuse data that was cut
 /// off here.
-const MAX_BYTES: usize = 2 * 1_024_000;
+const MAX_BYTES: usize = 2 * MAX_CONFIG_SIZE;
 
 static CONFIGS: ListKind = ListKind {
     table: "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",

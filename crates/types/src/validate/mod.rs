@@ -15,6 +15,7 @@ mod rules;
 use std::fmt;
 use std::ops::Deref;
 
+pub use self::rules::MAX_CONFIG_SIZE;
 use crate::IdSource;
 
 /// A spec with its defaults filled in that keeps every rule.

@@ -14,6 +14,7 @@ mod secret;
 mod service;
 mod task;
 
+pub use self::secret::MAX_CONFIG_SIZE;
 use super::{RuleId, Spec, Violation, fill};
 use crate::IdSource;
 use crate::spec::Annotations;

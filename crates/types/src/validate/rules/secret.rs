@@ -9,7 +9,7 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 /// A secret has fewer bytes than this.
 const MAX_SECRET_SIZE: usize = 512_000;
 /// A config has fewer bytes than this.
-const MAX_CONFIG_SIZE: usize = 1_024_000;
+pub const MAX_CONFIG_SIZE: usize = 1_024_000;
 
 pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
     Rule {
