@@ -1,4 +1,4 @@
-//! Pauses between retries. They grow, and they are random, so that nodes do not retry at the same
+//! Exponential backoff between retries. It has jitter, so that nodes do not retry at the same
 //! time. The longest pause is shorter than the time after which managers declare a silent node
 //! down.
 

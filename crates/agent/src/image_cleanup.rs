@@ -1,4 +1,4 @@
-//! Removes old images before the disk is full.
+//! Image garbage collection: removes old images before the disk is full.
 //!
 //! Each release of a service leaves an image on the node. Once the disk for images is more than 80
 //! % full, the node removes pulled images that are not needed, the oldest first. An image is needed

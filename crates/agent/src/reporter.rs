@@ -1,4 +1,4 @@
-//! Keeps the task states that managers have not acknowledged.
+//! The status reporter: keeps the task states that managers have not acknowledged.
 //!
 //! Each task has one entry with its latest status, so memory is bounded. A status is sent until a
 //! manager acknowledges it, which means that it is committed. A new session sends all of them

@@ -1,4 +1,4 @@
-//! Encrypts records at rest and binds each one to its place.
+//! Encryption at rest: encrypts records and binds each one to its place.
 //!
 //! A sealed record opens only under the key it was sealed with and only at the place it was
 //! sealed for: moving it, swapping two, or changing one bit is found. The place is fixed-length

@@ -1,4 +1,4 @@
-//! Connections between nodes: TLS 1.3 or 1.2, in which certificates identify both sides.
+//! Mutual TLS between nodes: TLS 1.3 or 1.2, in which certificates identify both sides.
 //!
 //! - [`Credentials`]: a node's certificate and trusted roots. They can be replaced while
 //!   connections are open.

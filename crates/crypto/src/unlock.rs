@@ -1,4 +1,4 @@
-//! Unlock keys: what an operator keeps so that a manager's keys on disk stay shut without them.
+//! Unlock keys for autolock: a manager's keys on disk cannot be read without the unlock key.
 //!
 //! The text is Docker's: `SWMKEY-1-` and the 32 bytes in base 64 without padding.
 

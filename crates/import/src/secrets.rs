@@ -25,7 +25,8 @@ const NAME: &str = "swarm-import";
 /// What to do if they are left.
 const LEFT: &str = "the service and its key may be left there: run `docker service rm swarm-import` and \
     `docker secret rm swarm-import`";
-/// Bytes of a pad: the most that a secret of Docker can have. Larger amounts need several rounds.
+/// Maximum bytes of a secret in the Docker swarm, and so the size of a pad. Larger amounts need
+/// several rounds.
 const DOCKER_MAX_SECRET_SIZE: usize = 500 * 1024 - 1;
 /// Maximum time until the service has ended, with the time to pull its image.
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);

@@ -1,4 +1,4 @@
-//! Distributes connections to several tasks in turn.
+//! Round-robin load balancing: distributes connections to several tasks in turn.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Renews the node's certificate while connections are open.
+//! Certificate renewal: renews the node's certificate while connections are open.
 //!
 //! The renewal happens at a random time between half and four fifths of the certificate's life, so
 //! that nodes which joined together do not renew together. The key stays the same, so a lost answer

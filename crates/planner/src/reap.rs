@@ -1,4 +1,4 @@
-//! Deletes ended tasks.
+//! The task reaper: deletes ended tasks.
 //!
 //! A task is deleted if it should be removed and has no process, or if its slot exceeds the history
 //! limit. The newest task of a slot always stays, because it shows whether the slot may get a new

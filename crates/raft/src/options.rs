@@ -1,4 +1,4 @@
-//! Settings of the store.
+//! Settings of the Raft store: timeouts, snapshots and queues.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub struct Options {
 /// Limits on memory and disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// A snapshot is written when the log since the last one is larger than this and than that
-    /// snapshot.
+    /// The snapshot interval, in bytes: a snapshot is written when the log since the last one is
+    /// larger than this and than that snapshot.
     pub snapshot_after: u64,
     /// Bytes of log that stay although a snapshot contains them.
     pub keep_log: u64,

@@ -1,4 +1,4 @@
-//! Reads that see every acknowledged write.
+//! Linearizable reads: they see every acknowledged write.
 //!
 //! The leader asks a quorum whether it still leads (`ReadIndex`); any other member asks the leader,
 //! and waits until it has applied the same entry. All waiting reads share one question. A read that

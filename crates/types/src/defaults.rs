@@ -1,7 +1,18 @@
-//! The values that stand for what a user left out, all in one place (Docker's, engine 6.1).
+//! Defaults of the specs of services, networks and the cluster (Docker's, engine 6.1).
 //!
 //! They are filled in before a proposal is made and stored resolved: a later change of a default
 //! never alters what is stored.
+//!
+//! Other defaults are beside the code that applies them:
+//!
+//! - log rotation: [`crate::log::LogFiles::DEFAULT`]
+//! - backup retention: [`crate::volume_policy::Retention`]
+//! - attempts of a scheduled job: [`crate::schedule::DEFAULT_ATTEMPTS`]
+//! - health checks: `crates/agent/src/task/health.rs`
+//! - address pool: `crates/node/src/new_cluster.rs`
+//! - MTU: `crates/planner/src/allocate/network.rs`
+//! - Raft snapshots: `crates/raft/src/options.rs`
+//! - election timeout: `crates/raft/src/leadership/lease.rs`
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -152,6 +163,7 @@ impl Default for ContainerSpec {
 impl Default for RaftConfig {
     fn default() -> Self {
         Self {
+            // Only `election_timeout` has an effect. The others are stored for Docker's tools.
             snapshot_interval: 10_000,
             keep_old_snapshots: 0,
             log_entries_for_slow_followers: 500,

@@ -1,4 +1,4 @@
-//! Log drivers: what a task's output goes to.
+//! Log drivers and log rotation: where a task's output goes, and how much of it is kept.
 
 pub mod server;
 
@@ -18,7 +18,7 @@ pub enum LogDriver {
     None,
 }
 
-/// How much output is kept.
+/// Log rotation: how much output is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogFiles {
     /// Bytes after which a new file is begun.

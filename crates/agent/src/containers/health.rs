@@ -1,4 +1,5 @@
-//! Probes a container as long as it runs. An unhealthy one goes on: its users decide what follows.
+//! Health checks of a standalone container. An unhealthy one goes on: its users decide what
+//! follows.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Whether and when a container that has ended starts again. Pure; the rules and figures are Docker's.
+//! Restart policy of standalone containers. Pure; the rules and figures are Docker's.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The root of trust: makes itself, and signs nodes.
+//! The root CA: creates its own certificate, and signs the certificates of nodes.
 
 use std::fmt;
 use std::time::Duration;

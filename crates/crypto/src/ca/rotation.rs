@@ -1,4 +1,4 @@
-//! Replaces the root of a cluster while its nodes stay connected.
+//! CA rotation: replaces the root of a cluster while its nodes stay connected.
 //!
 //! Nodes trust one root at a time. The present root signs the certificate of the next one once
 //! more ([`RootCa::cross_sign`]). Sent along with a node's certificate, this cross-signed

@@ -1,4 +1,4 @@
-//! Places for connections, counted by the party behind them: a worker by its certificate, and a
+//! Connection limits for each caller. A worker is identified by its certificate, and a
 //! stranger by its address.
 //!
 //! When all places are taken, the party that has the most loses its oldest one. A host that opens

@@ -1,4 +1,4 @@
-//! Creates and renews the keys of encrypted networks.
+//! Key rotation: creates and renews the keys of encrypted networks.
 //!
 //! There are three keys. Nodes encrypt with the middle one, and accept packets with any of them. In
 //! each period, the oldest key is removed and a new one is added. So every node gets a new key one

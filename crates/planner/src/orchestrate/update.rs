@@ -88,7 +88,7 @@ impl Rollout {
         }
     }
 
-    /// The last failed task, if more tasks have failed than the settings allow.
+    /// The last failed task, if more tasks have failed than `max_failure_ratio` allows.
     fn failed(&self) -> Option<TaskId> {
         if self.config.failure_action == FailureAction::Continue {
             return None;

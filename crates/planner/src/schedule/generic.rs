@@ -1,5 +1,5 @@
-//! User-defined resources. A service requests an amount of a kind. A node has either named units or
-//! an amount.
+//! Generic resources, which users define. A service requests an amount of a kind. A node has either
+//! named units or an amount.
 //!
 //! Named units are assigned individually, starting with the lowest name, so two tasks never share
 //! one. The assigned units are stored in the task, and the free ones are computed from that.

@@ -1,4 +1,4 @@
-//! The times between managers. All of them are fractions of the election timeout.
+//! The election timeout, and the Raft heartbeat and leader lease, which are fractions of it.
 //!
 //! Every append carries the lease of its leader. Followers vote for no other member within it, so
 //! managers with different timeouts are as safe as managers with the same one.

@@ -1,4 +1,4 @@
-//! The output of containers.
+//! Container logs: the output of containers.
 //!
 //! Containerd starts a log writer for each container. It runs until the container's output ends,
 //! also while the daemon is stopped.

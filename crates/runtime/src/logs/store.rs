@@ -1,4 +1,4 @@
-//! Appends records to segments.
+//! Appends log records to segments, and rotates them.
 //!
 //! If a write fails, the missing records are counted. Once there is room again, a line in the log
 //! reports their number. A segment contains only whole records, so that readers find the next one.

@@ -47,11 +47,11 @@ pub struct BackupConfig {
 /// Settings of consensus as Docker's API has them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RaftConfig {
-    /// Entries between snapshots.
+    /// Entries between snapshots. No effect: see `snapshot_after` in `crates/raft/src/options.rs`.
     pub snapshot_interval: u64,
-    /// Older snapshots kept.
+    /// Older snapshots kept. No effect: only the newest snapshot is kept.
     pub keep_old_snapshots: u64,
-    /// Entries kept for slow followers.
+    /// Entries kept for slow followers. No effect: see `keep_log` in `crates/raft/src/options.rs`.
     pub log_entries_for_slow_followers: u64,
     /// Election time-out in ticks of a second.
     pub election_tick: u32,
