@@ -74,6 +74,11 @@ pub(crate) fn reader(body: Body) -> impl AsyncRead + Send + Unpin {
     StreamReader::new(body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other)))
 }
 
+/// Drops what a failed upload has left in a [`reader`], for the same reason as [`Unused`].
+pub(crate) async fn drain(mut rest: impl AsyncRead + Unpin) {
+    let _ = timeout(UNUSED_DEADLINE, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+}
+
 async fn read(body: Body) -> Result<bytes::Bytes, ApiError> {
     let collected = Limited::new(body, MAX_BODY).collect().await.map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {

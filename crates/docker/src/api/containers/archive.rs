@@ -54,7 +54,10 @@ pub(crate) async fn write(
         keep_kinds: query.flag("noOverwriteDirNonDir"),
         for_user: query.flag("copyUIDGID"),
     };
-    api.client.write_files(to, body::reader(body)).await?;
+    let mut tar = body::reader(body);
+    let written = api.client.write_files(to, &mut tar).await;
+    body::drain(tar).await;
+    written?;
     api.events.container(&task, "extract-to-dir");
     reply::done()
 }

@@ -14,8 +14,10 @@ use crate::view::short_name;
 
 pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome {
     platform::check_own(query.all("platform"))?;
-    let loaded = match api.client.load_images(body::reader(tar), None).await.map_err(ApiError::from)
-    {
+    let mut tar = body::reader(tar);
+    let loaded = api.client.load_images(&mut tar, None).await;
+    body::drain(tar).await;
+    let loaded = match loaded.map_err(ApiError::from) {
         // Docker reports a bad archive within the stream, and clients look for it there.
         Err(error) if error.status != StatusCode::BAD_REQUEST => return Err(error),
         loaded => loaded,

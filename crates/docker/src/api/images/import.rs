@@ -25,6 +25,8 @@ pub(super) async fn import(api: &Api, query: &Query, tar: Body) -> Outcome {
     };
     let name = Some(query.text("repo")).filter(|name| !name.is_empty());
     let name = name.map(|name| reference(name, query.text("tag")));
-    let image = api.client.import_image(body::reader(tar), name.as_deref(), import).await?;
-    reply::json(&object!({ "status": image.digest }))
+    let mut tar = body::reader(tar);
+    let image = api.client.import_image(&mut tar, name.as_deref(), import).await;
+    body::drain(tar).await;
+    reply::json(&object!({ "status": image?.digest }))
 }

@@ -136,7 +136,8 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     let name = loaded.ok().strip_prefix("Loaded image: ").unwrap();
     assert!(name.starts_with("busybox@sha256:") && loaded.stderr.contains("digest"), "{loaded}");
     assert_eq!(docker(dora)("load -i own.tar").ok(), loaded.ok());
-    assert!(docker(dora)("import own.tar busybox:test").refusal().contains("permission denied"));
+    let imported = docker(dora)("import own.tar busybox:test");
+    assert!(imported.refusal().contains("permission denied"), "{imported}");
     vic.is_refused(&format!("image load -i {}", at("own.tar").display()), "--role deployer");
 
     fs::create_dir(at("bin")).unwrap();
