@@ -8,6 +8,7 @@ pub(crate) mod operation;
 mod report;
 mod rm;
 mod snapshots;
+mod switch;
 mod target;
 
 use swarm_client::{Client, LocalVolume};

@@ -13,7 +13,8 @@ fn advice_of_restore_brings_back_the_other_volumes() {
     rig.0.load_image();
     let restored = lose_and_restore(&rig);
     let row = |name: &str| {
-        fs::read_to_string(rig.0.volume_dir("m1").join(name).join("_data/dumps/row")).unwrap()
+        let row = fs::read_to_string(rig.0.volume_dir("m1").join(name).join("_data/dumps/row"));
+        row.unwrap_or_else(|why| panic!("{name}: {why}\n{}", rig.on("m1", "volume ls --node self")))
     };
 
     let doctor = rig.until("m1", "doctor", |ran| ran.advice("rm --force w1").is_some());

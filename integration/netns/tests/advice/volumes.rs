@@ -173,6 +173,8 @@ fn host_that_has_joined_again(rig: &Rig) {
     rig.start("former", "w2");
     rig.create_volume("former", "w1");
     rig.run("volume adopt --force former w1");
+    let tasks = rig.on("m1", "service ps --format {{.Node}}:{{.CurrentState}} former");
+    assert!(tasks.ok().contains("w1:Running") && !tasks.ok().contains("w2:Running"), "{tasks}");
     rig.runs("former", "w1");
     let _ = rig.on("w2", "leave --force").ok();
     rig.join("w2");

@@ -1,6 +1,7 @@
 //! `swarm volume adopt | reset | update`: change which copy of a volume its tasks use, or its labels.
 //!
-//! None of them deletes data. Each prints the managers' warnings and the name of the volume.
+//! None of them deletes data. Each prints the managers' warnings and the name of the volume. `adopt` and
+//! `reset` then wait until the services use the new copy.
 
 use anyhow::Context;
 use swarm_client::{Client, ClientError, Consistency, Writers};
@@ -8,6 +9,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, VolumeId};
 
+use super::switch;
 use crate::flags::grammar;
 use crate::output::Printer;
 
@@ -86,13 +88,15 @@ pub(super) async fn adopt(args: &Adopt, client: &Client, out: &mut Printer) -> a
     let node = holder(&args.node, client).await?;
     let copy = args.copy.as_deref().unwrap_or(&args.volume);
     let writers = if args.force { Writers::Stop } else { Writers::Refuse };
-    print(&args.volume, &client.adopt_volume(id, node, copy, writers).await?, out)
+    print(&args.volume, &client.adopt_volume(id, node, copy, writers).await?, out)?;
+    switch::wait_for_replacement(client, &args.volume, out).await
 }
 
 pub(super) async fn reset(args: &Reset, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let id = find(&args.volume, client).await?;
     let writers = if args.force { Writers::Stop } else { Writers::Refuse };
-    print(&args.volume, &client.reset_volume(id, writers).await?, out)
+    print(&args.volume, &client.reset_volume(id, writers).await?, out)?;
+    switch::wait_for_replacement(client, &args.volume, out).await
 }
 
 pub(super) async fn update(

@@ -3,26 +3,17 @@
 //! Progress goes to stderr, and the result to stdout. After a switch to another copy, the command also
 //! waits until the services of the volume run.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use anyhow::{Context, bail};
 use swarm_client::{
     Client, ClusterVolume, Consistency, EndedOperation, StartedOperation, VolumeOperation,
 };
-use swarm_types::Service;
-use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use swarm_types::object::volume_operation::{Operation, OperationKind};
-use swarm_types::text::format_duration;
-use tokio::sync::Notify;
 
 use super::change::{find, holder, print};
 use super::report::{self, Meter};
-use crate::cmd::waiting;
+use super::switch;
 use crate::output::{Exit, Printer};
 
-/// How long a service may take to run on the new copy.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Exit code after Ctrl-C. It equals that of a program which SIGINT ended.
 const INTERRUPTED: u8 = 130;
 
@@ -171,8 +162,18 @@ impl Wait {
             let what = report::subject(wanted);
             out.warn(format_args!("the {what} succeeded, but {}", ended.outcome.warning));
         }
+        let usable = async {
+            if wanted.kind == OperationKind::RestoreAs {
+                switch::wait_for_adoption(client, &wanted.new_volume, out).await?;
+            } else if wanted.kind.switches_copy() {
+                let names = ended.group().flat_map(|it| &it.services).collect();
+                switch::wait_for_services(client, names, &ended.volumes, out).await?;
+                switch::wait_for_adoption(client, &wanted.volume, out).await?;
+            }
+            Ok(())
+        };
         tokio::select! {
-            result = wait_for_services(client, &ended, out) => result,
+            result = usable => result,
             _ = tokio::signal::ctrl_c() => {
                 Err(interrupted("the services still start: see `swarm service ls`".to_owned()))
             }
@@ -218,55 +219,4 @@ pub(crate) async fn follow(
         bail!(report::failure(wanted, &ended));
     }
     Ok(ended)
-}
-
-/// After a switch, waits for the services of the group. Skips a service that lacks another volume.
-async fn wait_for_services(
-    client: &Client,
-    ended: &EndedOperation,
-    out: &mut Printer,
-) -> anyhow::Result<()> {
-    let names: BTreeSet<&String> = ended.group().flat_map(|it| &it.services).collect();
-    for name in names.into_iter().filter(|_| ended.outcome.kind.switches_copy()) {
-        let blocks = |it: &&ClusterVolume| it.services.contains(name) && !it.problem.is_empty();
-        if let Some(volume) = ended.volumes.iter().find(blocks) {
-            out.warn(format_args!("service {name} waits: {}", volume.problem));
-            continue;
-        }
-        let service = client.service(name, Consistency::Linearizable).await?.value;
-        if !service.spec.mode.is_job() {
-            wait_until_running(client, &service, out).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Does not wait for the monitor period, because the spec has not changed.
-async fn wait_until_running(
-    client: &Client,
-    service: &Service,
-    out: &mut Printer,
-) -> anyhow::Result<()> {
-    let (name, all_run, mut last) = (&service.spec.annotations.name, Notify::new(), None);
-    let show = |progress: &ServiceProgress| {
-        let ServiceProgress { running, wanted, .. } = progress;
-        out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);
-        if running >= wanted {
-            all_run.notify_one();
-        }
-        last = Some(progress.clone());
-    };
-    let unchanged = service.clone().into();
-    let verdict = tokio::select! {
-        verdict = client.wait_converged(&unchanged, show) => verdict?,
-        () = all_run.notified() => return Ok(()),
-        () = tokio::time::sleep(START_TIMEOUT) => {
-            let after = format_duration(START_TIMEOUT);
-            return Err(waiting::late(name, &after, last.as_ref(), client).await);
-        }
-    };
-    match verdict.state {
-        ConvergenceState::Failed => Err(waiting::failed(name, &verdict, client).await),
-        _ => Ok(()),
-    }
 }

@@ -1,0 +1,131 @@
+//! Waits until a switch to another copy of a volume has taken effect. Before that, the next command of a
+//! script would write to the old copy.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use swarm_client::{Client, ClusterVolume, Consistency, TaskFilter};
+use swarm_types::convergence::{ConvergenceState, ServiceProgress};
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::text::format_duration;
+use swarm_types::{Service, Task};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::cmd::waiting;
+use crate::output::Printer;
+
+/// How long a service may take to run on the new copy, and its old tasks to stop.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a node may take to rename a new copy.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After `adopt` or `reset`, waits until the tasks on the old copy have ended and the services run again.
+pub(super) async fn wait_for_replacement(
+    client: &Client,
+    name: &str,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    while let Some(task) = stopping_task(client, name).await? {
+        ensure!(
+            Instant::now() < deadline,
+            "task {task} still runs on the old copy of volume {name}: see `swarm explain {task}`"
+        );
+        out.progress(vec![format!("task {task} stops")]);
+        sleep(POLL_INTERVAL).await;
+    }
+    let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
+    let services = volumes.iter().filter(|it| it.volume.name() == name).flat_map(|it| &it.services);
+    wait_for_services(client, services.collect(), &volumes, out).await?;
+    wait_for_adoption(client, name, out).await
+}
+
+/// The name of a task on the volume that has to stop, on a node that can report its end.
+async fn stopping_task(client: &Client, volume: &str) -> anyhow::Result<Option<String>> {
+    let tasks = client.tasks(&TaskFilter::default(), Consistency::Linearizable).await?.value;
+    let nodes = client.nodes(Consistency::Linearizable).await?.value;
+    let answers = |task: &Task| {
+        nodes.iter().any(|it| Some(it.id) == task.node && it.status.state == NodeState::Ready)
+    };
+    let stops = |task: &Task| !task.wanted() && !task.status.state.is_terminal();
+    Ok(tasks.iter().find(|it| it.mounts_volume(volume) && stops(it) && answers(it)).map(Task::name))
+}
+
+/// Waits until the services run. Skips a service that lacks one of the `volumes`.
+pub(super) async fn wait_for_services(
+    client: &Client,
+    names: BTreeSet<&String>,
+    volumes: &[ClusterVolume],
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    for name in names {
+        let blocks = |it: &&ClusterVolume| it.services.contains(name) && !it.problem.is_empty();
+        if let Some(volume) = volumes.iter().find(blocks) {
+            out.warn(format_args!("service {name} waits: {}", volume.problem));
+            continue;
+        }
+        let service = client.service(name, Consistency::Linearizable).await?.value;
+        if !service.spec.mode.is_job() {
+            wait_until_running(client, &service, out).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the node has given the new copy the name of its volume, which plain containers need.
+pub(super) async fn wait_for_adoption(
+    client: &Client,
+    name: &str,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let is_pending = |it: &ClusterVolume| {
+        let is_adopted = matches!(it.volume.copy, CurrentCopy::Adopted(_));
+        it.volume.name() == name && is_adopted && it.problem.is_empty()
+    };
+    let deadline = Instant::now() + ADOPTION_TIMEOUT;
+    while client.cluster_volumes(Consistency::Linearizable).await?.value.iter().any(is_pending) {
+        if Instant::now() > deadline {
+            out.warn(format_args!(
+                "the node of volume {name} does not use the new copy yet: see `swarm volume inspect \
+                 {name}`"
+            ));
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Does not wait for the monitor period, because the spec has not changed.
+async fn wait_until_running(
+    client: &Client,
+    service: &Service,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let (name, all_run, mut last) = (&service.spec.annotations.name, Notify::new(), None);
+    let show = |progress: &ServiceProgress| {
+        let ServiceProgress { running, wanted, .. } = progress;
+        out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);
+        if running >= wanted {
+            all_run.notify_one();
+        }
+        last = Some(progress.clone());
+    };
+    let unchanged = service.clone().into();
+    let verdict = tokio::select! {
+        verdict = client.wait_converged(&unchanged, show) => verdict?,
+        () = all_run.notified() => return Ok(()),
+        () = sleep(START_TIMEOUT) => {
+            let after = format_duration(START_TIMEOUT);
+            return Err(waiting::late(name, &after, last.as_ref(), client).await);
+        }
+    };
+    match verdict.state {
+        ConvergenceState::Failed => Err(waiting::failed(name, &verdict, client).await),
+        _ => Ok(()),
+    }
+}
