@@ -157,7 +157,8 @@ fn restored_volume(
         anonymous_path: String::new(),
         node: Some(operation.node),
         removed_hostname: String::new(),
-        generation: 1,
+        // As after `adopt`, a user has chosen this copy, so it waits for no node's report.
+        generation: 2,
         copy: CurrentCopy::Adopted(operation.copy.clone()),
         activity: VolumeActivity::default(),
         ..running.first.clone()
