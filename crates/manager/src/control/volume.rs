@@ -258,7 +258,9 @@ fn consequences(snapshot: &Snapshot, volume: &Volume, changes: &[Change]) -> Vec
              its name there, it is renamed to {name}.stale-N"
         ));
     }
-    if snapshot.tasks_mounting(name).any(|task| snapshot.is_lost(task)) {
+    let lost = snapshot.tasks_mounting(name).find(|task| snapshot.is_lost(task));
+    if let Some(node) = lost.and_then(|task| task.node) {
+        let host = hostname(snapshot, volume, node);
         warnings.push(format!("{host} is down: its task may still write to the old copy"));
     }
     warnings
