@@ -72,25 +72,44 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, lines: &mut Vec<Str
         let (old, new) = (before.get(key), after.get(key));
         // Entries of a list that have no key of their own.
         if is_set {
-            let other = |all: &BTreeMap<String, Value>, it: &Value| {
-                payload(it).is_some_and(|name| all.values().any(|it| payload(it) == Some(name)))
-            };
-            let path = format_path(path);
-            match (old, new) {
-                (Some(old), None) if other(&after, old) => {
-                    let name = payload(old).unwrap_or_default();
-                    lines.push(format!("{path}: {name} has changed"));
-                }
-                (None, Some(new)) if other(&before, new) => {}
-                (Some(old), None) => lines.push(format!("{path}: - {}", rendered(old))),
-                (None, Some(new)) => lines.push(format!("{path}: + {}", rendered(new))),
-                _ => {}
-            }
+            collect_entry(path, (old, &before), (new, &after), lines);
             continue;
         }
         path.push(key.clone());
         collect(path, old.unwrap_or(&Value::Null), new.unwrap_or(&Value::Null), lines);
         path.pop();
+    }
+}
+
+/// An entry of a list if the list has it, and the whole list.
+type Entry<'v> = (Option<&'v Value>, &'v BTreeMap<String, Value>);
+
+/// An entry that only one of two lists has. A secret, config or mount may have changed instead.
+fn collect_entry(
+    path: &mut Vec<String>,
+    (old, before): Entry<'_>,
+    (new, after): Entry<'_>,
+    lines: &mut Vec<String>,
+) {
+    let is_same = |one: &Value, other: &Value| {
+        payload(one).is_some_and(|name| payload(other) == Some(name))
+            || one["Target"].is_string() && one["Target"] == other["Target"]
+    };
+    let list = format_path(path);
+    match (old, new) {
+        (Some(old), None) => match (after.values().find(|it| is_same(old, it)), payload(old)) {
+            (None, _) => lines.push(format!("{list}: - {}", rendered(old))),
+            (Some(_), Some(name)) => lines.push(format!("{list}: {name} has changed")),
+            (Some(new), None) => {
+                path.push(rendered(&old["Target"]));
+                collect(path, old, new, lines);
+                path.pop();
+            }
+        },
+        (None, Some(new)) if !before.values().any(|it| is_same(new, it)) => {
+            lines.push(format!("{list}: + {}", rendered(new)));
+        }
+        _ => {}
     }
 }
 
@@ -159,6 +178,13 @@ mod tests {
             r#"{"Protocol":"tcp","PublishMode":"ingress","PublishedPort":8080,"TargetPort":80}"#;
         let expected = format!("EndpointSpec.Ports: + {rendered}");
         assert_eq!(differences(&before, &spec(&Object::Service(service.into()))), [expected]);
+    }
+
+    #[test]
+    fn changed_mount_shows_only_the_value_that_differs() {
+        let spec = |keep: &str| json!({"Mounts": [{"Target": "/data", "Labels": {"keep": keep}}]});
+
+        assert_eq!(differences(&spec("1"), &spec("2")), ["Mounts./data.Labels.keep: 1 -> 2"]);
     }
 
     #[test]
