@@ -77,7 +77,7 @@ pub mod pure {
     pub use crate::dispatcher::session_check::{is_recent, is_valid};
     pub use crate::dispatcher::sessions::ChangeSet;
     pub use crate::leader::eviction_limiter::{EvictionLimiter, Verdicts, lost};
-    pub use crate::leader::node_liveness::{Liveness, MISSED_HEARTBEATS, Observation, Silent};
+    pub use crate::leader::heartbeat_timeout::{Liveness, MISSED_HEARTBEATS, Observation, Silent};
     pub use swarm_planner::update_service;
 }
 

@@ -66,7 +66,7 @@ pub(crate) struct NetworkSettings {
 }
 
 impl Default for NetworkSettings {
-    /// 10.0.0.0/8 in /24, and port 4789, as Docker.
+    /// `--default-addr-pool` 10.0.0.0/8 in /24, and port 4789, as Docker.
     fn default() -> Self {
         let pool = Ipv4Network::new_checked([10, 0, 0, 0].into(), 8);
         Self {

@@ -36,7 +36,7 @@ pub const STOP_AFTER_DISCONNECT_LABEL: &str = "swarm.stop-after-disconnect";
 pub const SHARED_NAMES_LABEL: &str = "swarm.dns.shared";
 /// Label of volumes that got a random name, as in Docker.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
-/// Pause before a replacement starts.
+/// Default restart delay: the pause before a replacement starts.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// How long a new task is watched after it runs.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 pub const NODE_STOP_GRACE: Duration = Duration::from_secs(120);
 /// Time between two keys of encrypted networks. Docker has the same.
 pub const NETWORK_KEY_PERIOD: Duration = Duration::from_secs(12 * 3600);
-/// Life of a node's certificate.
+/// Default expiry of a node's certificate: 90 days.
 pub const NODE_CERT_EXPIRY: Duration = Duration::from_secs(90 * 24 * 3600);
 /// UDP port of VXLAN.
 pub const DATA_PATH_PORT: u16 = 4789;

@@ -1,4 +1,6 @@
-//! The table of all calls. A test compares it with the proto files, and writes `docs/reference/roles.md`.
+//! The permissions of each role: a table of all calls.
+//!
+//! A test compares it with the proto files, and writes `docs/reference/roles.md`.
 
 use swarm_proto::v1;
 use swarm_types::Role::{Admin, Deployer, Viewer};

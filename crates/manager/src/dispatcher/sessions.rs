@@ -27,7 +27,7 @@ use super::report_rate_limit::ReportRateLimit;
 use super::session_check;
 use super::session_rate_limit::SessionRateLimit;
 use crate::clock::boot_time;
-use crate::leader::node_liveness::Liveness;
+use crate::leader::heartbeat_timeout::Liveness;
 
 /// Maximum number of task ids in a queue. A longer queue is replaced by the order to compare all
 /// tasks.

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use super::*;
-use crate::leader::node_liveness::MISSED_HEARTBEATS;
+use crate::leader::heartbeat_timeout::MISSED_HEARTBEATS;
 use crate::testing::many::{Many, Seat, code, eventually, patiently};
 use crate::testing::{create, spec};
 

@@ -15,7 +15,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::{Node, NodeId};
 
-use super::node_liveness::{Observation, Silent};
+use super::heartbeat_timeout::{Observation, Silent};
 
 /// Smallest number of nodes for which this limit applies.
 const MIN_LIMITED_NODES: usize = 4;

@@ -1,7 +1,7 @@
 //! Work that only the leader does.
 //!
 //! - [`control_loop`] runs the planner.
-//! - [`node_monitor`] declares nodes down, with [`node_liveness`], [`eviction_limiter`] and
+//! - [`node_monitor`] declares nodes down, with [`heartbeat_timeout`], [`eviction_limiter`] and
 //!   [`stopped_nodes`]. It also logs [`manager_reachability`].
 //! - [`role_manager`] promotes and demotes managers.
 //! - [`root_rotation`] ends a rotation of the root certificate.
@@ -16,9 +16,9 @@ pub(crate) mod cluster_level;
 pub(crate) mod control_loop;
 pub(crate) mod eviction_limiter;
 pub(crate) mod heartbeat_forwarder;
+pub(crate) mod heartbeat_timeout;
 mod manager_reachability;
 pub(crate) mod network_keys;
-pub(crate) mod node_liveness;
 pub(crate) mod node_monitor;
 pub(crate) mod outcome;
 pub(crate) mod role_manager;

@@ -10,8 +10,8 @@ use swarm_types::{Change, Group, IdSource, NodeId};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::eviction_limiter::{self, Alarm, EvictionLimiter};
+use super::heartbeat_timeout::MISSED_HEARTBEATS;
 use super::manager_reachability::{ReachabilityChange, UnreachableManagers};
-use super::node_liveness::MISSED_HEARTBEATS;
 use super::stopped_nodes;
 use crate::Core;
 use crate::clock::boot_time;

@@ -10,7 +10,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Change, Node, NodeId, StopNotice, Timestamp};
 
-use super::node_liveness::Silent;
+use super::heartbeat_timeout::Silent;
 
 /// Declares nodes down whose daemon has been stopped for longer than `grace`, or whose host was
 /// shut down, because no task runs there.
@@ -58,7 +58,7 @@ mod tests {
     use swarm_types::IdSource;
 
     use super::*;
-    use crate::leader::node_liveness::tests::node;
+    use crate::leader::heartbeat_timeout::tests::node;
 
     const GRACE: Duration = Duration::from_secs(120);
 

@@ -1,4 +1,4 @@
-//! Backup retention: how many backups of a volume are kept.
+//! Backup retention: how many backups of a volume are kept, as by restic's `--keep-daily` and the like.
 
 use std::time::Duration;
 
