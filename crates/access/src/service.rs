@@ -59,6 +59,27 @@ pub(crate) fn check_write(
     }
 }
 
+/// Checks the spec to which managers return if the update from `old` to `new` fails. A deployer can make
+/// it fail, and an unfinished update of an admin leaves an older spec as that target.
+pub(crate) fn check_rollback_target(
+    own: &Ownership<'_>,
+    after: &Snapshot,
+    (old, new): (&ServiceSpec, &ServiceSpec),
+    target: &ServiceSpec,
+) -> Result<(), Denied> {
+    if is_scaled_or_restarted(old, new) || is_scaled_or_restarted(old, target) {
+        return Ok(());
+    }
+    let allowed = check_unreserved(own, target, "restore")
+        .and_then(|()| check_networks(own, after, Some(old), target))
+        .and_then(|()| check_ports(own, Some(old), target));
+    allowed.map_err(|_| {
+        let name = &old.annotations.name;
+        let action = format!("change service {name} while a rollback can restore an admin's spec");
+        own.caller.deny(action, Grant::Advice("let its last update complete with a running task"))
+    })
+}
+
 /// Checks the removal of a service.
 pub(crate) fn check_removal(own: &Ownership<'_>, spec: &ServiceSpec) -> Result<(), Denied> {
     let object = format!("service {}", spec.annotations.name);

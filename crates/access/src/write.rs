@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use swarm_state::{Event, Snapshot};
 use swarm_types::object::deployment::DeployAction;
+use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::volume_names::is_incoming_copy;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
@@ -47,7 +48,14 @@ fn check_object(
     match (old, new) {
         (None, Some(Object::Service(new))) => service::check_write(own, after, None, &new.spec),
         (Some(Object::Service(old)), Some(Object::Service(new))) => {
-            service::check_write(own, after, Some(&old.spec), &new.spec)
+            service::check_write(own, after, Some(&old.spec), &new.spec)?;
+            let state = new.update_status.as_ref().map(|it| it.state);
+            let has_ended =
+                matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+            let target = new.previous.as_ref().filter(|_| !has_ended);
+            target.map_or(Ok(()), |target| {
+                service::check_rollback_target(own, after, (&old.spec, &new.spec), &target.spec)
+            })
         }
         (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),
         // A restart of the task, or of the writers of a volume.
@@ -129,6 +137,9 @@ fn check_deployment(own: &Ownership<'_>, after: &Snapshot, new: &Deployment) -> 
         let present = own.state.service_by_name(&entry.name).map(|it| &it.spec);
         if let Some(spec) = &entry.spec {
             service::check_write(own, after, present, spec)?;
+        }
+        if let (Some(present), Some(spec), Some(target)) = (present, &entry.spec, &entry.before) {
+            service::check_rollback_target(own, after, (present, spec), target)?;
         }
         if let Some(spec) = present.filter(|_| entry.action == DeployAction::Remove) {
             service::check_removal(own, spec)?;

@@ -15,7 +15,8 @@ use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSp
 use swarm_types::spec::{Driver, VERSION_OF_LABEL};
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{
-    Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, TaskState, Timestamp,
+    Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service, TaskState,
+    Timestamp,
 };
 
 use crate::world::*;
@@ -500,4 +501,33 @@ fn an_older_task_with_a_host_port_cannot_be_entered() {
     let verdict = swarm_access::authorize(&ann(), swarm_access::Action::Enter(&task, &world.0));
 
     assert_verdict(verdict, "ports 80 in mode host", "host port");
+}
+
+#[test]
+fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
+    type Give = fn(&World, &mut ServiceSpec);
+    let cases: [(&str, Give); 4] = [
+        ("host power", |_, it| bind(it, "/etc")),
+        ("secret", |world, it| world.add_secret(it, "bank_data")),
+        ("network", |world, it| world.join(it, "bank_data")),
+        ("port", |_, it| publish(it, 22, PublishMode::Ingress)),
+    ];
+    for (case, give) in cases {
+        let mut world = World::new();
+        world.apply(&[create(spec("shop_new", "shop"))]);
+        let Service { id, spec: plain, .. } = world.service("shop_new").clone();
+        world.apply(&[world.update("shop_new", |it| give(&world, it))]);
+        world.apply(&[Change::UpdateService(id, Box::new(plain))]);
+        let update = |edit: Edit| world.update("shop_new", edit);
+        let keep_target = || Change::RollbackService(id, Box::new(UpdateStatus::swapped()));
+        let release: Edit = |it| container(it).args = vec!["false".into()];
+        let scale: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };
+
+        for (changes, expected) in [
+            (vec![keep_target(), update(release)], "a rollback can restore an admin's spec"),
+            (vec![keep_target(), update(scale)], ""),
+        ] {
+            assert_verdict(world.write(&ann(), &changes), expected, case);
+        }
+    }
 }
