@@ -101,6 +101,16 @@ fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> 
     }
 }
 
+/// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. They must not share its data by
+/// accident.
+fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<String> {
+    let (own, other) = (spec.annotations.stack(), &view.volume_by_name(name)?.stack);
+    let derives = |stack: &str| !stack.is_empty() && name.starts_with(&format!("{stack}_"));
+    (own != other && derives(own) && derives(other)).then(|| {
+        format!("volume {name} belongs to stack {other}: choose another name for the volume or the stack")
+    })
+}
+
 #[derive(Default)]
 struct Findings {
     errors: Vec<String>,
@@ -145,6 +155,7 @@ impl Findings {
                         mount.name
                     ));
                 }
+                findings.errors.extend(name_clash(view, spec, &mount.name));
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
                 findings.warnings.extend(missing_repository(view, &mount.name, &mount.labels));
                 match scope {

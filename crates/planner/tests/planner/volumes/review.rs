@@ -2,6 +2,7 @@
 
 use swarm_planner::{VolumeReview, review_volumes};
 use swarm_types::object::volume::VolumeScope;
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::{Change, ServiceId};
 
@@ -62,6 +63,25 @@ fn spec_whose_tasks_cannot_reach_their_data_is_refused() {
                 "{expected}: {review:?}"
             );
         }
+    }
+}
+
+#[test]
+fn volume_name_that_two_stacks_derive_is_refused() {
+    let join = |spec: &mut ServiceSpec, stack: &str| {
+        spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
+    };
+    let mut rig = Rig::new(1);
+    let first = rig.service("shop_db", 1, &["shop_x_data"], |spec| join(spec, "shop"));
+    rig.run();
+    let view = rig.world.view();
+    for (stack, is_refused) in [("shop_x", true), ("shop", false), ("backup", false)] {
+        let mut spec = view.service(&first).expect("it exists").spec.clone();
+        join(&mut spec, stack);
+
+        let review = review_volumes(&view, ServiceId::MAX, None, &spec);
+
+        assert_eq!(review.is_err_and(|it| it.contains("belongs to stack shop")), is_refused);
     }
 }
 
