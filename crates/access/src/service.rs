@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_powers::service_host_powers;
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
@@ -36,6 +37,11 @@ pub(crate) fn check_write(
     if let Some(power) = service_host_powers(new).first() {
         let action = format!("give {object} host access ({})", power.setting);
         return Err(own.caller.deny(action, ADMIN));
+    }
+    // Tools select the containers of a stack by this label.
+    let claimed = new.task.container().and_then(|it| it.labels.get(NAMESPACE_LABEL));
+    if let Some(other) = claimed.filter(|it| *it != stack) {
+        check_stack(own.caller, &format!("the label {NAMESPACE_LABEL}"), other)?;
     }
     own.check_data(after, old, new)?;
     let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));

@@ -9,6 +9,7 @@ use swarm_state::{Event, Snapshot};
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::volume_names::is_incoming_copy;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Deployment, Object, Volume};
@@ -62,6 +63,11 @@ fn check_object(
         (Some(Object::Task(_)), Some(Object::Task(_))) => Ok(()),
         (None, Some(Object::Network(new))) if new.spec.ingress => {
             Err(own.caller.deny("create the ingress network", ADMIN))
+        }
+        (None, Some(Object::Network(new)))
+            if new.spec.annotations.labels.contains_key(PREDEFINED_LABEL) =>
+        {
+            Err(own.caller.deny(format!("set the label {PREDEFINED_LABEL}"), ADMIN))
         }
         (None, Some(Object::Network(_))) => own.check_name("network", &first.name(), first.stack()),
         (Some(Object::Network(old)), None) if !old.spec.ingress => Ok(()),

@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::{
 use swarm_types::spec::container::{Device, Seccomp, Ulimit};
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
-use swarm_types::spec::{Driver, VERSION_OF_LABEL};
+use swarm_types::spec::{Driver, PREDEFINED_LABEL, VERSION_OF_LABEL};
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{
     Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service, TaskState,
@@ -530,4 +530,17 @@ fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
             assert_verdict(world.write(&ann(), &changes), expected, case);
         }
     }
+}
+
+#[test]
+fn labels_that_mislead_admins_are_refused() {
+    let world = World::new();
+    for (stack, expected) in [("shop", ""), ("bank", "of stack bank")] {
+        let label = |it: &mut ServiceSpec| container(it).labels = named("", stack).labels;
+        assert_spec(&world, label, expected, stack);
+    }
+    let mut network = named("shop_new", "shop");
+    network.labels.insert(PREDEFINED_LABEL.to_owned(), "true".to_owned());
+    let verdict = world.write(&ann(), &[create_network(network, false)]);
+    assert_verdict(verdict, PREDEFINED_LABEL, "predefined");
 }

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::network::IpamConfig;
 use swarm_types::spec::service::PublishMode;
 use swarm_types::{Network, NetworkId, Node, ObjectId, Refusal};
 
 use super::{Txn, Writer, invalid};
 use crate::kind::networks_of;
-
-/// Label of networks that Docker clients expect to be there.
-const PREDEFINED: &str = "com.docker.swarm.predefined";
 
 impl Txn {
     pub(super) fn create_network(&mut self, network: &Network) -> Result<(), Refusal> {
@@ -34,7 +32,7 @@ impl Txn {
 
     pub(super) fn remove_network(&mut self, id: NetworkId) -> Result<(), Refusal> {
         let network = self.need::<Network>(id)?;
-        if network.spec.annotations.labels.contains_key(PREDEFINED) {
+        if network.spec.annotations.labels.contains_key(PREDEFINED_LABEL) {
             return invalid(format!("network {id} is predefined and cannot be removed"));
         }
         let ingress = network.spec.ingress;

@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 /// Label of every object of a stack; its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
+/// Label of networks that Docker clients expect to be there. Such a network cannot be removed.
+pub const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
+
 /// Label of an older version of a secret or config: the name that it had. The present version has that
 /// name now.
 pub const VERSION_OF_LABEL: &str = "swarm.version.of";
