@@ -63,7 +63,7 @@ run_pool() {
     done
     [ ${#TARGETS[@]} -gt 0 ] || return 0
     say "testing"
-    nextest --test-threads "$THREADS" --filterset "$filter"
+    nextest --test-threads "$THREADS" --filterset "($filter) - ($SKIPPED)"
     while read -r program name time result; do
         [ "$result" = passed ] || FAILED+=("$program $name")
         for suite in "${SUITES[@]}"; do
