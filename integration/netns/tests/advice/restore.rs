@@ -23,7 +23,7 @@ fn advice_of_restore_brings_back_the_other_volumes() {
     let _ = rig.obey("m1", &restored, "--as dumped-dump", &[("NODE", "self")]).ok();
     assert_eq!(row("dumped-dump"), "dumped");
 
-    let _ = rig.obey("m1", &restored, "volume reset emptied", &[]).ok();
+    let _ = rig.obey("m1", &restored, "volume reset --force emptied", &[]).ok();
     rig.runs("emptied", "m1");
 
     let tar = rig.path("exported.tar");

@@ -212,8 +212,8 @@ fn restorable<'v>(
     if snapshots.is_empty() && has_data {
         out.warn(format_args!(
             "volume {name} is not restored: it has no backup; its tasks wait until you remove its \
-             former node and run `swarm volume import --node NODE -i FILE {name}` or `swarm volume \
-             reset {name}`"
+             former node, make sure that its host is off, and run `swarm volume import --force --node \
+             NODE -i FILE {name}` or `swarm volume reset --force {name}`"
         ));
     }
     Some(Lost { listed, snapshots })
