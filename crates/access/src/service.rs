@@ -44,45 +44,58 @@ pub(crate) fn check_write(
         check_stack(own.caller, &format!("the label {NAMESPACE_LABEL}"), other)?;
     }
     own.check_data(after, old, new)?;
-    let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
-    if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
-        return Err(hook_refusal(own, volume));
-    }
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
     check_networks(own, after, granted, new)?;
     check_ports(own, granted, new)?;
-    // Tasks of other stacks would resolve its names.
-    let shares = |spec: &ServiceSpec| spec.annotations.labels.contains_key(SHARED_NAMES_LABEL);
-    if shares(new) && old.is_none_or(|old| !shares(old) || old.task.networks != new.task.networks) {
-        return Err(own
-            .caller
-            .deny(format!("share the names of {object} ({SHARED_NAMES_LABEL})"), ADMIN));
-    }
+    check_admin_labels(own, old, new)?;
     match old.is_some_and(|old| repository(old) == repository(new)) {
         true => Ok(()),
         false => registry::check(own.caller, new.image()),
     }
 }
 
-/// Checks the spec to which managers return if the update from `old` to `new` fails. A deployer can make
-/// it fail, and an unfinished update of an admin leaves an older spec as that target.
+/// Refuses labels for admins that `old` does not have.
+fn check_admin_labels(
+    own: &Ownership<'_>,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denied> {
+    let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
+    if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
+        return Err(hook_refusal(own, volume));
+    }
+    // Tasks of other stacks would resolve its names.
+    let shares = |spec: &ServiceSpec| spec.annotations.labels.contains_key(SHARED_NAMES_LABEL);
+    if shares(new) && old.is_none_or(|old| !shares(old) || old.task.networks != new.task.networks) {
+        let name = &new.annotations.name;
+        let action = format!("share the names of service {name} ({SHARED_NAMES_LABEL})");
+        return Err(own.caller.deny(action, ADMIN));
+    }
+    Ok(())
+}
+
+/// Checks the spec to which managers return if a write fails. A deployer can make it fail, and after an
+/// unfinished change by an admin, that target is older than the `present` spec.
 pub(crate) fn check_rollback_target(
     own: &Ownership<'_>,
     after: &Snapshot,
-    (old, new): (&ServiceSpec, &ServiceSpec),
+    present: Option<&ServiceSpec>,
     target: &ServiceSpec,
 ) -> Result<(), Denied> {
-    if is_scaled_or_restarted(old, new) || is_scaled_or_restarted(old, target) {
+    if present.is_some_and(|present| is_scaled_or_restarted(present, target)) {
         return Ok(());
     }
     let allowed = check_unreserved(own, target, "restore")
-        .and_then(|()| check_networks(own, after, Some(old), target))
-        .and_then(|()| check_ports(own, Some(old), target));
+        .and_then(|()| check_networks(own, after, present, target))
+        .and_then(|()| check_ports(own, present, target))
+        .and_then(|()| check_admin_labels(own, present, target));
     allowed.map_err(|_| {
-        let name = &old.annotations.name;
-        let action = format!("change service {name} while a rollback can restore an admin's spec");
-        own.caller.deny(action, Grant::Advice("let its last update complete with a running task"))
+        let name = &target.annotations.name;
+        let action = format!("start a change whose rollback restores an admin's spec of {name}");
+        let advice =
+            "let the last change of that service complete with a running task, or ask an admin";
+        own.caller.deny(action, Grant::Advice(advice))
     })
 }
 
@@ -172,7 +185,7 @@ fn check_ports(
 }
 
 /// Whether the specs differ only in the number of replicas, a forced restart, and the registry login.
-fn is_scaled_or_restarted(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn is_scaled_or_restarted(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let mut new = new.clone();
     new.keep_scale(old);
     new.task.force_update = old.task.force_update;

@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::volume_names::is_incoming_copy;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
-use swarm_types::{Deployment, Object, Volume};
+use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
 use crate::ownership::{Ownership, check_stack, deploys};
@@ -49,14 +49,7 @@ fn check_object(
     match (old, new) {
         (None, Some(Object::Service(new))) => service::check_write(own, after, None, &new.spec),
         (Some(Object::Service(old)), Some(Object::Service(new))) => {
-            service::check_write(own, after, Some(&old.spec), &new.spec)?;
-            let state = new.update_status.as_ref().map(|it| it.state);
-            let has_ended =
-                matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
-            let target = new.previous.as_ref().filter(|_| !has_ended);
-            target.map_or(Ok(()), |target| {
-                service::check_rollback_target(own, after, (&old.spec, &new.spec), &target.spec)
-            })
+            check_update(own, after, old, new)
         }
         (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),
         // A restart of the task, or of the writers of a volume.
@@ -79,6 +72,23 @@ fn check_object(
         (None, Some(Object::Deployment(new))) => check_deployment(own, after, new),
         (Some(Object::Deployment(_)), _) => Ok(()),
         _ => Err(own.caller.deny(format!("change {object}"), ADMIN)),
+    }
+}
+
+fn check_update(
+    own: &Ownership<'_>,
+    after: &Snapshot,
+    old: &Service,
+    new: &Service,
+) -> Result<(), Denied> {
+    service::check_write(own, after, Some(&old.spec), &new.spec)?;
+    let state = new.update_status.as_ref().map(|it| it.state);
+    let has_ended = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+    match &new.previous {
+        Some(target) if !has_ended && !service::is_scaled_or_restarted(&old.spec, &new.spec) => {
+            service::check_rollback_target(own, after, Some(&old.spec), &target.spec)
+        }
+        _ => Ok(()),
     }
 }
 
@@ -144,8 +154,8 @@ fn check_deployment(own: &Ownership<'_>, after: &Snapshot, new: &Deployment) -> 
         if let Some(spec) = &entry.spec {
             service::check_write(own, after, present, spec)?;
         }
-        if let (Some(present), Some(spec), Some(target)) = (present, &entry.spec, &entry.before) {
-            service::check_rollback_target(own, after, (present, spec), target)?;
+        if let Some(target) = &entry.before {
+            service::check_rollback_target(own, after, present, target)?;
         }
         if let Some(spec) = present.filter(|_| entry.action == DeployAction::Remove) {
             service::check_removal(own, spec)?;

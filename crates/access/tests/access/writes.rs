@@ -23,6 +23,8 @@ use crate::world::*;
 
 type Edit = fn(&mut ServiceSpec);
 
+const RESTORES: &str = "rollback restores an admin's spec";
+
 fn publish(spec: &mut ServiceSpec, published: u16, mode: PublishMode) {
     spec.endpoint.ports.push(PortConfig { target: 80, published, mode, ..PortConfig::default() });
 }
@@ -383,12 +385,22 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
     let agent = world.service("shop_agent").spec.clone();
     let mut privileged = spec("shop_web", "shop");
     container(&mut privileged).privileged = true;
+    let web = world.service("shop_web").spec.clone();
+    let restoring = |mut change, before: &ServiceSpec| {
+        if let Change::CreateDeployment(deployment) = &mut change {
+            deployment.services[0].before = Some(before.clone());
+        }
+        change
+    };
 
     for (change, expected) in [
         (deployment("shop_agent", DeployAction::Keep, Some(agent)), ""),
         (deployment("shop_web", DeployAction::Remove, None), ""),
         (deployment("shop_agent", DeployAction::Remove, None), "remove service shop_agent"),
-        (deployment("shop_web", DeployAction::Keep, Some(privileged)), "host access"),
+        (deployment("shop_web", DeployAction::Keep, Some(privileged.clone())), "host access"),
+        (restoring(deployment("shop_web", DeployAction::Await, Some(web)), &privileged), RESTORES),
+        (restoring(deployment("shop_web", DeployAction::Remove, None), &privileged), RESTORES),
+        (restoring(deployment("shop_gone", DeployAction::Remove, None), &privileged), RESTORES),
     ] {
         assert_verdict(world.write(&ann(), &[change]), expected, expected);
     }
@@ -506,11 +518,14 @@ fn an_older_task_with_a_host_port_cannot_be_entered() {
 #[test]
 fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
     type Give = fn(&World, &mut ServiceSpec);
-    let cases: [(&str, Give); 4] = [
+    let cases: [(&str, Give); 5] = [
         ("host power", |_, it| bind(it, "/etc")),
         ("secret", |world, it| world.add_secret(it, "bank_data")),
         ("network", |world, it| world.join(it, "bank_data")),
         ("port", |_, it| publish(it, 22, PublishMode::Ingress)),
+        ("names", |_, it| {
+            drop(it.annotations.labels.insert(SHARED_NAMES_LABEL.into(), "true".into()))
+        }),
     ];
     for (case, give) in cases {
         let mut world = World::new();
@@ -524,7 +539,7 @@ fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
         let scale: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };
 
         for (changes, expected) in [
-            (vec![keep_target(), update(release)], "a rollback can restore an admin's spec"),
+            (vec![keep_target(), update(release)], RESTORES),
             (vec![keep_target(), update(scale)], ""),
         ] {
             assert_verdict(world.write(&ann(), &changes), expected, case);
