@@ -101,12 +101,12 @@ fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> 
     }
 }
 
-/// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. They must not share its data by
-/// accident.
+/// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. If `shop` was first, its
+/// deployer would get the data of `shop_x`.
 fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<String> {
     let (own, other) = (spec.annotations.stack(), &view.volume_by_name(name)?.stack);
     let derives = |stack: &str| !stack.is_empty() && name.starts_with(&format!("{stack}_"));
-    (own != other && derives(own) && derives(other)).then(|| {
+    (other.len() < own.len() && derives(own) && derives(other)).then(|| {
         format!("volume {name} belongs to stack {other}: choose another name for the volume or the stack")
     })
 }
