@@ -9,7 +9,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, VolumeId};
 
-use super::switch;
+use super::switch::Wait;
 use crate::flags::grammar;
 use crate::output::Printer;
 
@@ -26,6 +26,8 @@ pub(crate) struct Adopt {
     /// Replace the tasks on the old copy; a task on a node that is down may still write to it
     #[arg(long, short)]
     force: bool,
+    #[command(flatten)]
+    wait: Wait,
     #[arg(value_name = "VOLUME")]
     volume: String,
     /// Node that has the copy; `self` is this one
@@ -45,6 +47,8 @@ pub(crate) struct Reset {
     /// Replace the tasks on the old copy; a task on a node that is down may still write to it
     #[arg(long, short)]
     force: bool,
+    #[command(flatten)]
+    wait: Wait,
     #[arg(value_name = "VOLUME")]
     volume: String,
 }
@@ -89,14 +93,14 @@ pub(super) async fn adopt(args: &Adopt, client: &Client, out: &mut Printer) -> a
     let copy = args.copy.as_deref().unwrap_or(&args.volume);
     let writers = if args.force { Writers::Stop } else { Writers::Refuse };
     print(&args.volume, &client.adopt_volume(id, node, copy, writers).await?, out)?;
-    switch::wait_for_replacement(client, &args.volume, out).await
+    args.wait.until_replaced(client, &args.volume, out).await
 }
 
 pub(super) async fn reset(args: &Reset, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let id = find(&args.volume, client).await?;
     let writers = if args.force { Writers::Stop } else { Writers::Refuse };
     print(&args.volume, &client.reset_volume(id, writers).await?, out)?;
-    switch::wait_for_replacement(client, &args.volume, out).await
+    args.wait.until_replaced(client, &args.volume, out).await
 }
 
 pub(super) async fn update(

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use swarm_client::{Client, ClusterVolume, Consistency, TaskFilter};
 use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use swarm_types::object::node::NodeState;
@@ -23,8 +23,31 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After `adopt` or `reset`, waits until the tasks on the old copy have ended and the services run again.
-pub(super) async fn wait_for_replacement(
+#[derive(clap::Args, Debug, Clone, Copy)]
+pub(super) struct Wait {
+    /// Return before the old tasks have stopped and the services run on the new copy
+    #[arg(long, short)]
+    detach: bool,
+}
+
+impl Wait {
+    /// After `adopt` or `reset`, waits until the tasks on the old copy have ended and the services run again.
+    pub(super) async fn until_replaced(
+        self,
+        client: &Client,
+        name: &str,
+        out: &mut Printer,
+    ) -> anyhow::Result<()> {
+        if self.detach {
+            return Ok(());
+        }
+        let replaced = wait_for_replacement(client, name, out).await;
+        replaced
+            .with_context(|| format!("volume {name} has its new copy, but its services do not run"))
+    }
+}
+
+async fn wait_for_replacement(
     client: &Client,
     name: &str,
     out: &mut Printer,
