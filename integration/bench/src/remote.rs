@@ -19,7 +19,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         let line = format!("service create -d --no-resolve-image --replicas 0 --name s{at} web:1");
         let _ = node.swarm(&Vec::from_iter(line.split(' '))).ok();
     }
-    let token = node.swarm(&["user", "create", "-q", "ann", "--role", "viewer"]);
+    let token = node.swarm(&["user", "create", "-q", "ann", "--role", "viewer", "--all-stacks"]);
     let socket = node.socket();
     // Returns the milliseconds of a command.
     let time = |line: &str| -> std::io::Result<f64> {

@@ -41,6 +41,8 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
          node.hostname!=w3 --constraint node.role==worker --mount source={VOLUME},target=/data \
          busybox:test sleep 1000000"
     ));
+    // Without reflinks, the last pass over many files can exceed the default limit.
+    rig.run(&format!("volume update --label-add swarm.volume.max-pause=100s {VOLUME}"));
     let plain = Plain::new(rig)?;
     // Creates the repository, as `Plain` has done for its own.
     rig.run(&format!("volume backup {VOLUME}"));
