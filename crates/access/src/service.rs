@@ -55,7 +55,7 @@ pub(crate) fn check_write(
     }
 }
 
-/// Refuses labels for admins that `old` does not have.
+/// Refuses labels that only an admin may add.
 fn check_admin_labels(
     own: &Ownership<'_>,
     old: Option<&ServiceSpec>,

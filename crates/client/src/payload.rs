@@ -22,7 +22,7 @@ pub trait PayloadApi: Payload {
     fn create<'a>(client: &'a Client, spec: &'a Self::Spec) -> Call<'a, Self>;
     /// All of this kind by id, without their data.
     fn list(client: &Client, consistency: Consistency) -> Call<'_, Answer<Vec<Self>>>;
-    /// The one with this id. [`Client::payload`] also accepts names.
+    /// Gets the secret or config by its id. [`Client::payload`] also accepts names.
     fn get(client: &Client, id: Self::Id, consistency: Consistency) -> Call<'_, Answer<Self>>;
     /// Replaces the labels. A `spec` without data keeps the stored data. Refused if `spec` changes
     /// more than labels, or if the stored spec is no longer at `spec_version`.
@@ -158,7 +158,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The first step that failed. The same call completes the others.
+    /// The first failed step. Repeat the call to finish the rotation.
     pub fn roll_out<'a, P: PayloadApi>(
         &'a self,
         present: &'a P,
@@ -178,8 +178,8 @@ impl Client {
         })
     }
 
-    /// Removes the older versions of `name` that no service has in its spec, or in the spec that it can be
-    /// rolled back to. Those that a task still uses stay until the next call.
+    /// Removes the unused older versions of `name`. A version stays while a task, a service's spec or a
+    /// rollback target refers to it.
     ///
     /// # Errors
     ///

@@ -80,7 +80,7 @@ impl Client {
             let nodes = self.nodes(consistency).await?.value;
             let (found, how) = find(wanted, &services, &tasks, &nodes, prefer)?;
             if how == Match::IdPrefix {
-                // A caller who may not list these containers cannot mean one of them.
+                // Without the right to list containers, only tasks can match the prefix.
                 let containers = match self.containers().await {
                     Err(error) if error.is_denied() => Vec::new(),
                     listed => listed?,

@@ -17,7 +17,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Waits until the service has converged or failed, and returns that verdict. Calls `progress`
+    /// Waits until the service has converged or failed, and returns the result. Calls `progress`
     /// after each check. If no node can run its tasks, this never returns: drop the future to stop
     /// waiting.
     ///

@@ -1,7 +1,7 @@
 //! Defaults of the specs of services, networks and the cluster (Docker's, engine 6.1).
 //!
-//! They are filled in before a proposal is made and stored resolved: a later change of a default
-//! never alters what is stored.
+//! Managers write the defaults into a spec before they store it, so a new default changes no
+//! existing object.
 //!
 //! Other defaults are beside the code that applies them:
 //!

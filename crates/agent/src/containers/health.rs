@@ -1,5 +1,4 @@
-//! Health checks of a standalone container. An unhealthy one goes on: its users decide what
-//! follows.
+//! Health checks of a standalone container. An unhealthy container keeps running.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The containers of `docker run`, which belong to no service.
 //!
-//! - [`owner`]: one task for each container, which carries out commands. [`run`] starts and ends the
+//! - [`owner`]: the tokio task that serializes the commands for a container. [`run`] starts and ends the
 //!   container, and [`connect`] connects it to networks.
 //! - [`peers`], [`links`]: what a container needs of other containers.
 //! - [`complete`]: adds the defaults of the image to a new container, and [`validate`] checks it.

@@ -142,7 +142,7 @@ impl Containerd {
         Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings })
     }
 
-    /// A warning for the `VOLUME` paths of the image at which the task mounts nothing.
+    /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.
     async fn unkept_data(&self, config: &ContainerConfig) -> Option<String> {
         let paths = self.runtime.image_volumes(config).await.ok().filter(|it| !it.is_empty())?;
         Some(format!(

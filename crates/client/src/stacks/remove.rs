@@ -21,7 +21,7 @@ use crate::{Client, ClientError, Consistency, PayloadApi, TaskFilter};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a task may take to end after its grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
-/// How often the services are removed again because one of them was already gone.
+/// Maximum number of attempts to remove the services, if a concurrent removal interferes.
 const MAX_ATTEMPTS: usize = 5;
 /// Maximum number of tasks in an error message.
 const MAX_NAMES: usize = 5;
@@ -122,7 +122,7 @@ impl Client {
         Ok(())
     }
 
-    /// Removes all services of the stack, or none. Another command may remove one of them meanwhile.
+    /// Removes the services of the stack atomically. Retries after a concurrent removal of a service.
     fn remove_stack_services<'a>(
         &'a self,
         stack: &'a str,

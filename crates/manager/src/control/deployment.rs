@@ -1,4 +1,4 @@
-//! Stacks: deploy, roll back and remove them, and list and forget their deployments.
+//! The control API for stacks and their deployments.
 //!
 //! The planner decides what a request changes. This file validates the specs, proposes the plan as one
 //! group, and plans again if the state has changed meanwhile.

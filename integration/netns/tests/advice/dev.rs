@@ -25,19 +25,19 @@ fn advice_about_test_clusters_ends_the_problem() {
 fn goes_down(rig: &Rig, refused: &Ran) {
     // Without its name, the command would remove a cluster that is not the test's.
     let down = format!("dev down --name {}", rig.0.name());
-    let _ = rig.obey(HOST, refused, &down, &[]).ok();
+    let _ = rig.run_advised(HOST, refused, &down, &[]).ok();
     assert!(!rig.0.dir().exists());
 }
 
 fn node_that_is_off(rig: &Rig) {
     let _ = rig.0.dev(&["kill", "--all", "w1"]).ok();
-    let _ = rig.obey(HOST, &rig.on("w1", "info"), "dev start", &[]).ok();
+    let _ = rig.run_advised(HOST, &rig.on("w1", "info"), "dev start", &[]).ok();
     rig.retry("w1", "info");
 }
 
 fn paused_node(rig: &Rig) {
     let _ = rig.0.dev(&["pause", "w1"]).ok();
-    let _ = rig.obey(HOST, &rig.0.try_load_image(), "dev resume", &[]).ok();
+    let _ = rig.run_advised(HOST, &rig.0.try_load_image(), "dev resume", &[]).ok();
     rig.0.load_image();
 }
 
@@ -66,7 +66,7 @@ fn no_manager(rig: &Rig) {
 
 fn no_cluster_and_another_shape(rig: &Rig) {
     let _ = rig.0.dev(&["down"]).ok();
-    let _ = rig.obey(HOST, &rig.0.dev(&["status"]), "dev up", &[]).ok();
+    let _ = rig.run_advised(HOST, &rig.0.dev(&["status"]), "dev up", &[]).ok();
     let _ = rig.0.dev(&["status"]).ok();
 
     goes_down(rig, &rig.0.dev(&["up", "--workers", "7"]));

@@ -101,12 +101,12 @@ impl Rig {
     #[track_caller]
     fn follow(&self, node: &str, line: &str, part: &str, values: &[(&str, &str)]) {
         let advising = self.until(node, line, |ran| ran.advice(part).is_some());
-        let _ = self.obey(node, &advising, part, values).ok();
+        let _ = self.run_advised(node, &advising, part, values).ok();
     }
 
     /// Runs the advised command that contains `part`. `values` replace its words.
     #[track_caller]
-    fn obey(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
+    fn run_advised(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
         self.on(node, &advised(advising, part, values))
     }
 

@@ -42,7 +42,7 @@ fn node_with_a_volume(rig: &Rig) {
     rig.follow("m1", "node rm w1", "--move-volumes", &[]);
 
     rig.runs("db", "w2");
-    let _ = rig.obey("w1", &rig.on("m1", "node rm w1"), "leave", &[]).ok();
+    let _ = rig.run_advised("w1", &rig.on("m1", "node rm w1"), "leave", &[]).ok();
     rig.retry("m1", "node rm w1");
 }
 
@@ -101,7 +101,7 @@ fn invalid_token(rig: &Rig) {
     for token in ["SWMTKN-1-short", replaced.ok()] {
         let _ = rig.on("w1", "leave --force");
 
-        let printed = rig.obey("m1", &join(token), "join-token", &[]);
+        let printed = rig.run_advised("m1", &join(token), "join-token", &[]);
 
         let token = printed.ok().split_whitespace().find(|it| it.starts_with("SWMTKN"));
         let _ = join(token.unwrap()).ok();
@@ -110,7 +110,9 @@ fn invalid_token(rig: &Rig) {
 
 fn backup_on_a_worker(rig: &Rig) {
     let backup = format!("backup {}", backup_files(rig, "m1.backup"));
-    let _ = rig.obey("m1", &rig.on("w2", &backup), "backup", &[("backup", backup.as_str())]).ok();
+    let _ = rig
+        .run_advised("m1", &rig.on("w2", &backup), "backup", &[("backup", backup.as_str())])
+        .ok();
     assert!(rig.0.dir().join("m1.backup").exists());
 }
 
@@ -118,10 +120,10 @@ fn backup_on_a_worker(rig: &Rig) {
 fn last_manager(rig: &Rig) {
     let refused = rig.on("m1", "node rm --force m1");
 
-    let _ = rig.obey("m1", &refused, "node promote", &[("NODE", "w2")]).ok();
+    let _ = rig.run_advised("m1", &refused, "node promote", &[("NODE", "w2")]).ok();
     let ls = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
     rig.until("m1", ls, |ran| ran.stdout.contains("w2:Reachable"));
-    let _ = rig.obey("m1", &refused, "node demote", &[]).ok();
+    let _ = rig.run_advised("m1", &refused, "node demote", &[]).ok();
 
     rig.retry("w2", "node rm --force m1");
 }

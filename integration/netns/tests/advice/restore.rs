@@ -18,17 +18,17 @@ fn advice_of_restore_brings_back_the_other_volumes() {
     };
 
     let doctor = rig.until("m1", "doctor", |ran| ran.advice("rm --force w1").is_some());
-    let _ = rig.obey("m1", &doctor, "rm --force w1", &[]).ok();
+    let _ = rig.run_advised("m1", &doctor, "rm --force w1", &[]).ok();
 
-    let _ = rig.obey("m1", &restored, "--as dumped-dump", &[("NODE", "self")]).ok();
+    let _ = rig.run_advised("m1", &restored, "--as dumped-dump", &[("NODE", "self")]).ok();
     assert_eq!(row("dumped-dump"), "dumped");
 
-    let _ = rig.obey("m1", &restored, "volume reset --force emptied", &[]).ok();
+    let _ = rig.run_advised("m1", &restored, "volume reset --force emptied", &[]).ok();
     rig.runs("emptied", "m1");
 
     let tar = rig.path("exported.tar");
     let values = [("NODE", "self"), ("FILE", tar.as_str())];
-    let _ = rig.obey("m1", &restored, "FILE exported", &values).ok();
+    let _ = rig.run_advised("m1", &restored, "FILE exported", &values).ok();
     rig.runs("exported", "m1");
     assert_eq!(row("exported"), "exported");
 }

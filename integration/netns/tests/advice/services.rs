@@ -64,7 +64,7 @@ fn failed_job(rig: &Rig) {
     let doctor = rig.until("m1", "doctor", |ran| ran.advice("service run reader").is_some());
     fs::write(dir.join("file"), "").unwrap();
 
-    let _ = rig.obey("m1", &doctor, "service run reader", &[]).ok();
+    let _ = rig.run_advised("m1", &doctor, "service run reader", &[]).ok();
 
     rig.until("m1", "doctor", |ran| !ran.stdout.contains("job reader"));
 }

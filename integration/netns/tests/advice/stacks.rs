@@ -32,8 +32,8 @@ fn start(rig: &Rig, stack: &str) {
 fn first_deployment(rig: &Rig) {
     let deploy = deploy(rig, "first", "sleep 1000000") + " --detach";
     let refused = rig.on("m1", "stack status first");
-    let detached = rig.obey("m1", &refused, "stack deploy", &[("deploy", deploy.as_str())]);
-    let _ = rig.obey("m1", &detached, "stack status --wait", &[]).ok();
+    let detached = rig.run_advised("m1", &refused, "stack deploy", &[("deploy", deploy.as_str())]);
+    let _ = rig.run_advised("m1", &detached, "stack status --wait", &[]).ok();
 
     rig.follow("m1", "stack rollback first", "stack rm", &[("rm", "rm first")]);
 
@@ -47,7 +47,7 @@ fn unknown_revision(rig: &Rig) {
         "stack rollback --to-revision 9 short",
         "stack rollback --to-revision 1 short",
     ] {
-        let listed = rig.obey("m1", &rig.on("m1", line), "stack status --all", &[]);
+        let listed = rig.run_advised("m1", &rig.on("m1", line), "stack status --all", &[]);
         assert!(listed.rows().iter().any(|it| it.starts_with("1 ")), "{listed}");
     }
 }
@@ -56,7 +56,8 @@ fn changed_service(rig: &Rig) {
     start(rig, "changed");
     rig.run("service update -d --env-add A=1 changed_web");
 
-    let listed = rig.obey("m1", &rig.on("m1", "stack status changed"), "stack services", &[]);
+    let listed =
+        rig.run_advised("m1", &rig.on("m1", "stack status changed"), "stack services", &[]);
 
     assert!(listed.ok().contains("changed_web"), "{listed}");
 }
@@ -66,7 +67,7 @@ fn failed_deployment(rig: &Rig) {
     let deploy = deploy(rig, "mixed", "false");
     let failed = rig.on("m1", &format!("stack {deploy} --detach=false --failure-action pause"));
 
-    let _ = rig.obey("m1", &failed, "stack rollback", &[]).ok();
+    let _ = rig.run_advised("m1", &failed, "stack rollback", &[]).ok();
 
     rig.run("stack status --wait mixed");
     rig.runs("mixed_web", "m1");

@@ -35,14 +35,16 @@ fn log_in(rig: &Rig, name: &str, role: &str) -> String {
 fn first_context(rig: &Rig) {
     let refused = rig.on(HOST, &format!("context create ann {}", rig.0.address("m1")));
     let token =
-        rig.obey("m1", &refused, "user create", &[("create", "create -q ann --role admin")]);
+        rig.run_advised("m1", &refused, "user create", &[("create", "create -q ann --role admin")]);
     let create = create(rig, "ann", token.ok());
 
     let refused = rig.on(HOST, &format!("--host tcp://{}:2377 node ls", rig.0.address("m1")));
-    let created = rig.obey(HOST, &refused, "context create", &[("create", create.as_str())]);
+    let created = rig.run_advised(HOST, &refused, "context create", &[("create", create.as_str())]);
 
-    assert!(rig.obey(HOST, &created, "--context", &[("COMMAND", "node ls")]).ok().contains("m1"));
-    let _ = rig.obey(HOST, &created, "context use", &[]).ok();
+    assert!(
+        rig.run_advised(HOST, &created, "--context", &[("COMMAND", "node ls")]).ok().contains("m1")
+    );
+    let _ = rig.run_advised(HOST, &created, "context use", &[]).ok();
     assert!(rig.on(HOST, "node ls").ok().contains("m1"));
 }
 
@@ -52,8 +54,8 @@ fn unknown_context(rig: &Rig) {
     let _ = rig.on(HOST, "context rm gone").ok();
     let refused = rig.on(HOST, "node ls");
 
-    assert!(rig.obey(HOST, &refused, "context ls", &[]).ok().contains("bob"));
-    let _ = rig.obey(HOST, &refused, "context use", &[("use", "use bob")]).ok();
+    assert!(rig.run_advised(HOST, &refused, "context ls", &[]).ok().contains("bob"));
+    let _ = rig.run_advised(HOST, &refused, "context use", &[("use", "use bob")]).ok();
 
     let _ = rig.on(HOST, "node ls").ok();
 }
@@ -63,7 +65,7 @@ fn damaged_export(rig: &Rig) {
     let exported = rig.on(HOST, "context export cat");
     let refused = rig.on(HOST, &format!("--context {} node ls", &exported.ok()[..100]));
 
-    let exported = rig.obey(HOST, &refused, "context export", &[("export", "export cat")]);
+    let exported = rig.run_advised(HOST, &refused, "context export", &[("export", "export cat")]);
 
     let _ = rig.on(HOST, &format!("--context {} node ls", exported.ok())).ok();
 }
@@ -80,12 +82,13 @@ fn damaged_context(rig: &Rig) {
 fn used_token_and_replaced_key(rig: &Rig) {
     let used = log_in(rig, "eve", "admin");
     let refused = rig.on(HOST, &format!("context {}", create(rig, "again", &used)));
-    let token = rig.obey("m1", &refused, "--new-token", &[("NAME", "-q eve")]);
+    let token = rig.run_advised("m1", &refused, "--new-token", &[("NAME", "-q eve")]);
     let create = create(rig, "eve", token.ok());
 
     let replaced = rig.on(HOST, "node ls");
-    let create = || rig.obey(HOST, &replaced, "context create", &[("create", create.as_str())]);
-    let _ = rig.obey(HOST, &create(), "context rm eve", &[]).ok();
+    let create =
+        || rig.run_advised(HOST, &replaced, "context create", &[("create", create.as_str())]);
+    let _ = rig.run_advised(HOST, &create(), "context rm eve", &[]).ok();
     let _ = create().ok();
 
     let _ = rig.on(HOST, "node ls").ok();
@@ -96,7 +99,7 @@ fn removed_user(rig: &Rig) {
     rig.run("user rm fay");
 
     let values = [("create", "create -q fay --role admin")];
-    let token = rig.obey("m1", &rig.on(HOST, "node ls"), "user create", &values);
+    let token = rig.run_advised("m1", &rig.on(HOST, "node ls"), "user create", &values);
 
     let _ = rig.on(HOST, &format!("context {}", create(rig, "back", token.ok()))).ok();
     let _ = rig.on(HOST, "--context back node ls").ok();
@@ -107,7 +110,7 @@ fn missing_right(rig: &Rig) {
     let text = "services: {web: {image: 'busybox:test', ports: ['80:80'], deploy: {replicas: 0}}}";
     let deploy = format!("stack deploy --detach -c {} shop", rig.write("shop.yaml", text));
 
-    let _ = rig.obey("m1", &rig.on(HOST, &deploy), "user update gus", &[]).ok();
+    let _ = rig.run_advised("m1", &rig.on(HOST, &deploy), "user update gus", &[]).ok();
 
     let _ = rig.on(HOST, &deploy).ok();
 }

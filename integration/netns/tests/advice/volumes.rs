@@ -71,7 +71,7 @@ fn files_restored_by_hand(rig: &Rig) {
     let doctor = rig.until("m1", "doctor", |ran| ran.advice("volume adopt copied").is_some());
     rig.create_volume("copied", "w2");
 
-    let _ = rig.obey("m1", &doctor, "volume adopt copied", &[("NODE", "w2")]).ok();
+    let _ = rig.run_advised("m1", &doctor, "volume adopt copied", &[("NODE", "w2")]).ok();
 
     rig.runs("copied", "w2");
 }
@@ -94,7 +94,7 @@ fn volumes_on_two_nodes(rig: &Rig) {
 
     rig.mount("right");
     rig.runs("right", "w2");
-    let _ = rig.obey("m1", &refused, "volume move", &[]).ok();
+    let _ = rig.run_advised("m1", &refused, "volume move", &[]).ok();
 
     rig.run(&create);
     rig.runs("both", "w1");
@@ -121,7 +121,7 @@ fn stale_copy_on_a_manager(rig: &Rig) {
     for line in ["volume rm unused", "volume prune -af"] {
         rig.create_volume("unused", "m1");
 
-        let _ = rig.obey("m1", &rig.on("m1", line), "volume rm", &[("NODE", "m1")]).ok();
+        let _ = rig.run_advised("m1", &rig.on("m1", line), "volume rm", &[("NODE", "m1")]).ok();
 
         let copies = ["m1", "w1"].map(|node| rig.0.volume_dir(node).join("unused").exists());
         assert_eq!(copies, [false, true], "{line}");
@@ -139,8 +139,8 @@ fn backups(rig: &Rig) {
 
     let refused = rig.on("m1", "volume backup saved");
     let values = [("ADDRESS", repository.as_str()), ("SECRET", "first")];
-    let set_up = || rig.obey("m1", &refused, "--backup-repository", &values);
-    let _ = rig.obey("m1", &set_up(), "secret create", &[("FILE", env.as_str())]).ok();
+    let set_up = || rig.run_advised("m1", &refused, "--backup-repository", &values);
+    let _ = rig.run_advised("m1", &set_up(), "secret create", &[("FILE", env.as_str())]).ok();
     let _ = set_up().ok();
     rig.run("volume backup saved");
 
@@ -213,7 +213,7 @@ fn older_copy(rig: &Rig) {
     let offer = "different copy (w2) with `swarm volume adopt older";
     let doctor = rig.until("m1", "doctor", |ran| ran.stdout.contains(offer));
 
-    let _ = rig.obey("m1", &doctor, "volume adopt older", &[("NODE", "w2")]).ok();
+    let _ = rig.run_advised("m1", &doctor, "volume adopt older", &[("NODE", "w2")]).ok();
 
     rig.runs("older", "w2");
 }
@@ -270,7 +270,7 @@ fn label_without_a_service(rig: &Rig) {
     rig.start("labeled", "w1");
 
     let add = format!("--label-add {label} labeled");
-    let _ = rig.obey("m1", &refused, "--label-add", &[("--label-add", add.as_str())]).ok();
+    let _ = rig.run_advised("m1", &refused, "--label-add", &[("--label-add", add.as_str())]).ok();
 
     assert!(rig.on("m1", "volume inspect labeled").ok().contains("swarm.backup.keep"));
 }

@@ -1,6 +1,6 @@
 //! `swarm volume adopt | reset | update`: change which copy of a volume its tasks use, or its labels.
 //!
-//! None of them deletes data. Each prints the managers' warnings and the name of the volume. `adopt` and
+//! No command deletes data. Each prints the managers' warnings and the name of the volume. `adopt` and
 //! `reset` then wait until the services use the new copy.
 
 use anyhow::Context;
