@@ -7,7 +7,9 @@
 mod config;
 mod container;
 mod decode;
+mod encode;
 mod host_config;
+mod meta;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,
@@ -18,10 +20,13 @@ pub use container::{
 };
 pub use decode::decode;
 pub(crate) use decode::decode_noting_unknown;
+pub use encode::encode;
+use encode::omit_empty;
 pub use host_config::{
     DeviceMapping, HostConfig, LogConfig, PortBinding, RestartPolicy, ThrottleDevice, Ulimit,
     WeightDevice,
 };
+pub use meta::{Driver, ObjectVersion, Time};
 use serde::{Serialize, Serializer};
 
 /// For fields that Go leaves out when they are zero.

@@ -4,7 +4,8 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use serde_json::Value;
+use serde::Serialize;
+use swarm_docker_json::schema::encode;
 use swarm_template::VisibleJson;
 
 use super::ApiError;
@@ -13,8 +14,8 @@ use super::ApiError;
 pub(crate) type Outcome = Result<Response, ApiError>;
 
 /// A JSON answer. Fields that views keep for templates are left out.
-pub(crate) fn json(value: &Value) -> Outcome {
-    text(VisibleJson(value).to_string())
+pub(crate) fn json(message: &impl Serialize) -> Outcome {
+    text(VisibleJson(&encode(message)).to_string())
 }
 
 /// An answer that is JSON already.
@@ -23,8 +24,8 @@ pub(crate) fn text(json: String) -> Outcome {
 }
 
 /// A JSON answer with status 201.
-pub(crate) fn created(value: &Value) -> Outcome {
-    Ok(with_status(StatusCode::CREATED, VisibleJson(value).to_string()))
+pub(crate) fn created(message: &impl Serialize) -> Outcome {
+    Ok(with_status(StatusCode::CREATED, VisibleJson(&encode(message)).to_string()))
 }
 
 fn with_status(status: StatusCode, json: String) -> Response {

@@ -5,8 +5,10 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use bytes::{BufMut, Bytes, BytesMut};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use swarm_client::Tar;
+use swarm_docker_json::schema::encode;
 use swarm_template::VisibleJson;
 use tokio_stream::StreamExt;
 
@@ -56,8 +58,8 @@ impl Sender {
     }
 
     /// One JSON object and a line break.
-    pub(crate) async fn send_json(&self, value: &Value) -> bool {
-        self.send(Bytes::from(VisibleJson(value).to_string() + "\r\n")).await
+    pub(crate) async fn send_json(&self, message: &(impl Serialize + Sync)) -> bool {
+        self.send(Bytes::from(VisibleJson(&encode(message)).to_string() + "\r\n")).await
     }
 
     /// An error in a stream of progress.
