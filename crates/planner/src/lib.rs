@@ -42,7 +42,7 @@ pub use deployment::{
     deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,
 };
 pub use dirty::{Dirty, Scope};
-pub use orchestrate::replaced_tasks;
+pub use orchestrate::{check_scheduled_job, replaced_tasks};
 pub use plan::{MAX_CHANGES, Plan, Why};
 pub use rollback_target::update_service;
 pub use round::{plan, round};

@@ -255,6 +255,10 @@ fn check_hosts(view: &Snapshot, plan: &mut DeployPlan, allow_ports: bool) -> Res
         let is_written = matches!(object.action, DeployAction::Create | DeployAction::Update);
         let Some(spec) = object.spec.as_ref().filter(|_| is_written) else { continue };
         let stored = view.service_by_name(&object.name).map(|service| &service.spec);
+        if let Some(stored) = stored {
+            let checked = swarm_planner::check_scheduled_job(view, stored, spec).map_err(invalid);
+            checked.map_err(within(format!("service {}", object.name)))?;
+        }
         if !allow_ports {
             let checked = super::host_conflicts::check_ports(view, spec, stored);
             checked.map_err(within(format!("service {}", object.name)))?;

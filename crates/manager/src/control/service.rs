@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_planner::{VolumeReview, review_volumes, service_progress, update_service};
+use swarm_planner::{VolumeReview, check_scheduled_job, review_volumes, service_progress, update_service};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;
@@ -73,6 +73,7 @@ impl Control {
             let stored = snapshot.service(&id).ok_or_else(|| not_found(&id))?;
             may_update(&stored.spec, &spec)
                 .map_err(|error| Status::unimplemented(error.to_string()))?;
+            check_scheduled_job(&snapshot, &stored.spec, &spec).map_err(invalid)?;
             if !update.allow_port_conflict {
                 host_conflicts::check_ports(&snapshot, &spec, Some(&stored.spec))?;
             }

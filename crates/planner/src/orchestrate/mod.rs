@@ -29,6 +29,7 @@ mod succession;
 mod update;
 
 pub use desired::replaced_tasks;
+pub use no_node::check_scheduled_job;
 
 pub(crate) use dependencies::unmet as unmet_dependency;
 pub(crate) use global::slots as global_slots;

@@ -95,6 +95,13 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     let _ = node.swarm(&["service", "run", "job"]).ok();
     assert_eq!(node.history("job").len(), 1);
 
+    // No task would show this mistake before the next run.
+    let mistyped = ["service", "update", "--constraint-add", "node.labels.typo==1"];
+    for rest in [&["job"][..], &["--force", "job"]] {
+        let refused = node.swarm(&[&mistyped[..], rest].concat());
+        assert!(refused.refusal().contains("no node satisfies the constraint"), "{refused}");
+    }
+
     node.set_clock(Duration::from_secs(18 * 3600));
     // Any change wakes the leader, which waits by a clock that does not jump.
     let _ = node.swarm(&["service", "update", "--label-add", "a=b", "job"]).ok();
