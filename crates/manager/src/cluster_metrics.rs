@@ -224,7 +224,7 @@ fn volumes(snapshot: &Snapshot, clock: (Timestamp, std::time::Duration)) -> Vec<
         family(
             "swarm_volume_standby_timestamp_seconds",
             "The moment that the standby copy shows.",
-            &|it| Some(seconds(it.volume.activity.standby.as_ref()?.taken_at)),
+            &|it| Some(seconds(it.volume.activity.standby.as_ref()?.wall_taken_at())),
         ),
         family(
             "swarm_volume_backup_missing",

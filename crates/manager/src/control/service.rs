@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use swarm_planner::{VolumeReview, check_scheduled_job, review_volumes, service_progress, update_service};
+use swarm_planner::{
+    VolumeReview, check_scheduled_job, review_volumes, service_progress, update_service,
+};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;

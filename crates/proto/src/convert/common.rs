@@ -8,8 +8,13 @@ use crate::{DecodeError, v1};
 
 mirror!(Annotations { name: same, labels: same });
 mirror!(Driver { name: same, options: same });
-mirror!(Meta { version: same, spec_version: same, decided_version: same }
-    as { created_at_ns = created_at: time, updated_at_ns = updated_at: time });
+mirror!(Meta {
+    version: same,
+    spec_version: same,
+    decided_version: same,
+    created_ahead_secs: same,
+    updated_ahead_secs: same,
+} as { created_at_ns = created_at: time, updated_at_ns = updated_at: time });
 
 impl From<&Sensitive> for v1::Sensitive {
     fn from(it: &Sensitive) -> Self {

@@ -39,7 +39,8 @@ mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
 mirror!(OperationOutcome { id: id, kind: word, error: same, warning: same }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
 mirror!(BackupRecord { snapshot: same, is_partial: same } as { taken_at_ns = taken_at: time });
-mirror!(StandbyCopy { node: id, name: same, spare: same } as { taken_at_ns = taken_at: time });
+mirror!(StandbyCopy { node: id, name: same, spare: same }
+    as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
 mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
 mirror!(VolumeJob {
     id: id,

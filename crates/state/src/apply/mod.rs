@@ -246,12 +246,20 @@ impl Txn {
             decided_version: index,
             created_at: at,
             updated_at: at,
+            created_ahead_secs: self.ahead_secs(),
+            updated_ahead_secs: self.ahead_secs(),
         };
+    }
+
+    /// How far the cluster's clock is ahead of the wall clock.
+    fn ahead_secs(&self) -> u32 {
+        u32::try_from(self.at.since(self.wall).as_secs()).unwrap_or(u32::MAX)
     }
 
     fn stamp(&self, meta: &mut Meta, writer: Writer) {
         let index = self.index;
         (meta.version, meta.updated_at) = (index, self.at);
+        meta.updated_ahead_secs = self.ahead_secs();
         if writer == Writer::User {
             meta.spec_version = index;
         }

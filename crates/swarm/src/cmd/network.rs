@@ -198,7 +198,10 @@ fn list(mut networks: Vec<Network>, whole_ids: bool) -> List {
             ("Scope", "swarm".to_owned()),
             ("IPv6", network.spec.ipv6.to_string()),
             ("Internal", network.spec.internal.to_string()),
-            ("CreatedAt", json::time(network.meta.created_at).as_str().unwrap_or("").to_owned()),
+            (
+                "CreatedAt",
+                json::time(network.meta.wall_created_at()).as_str().unwrap_or("").to_owned(),
+            ),
         ]);
         row.labels(&network.spec.annotations.labels)
     };

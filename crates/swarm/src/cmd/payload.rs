@@ -306,8 +306,8 @@ fn list(kind: &'static ListKind, mut all: Vec<Entry>, filter: &FilterArgs) -> an
             ("ID", entry.id),
             ("Name", entry.annotations.name),
             ("Driver", entry.driver.unwrap_or_default().name),
-            ("CreatedAt", ago(entry.meta.created_at, now)),
-            ("UpdatedAt", ago(entry.meta.updated_at, now)),
+            ("CreatedAt", ago(entry.meta.wall_created_at(), now)),
+            ("UpdatedAt", ago(entry.meta.wall_updated_at(), now)),
         ]);
         row.labels(&entry.annotations.labels)
     };

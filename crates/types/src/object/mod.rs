@@ -15,6 +15,8 @@ pub mod volume;
 pub mod volume_job;
 pub mod volume_operation;
 
+use std::time::Duration;
+
 use crate::Timestamp;
 
 /// Versions and times of an object. A version is the index of the log entry that wrote it.
@@ -26,8 +28,33 @@ pub struct Meta {
     pub spec_version: u64,
     /// Last write by a decision of a manager; what a plan is checked against.
     pub decided_version: u64,
-    /// When the object was created.
+    /// When the object was created, by the cluster's clock.
     pub created_at: Timestamp,
-    /// When it was last written.
+    /// When it was last written, by the cluster's clock.
     pub updated_at: Timestamp,
+    /// Whole seconds that the cluster's clock was ahead of the wall clock at `created_at`.
+    pub created_ahead_secs: u32,
+    /// The same at `updated_at`.
+    pub updated_ahead_secs: u32,
+}
+
+impl Meta {
+    /// When the object was created, by the wall clock. Users see this time.
+    #[must_use]
+    pub fn wall_created_at(&self) -> Timestamp {
+        self.created_at.before(Duration::from_secs(self.created_ahead_secs.into()))
+    }
+
+    /// When the object was last written, by the wall clock.
+    #[must_use]
+    pub fn wall_updated_at(&self) -> Timestamp {
+        self.wall_time(self.updated_at)
+    }
+
+    /// Converts a time of the cluster's clock that the object has recorded. The result is exact for a time
+    /// of the last write. For an earlier time it assumes the same difference between the clocks.
+    #[must_use]
+    pub fn wall_time(&self, at: Timestamp) -> Timestamp {
+        at.before(Duration::from_secs(self.updated_ahead_secs.into()))
+    }
 }

@@ -41,7 +41,7 @@ impl VolumeActivity {
         let backup = self.last_backup.as_ref().filter(|it| !it.is_partial);
         self.standby
             .as_ref()
-            .filter(|it| backup.is_none_or(|backup| backup.taken_at <= it.taken_at))
+            .filter(|it| backup.is_none_or(|backup| backup.taken_at <= it.wall_taken_at()))
     }
 
     /// How the last operation of that kind ended.
@@ -194,8 +194,18 @@ pub struct StandbyCopy {
     pub name: String,
     /// Name of the copy before it, which the next round may overwrite; empty for none.
     pub spare: String,
-    /// The moment that it shows. Equal for all volumes of a group.
+    /// The moment that it shows, by the cluster's clock. Equal for all volumes of a group.
     pub taken_at: Timestamp,
+    /// How far the cluster's clock was ahead of the wall clock at that moment.
+    pub clock_ahead: Duration,
+}
+
+impl StandbyCopy {
+    /// The moment that it shows, by the wall clock.
+    #[must_use]
+    pub fn wall_taken_at(&self) -> Timestamp {
+        self.taken_at.before(self.clock_ahead)
+    }
 }
 
 /// The source of a completed move.

@@ -122,6 +122,14 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     let _ = node.swarm(&["service", "update", "--schedule", &in_two_hours, "job"]).ok();
     let doctor = node.swarm(&["doctor"]);
     assert!(doctor.stdout.contains("the cluster's clock is 1"), "{doctor}");
+    // Shown times follow the wall clock, too.
+    let _ = node.swarm(&["network", "create", "later"]).ok();
+    let job = &node.swarm(&["service", "inspect", "job"]).objects()[0];
+    let network = &node.swarm(&["network", "inspect", "later"]).objects()[0];
+    for shown in [&job["UpdatedAt"], &network["Created"]] {
+        let shown: jiff::Timestamp = shown.as_str().unwrap().parse().unwrap();
+        assert!(shown.duration_since(jiff::Timestamp::now()).as_secs().abs() < 600, "{shown}");
+    }
     node.set_clock(Duration::from_secs(2 * 3600));
     let _ = node.swarm(&["service", "update", "--label-add", "a=c", "job"]).ok();
     let _ = node.history_when("the run has started at its time", "job", |rows| rows.len() == 4);

@@ -110,11 +110,12 @@ fn unreported_nodes(state: &Snapshot) -> Vec<&str> {
 
 /// The state of the backups for users; `None` without a repository.
 pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackupView> {
-    let status = status(state.cluster()?)?;
+    let cluster = state.cluster()?;
+    let status = status(cluster)?;
     let last = status.last.as_ref();
     Some(v1::ClusterBackupView {
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
-        taken_at_ns: last.map_or(0, |last| last.taken_at.0),
+        taken_at_ns: last.map_or(0, |last| cluster.meta.wall_time(last.taken_at).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
         faults: faults(&status, &unreported_nodes(state), now),
     })

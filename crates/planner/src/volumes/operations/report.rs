@@ -129,7 +129,8 @@ fn record(
                 let previous = activity.standby.take().filter(|it| it.node == node);
                 let (name, spare) = (operation.copy.clone(), previous.map(|it| it.name));
                 let spare = spare.unwrap_or_default();
-                activity.standby = Some(StandbyCopy { node, name, spare, taken_at });
+                activity.standby =
+                    Some(StandbyCopy { node, name, spare, taken_at, clock_ahead: ahead });
             }
             OperationKind::Cleanup => {
                 activity.moved_from.retain(|it| it.copy.as_str() != operation.copy);

@@ -16,7 +16,10 @@ use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 use super::{Choices, Draw, cases, fields};
 
 fields! {
-    Meta { version, spec_version, decided_version, created_at, updated_at }
+    Meta {
+        version, spec_version, decided_version, created_at, updated_at, created_ahead_secs,
+        updated_ahead_secs
+    }
     Cluster {
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes
@@ -95,7 +98,7 @@ fields! {
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, error, warning, pause }
     BackupRecord { snapshot, taken_at, is_partial }
-    StandbyCopy { node, name, spare, taken_at }
+    StandbyCopy { node, name, spare, taken_at, clock_ahead }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }

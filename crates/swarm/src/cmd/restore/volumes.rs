@@ -197,7 +197,7 @@ fn restorable<'v>(
 ) -> Option<Lost<'v>> {
     let (name, has_data) = (listed.volume.name(), listed.volume.copy.has_data());
     // The volume may have got its data after the swarm's backup. Older snapshots are of a namesake.
-    let created_at = Duration::from_nanos(listed.volume.meta.created_at.0.unsigned_abs());
+    let created_at = Duration::from_nanos(listed.volume.meta.wall_created_at().0.unsigned_abs());
     snapshots.retain(|it| has_data || it.time >= std::time::UNIX_EPOCH + created_at);
     let newest_dump = snapshots.last().filter(|it| it.path.is_some()).map(describe);
     snapshots.retain(|it| it.path.is_none());

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy};
-use swarm_types::NodeId;
 use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
+use swarm_types::{Meta, NodeId};
 
 use super::report;
 use crate::output::Printer;
@@ -49,7 +49,7 @@ fn with_status(
         name: name.to_owned(),
         driver: "local".to_owned(),
         labels: volume.annotations.labels.clone(),
-        created_at: volume.meta.created_at,
+        created_at: volume.meta.wall_created_at(),
         ..LocalVolume::default()
     };
     let copy = |id: &NodeId| {
@@ -62,7 +62,7 @@ fn with_status(
         object!({
             "Node": cluster.host(it.node),
             "NodeID": it.node.as_str(),
-            "MovedAt": json::time(it.moved_at),
+            "MovedAt": json::time(volume.meta.wall_time(it.moved_at)),
         })
     };
     let activity = &volume.activity;
@@ -79,8 +79,8 @@ fn with_status(
         "Services": tracked.services,
         "Copies": tracked.copies.iter().map(copy).collect::<Vec<_>>(),
         "Labels": volume.annotations.labels,
-        "Operation": volume.operation().map(|it| operation(cluster, it)),
-        "Outcomes": activity.outcomes.iter().map(outcome).collect::<Vec<_>>(),
+        "Operation": volume.operation().map(|it| operation(cluster, it, &volume.meta)),
+        "Outcomes": activity.outcomes.iter().map(|it| outcome(it, &volume.meta)).collect::<Vec<_>>(),
         "LastBackup": activity.last_backup.as_ref().map(|it| object!({
             "Snapshot": it.snapshot,
             "TakenAt": json::time(it.taken_at),
@@ -91,7 +91,7 @@ fn with_status(
             "NodeID": it.node.as_str(),
             "Name": it.name,
             "Problem": tracked.standby_problem,
-            "TakenAt": json::time(it.taken_at),
+            "TakenAt": json::time(it.wall_taken_at()),
         })),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
         "Faults": tracked.faults,
@@ -99,7 +99,7 @@ fn with_status(
     view
 }
 
-fn operation(cluster: &ClusterVolumes, operation: &Operation) -> Value {
+fn operation(cluster: &ClusterVolumes, operation: &Operation, meta: &Meta) -> Value {
     object!({
         "ID": operation.id.as_str(),
         "Kind": operation.kind.as_str(),
@@ -107,7 +107,7 @@ fn operation(cluster: &ClusterVolumes, operation: &Operation) -> Value {
         "Node": cluster.host(operation.node),
         "NodeID": operation.node.as_str(),
         "Scheduled": operation.is_scheduled,
-        "StartedAt": json::time(operation.started_at),
+        "StartedAt": json::time(meta.wall_time(operation.started_at)),
         "Progress": {
             "Bytes": operation.progress.bytes,
             "TotalBytes": operation.progress.total_bytes,
@@ -117,11 +117,11 @@ fn operation(cluster: &ClusterVolumes, operation: &Operation) -> Value {
     })
 }
 
-fn outcome(outcome: &OperationOutcome) -> Value {
+fn outcome(outcome: &OperationOutcome, meta: &Meta) -> Value {
     object!({
         "ID": outcome.id.as_str(),
         "Kind": outcome.kind.as_str(),
-        "EndedAt": json::time(outcome.ended_at),
+        "EndedAt": json::time(meta.wall_time(outcome.ended_at)),
         "Error": outcome.error,
         "Warning": outcome.warning,
         "Pause": nanoseconds(outcome.pause),

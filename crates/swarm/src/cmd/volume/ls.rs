@@ -260,7 +260,13 @@ mod tests {
         let mut cluster = cluster();
         let (node, mark) = (cluster.nodes[2].id, cluster.nodes[2].volumes[0].mark);
         let (name, spare) = ("pg.standby-b".to_owned(), "pg.standby-a".to_owned());
-        let standby = StandbyCopy { node, name, spare, taken_at: Timestamp::default() };
+        let standby = StandbyCopy {
+            node,
+            name,
+            spare,
+            taken_at: Timestamp::default(),
+            clock_ahead: std::time::Duration::ZERO,
+        };
         cluster.volumes[0].volume.activity.standby = Some(standby);
 
         let states = ["pg.standby-b", "pg.standby-a", "pg.standby-0"]

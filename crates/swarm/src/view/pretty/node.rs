@@ -20,7 +20,7 @@ pub(crate) fn node(node: &Node, managers: &Managers) -> String {
     lines.some("Name:\t\t\t", &node.spec.annotations.name);
     lines.labels("Labels:", " - ", &node.spec.annotations.labels);
     lines.line(format_args!("{:<23}\t{}", "Hostname:", node.description.hostname));
-    lines.line(format_args!("{:<23}\t{}", "Joined at:", time(node.meta.created_at)));
+    lines.line(format_args!("{:<23}\t{}", "Joined at:", time(node.meta.wall_created_at())));
     lines.line("Status:");
     lines.line(format_args!(" State:\t\t\t{}", capitalized(node.status.state.as_str())));
     lines.some(" Message:\t\t", node.message());

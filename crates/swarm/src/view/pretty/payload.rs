@@ -26,7 +26,7 @@ fn lines(id: &str, annotations: &Annotations, meta: &Meta) -> Lines {
     lines.line(format_args!("ID:\t\t\t{id}"));
     lines.line(format_args!("Name:\t\t\t{}", annotations.name));
     lines.labels("Labels:", " - ", &annotations.labels);
-    lines.line(format_args!("Created at:\t\t{}", time(meta.created_at)));
-    lines.line(format_args!("Updated at:\t\t{}", time(meta.updated_at)));
+    lines.line(format_args!("Created at:\t\t{}", time(meta.wall_created_at())));
+    lines.line(format_args!("Updated at:\t\t{}", time(meta.wall_updated_at())));
     lines
 }

@@ -30,7 +30,7 @@ pub(crate) fn service(
     mode(&mut lines, spec.mode);
     schedule::lines(service, now).iter().for_each(|line| _ = lines.line(line));
     if let Some(status) = &service.update_status {
-        update_status(&mut lines, status, now);
+        update_status(&mut lines, status, &service.meta, now);
     }
     placement(&mut lines, &spec.task.placement);
     for (title, config) in [("Update", &spec.update), ("Rollback", &spec.rollback)] {
@@ -75,8 +75,14 @@ fn mode(lines: &mut Lines, mode: ServiceMode) {
     };
 }
 
-fn update_status(lines: &mut Lines, status: &UpdateStatus, now: Timestamp) {
-    let format_age = |at: Option<Timestamp>| at.map(|at| ago(at, now)).unwrap_or_default();
+fn update_status(
+    lines: &mut Lines,
+    status: &UpdateStatus,
+    meta: &swarm_types::Meta,
+    now: Timestamp,
+) {
+    let format_age =
+        |at: Option<Timestamp>| at.map(|at| ago(meta.wall_time(at), now)).unwrap_or_default();
     lines.line("UpdateStatus:");
     lines.line(format_args!(" State:\t\t{}", status.state.as_str()));
     lines.some(" Started:\t", format_age(status.started_at));
