@@ -8,6 +8,7 @@ use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::read::{self, Networks, Object};
+use crate::schema::{decode, encode};
 use crate::view::json::service_spec;
 use crate::view::with_defaults;
 
@@ -30,11 +31,12 @@ pub fn network(spec: &Value) -> Result<NetworkSpec, ReadError> {
 
 /// Reads the spec of a service. `networks` has the id and name of each network that it may use.
 pub fn service(spec: &Value, networks: &[(NetworkId, String)]) -> Result<ServiceSpec, ReadError> {
-    read::service(&Object::root(spec)?, &Networks(networks.to_vec()))
+    read::service(decode(spec)?, &Networks(networks.to_vec()))
 }
 
 /// The spec of a service as the API returns it, with its defaults.
 #[must_use]
 pub fn service_json(spec: &ServiceSpec) -> Value {
-    serde_json::to_value(VisibleJson(&service_spec(&with_defaults(spec)))).unwrap_or_default()
+    serde_json::to_value(VisibleJson(&encode(&service_spec(&with_defaults(spec)))))
+        .unwrap_or_default()
 }

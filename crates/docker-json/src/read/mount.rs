@@ -4,10 +4,13 @@ use swarm_types::spec::mount::{
     BindOptions, Consistency, Mount, MountKind, Propagation, TmpfsOptions, VolumeOptions,
 };
 
-use super::{Object, ReadError, driver};
+use super::ReadError;
+use super::service::word;
+use crate::schema::mount as docker;
 use crate::view::json::words;
 
-pub(super) fn mount(spec: &Object<'_>) -> Result<Mount, ReadError> {
+/// `path` is the field that lists the mounts.
+pub(super) fn mount(spec: &docker::Mount, path: &str) -> Result<Mount, ReadError> {
     let kinds = [
         MountKind::Bind,
         MountKind::Volume,
@@ -17,24 +20,24 @@ pub(super) fn mount(spec: &Object<'_>) -> Result<Mount, ReadError> {
         MountKind::Image,
     ];
     let consistencies = [Consistency::Full, Consistency::Cached, Consistency::Delegated];
-    let consistency = match spec.text("Consistency")?.as_str() {
-        "default" => None,
-        _ => spec.word("Consistency", &consistencies, words::consistency)?,
+    let consistency = match spec.consistency.as_str() {
+        "default" => Consistency::Default,
+        other => word((path, "Consistency"), other, &consistencies, words::consistency)?,
     };
     Ok(Mount {
-        kind: spec.word("Type", &kinds, words::mount_kind)?.unwrap_or_default(),
-        source: spec.text("Source")?,
-        target: spec.text("Target")?,
-        read_only: spec.flag("ReadOnly")?,
-        consistency: consistency.unwrap_or_default(),
-        bind: spec.some_object("BindOptions")?.as_ref().map(bind).transpose()?,
-        volume: spec.some_object("VolumeOptions")?.as_ref().map(volume).transpose()?,
-        image_subpath: spec.object("ImageOptions")?.text("Subpath")?,
-        tmpfs: spec.some_object("TmpfsOptions")?.as_ref().map(tmpfs).transpose()?,
+        kind: word((path, "Type"), &spec.kind, &kinds, words::mount_kind)?,
+        source: spec.source.clone(),
+        target: spec.target.clone(),
+        read_only: spec.read_only,
+        consistency,
+        bind: spec.bind_options.as_ref().map(|it| bind(it, path)).transpose()?,
+        volume: spec.volume_options.clone().map(volume),
+        image_subpath: spec.image_options.clone().unwrap_or_default().subpath,
+        tmpfs: spec.tmpfs_options.clone().map(tmpfs),
     })
 }
 
-fn bind(spec: &Object<'_>) -> Result<BindOptions, ReadError> {
+fn bind(spec: &docker::BindOptions, path: &str) -> Result<BindOptions, ReadError> {
     let all = [
         Propagation::RPrivate,
         Propagation::Private,
@@ -43,28 +46,21 @@ fn bind(spec: &Object<'_>) -> Result<BindOptions, ReadError> {
         Propagation::RSlave,
         Propagation::Slave,
     ];
+    let field = (path, "BindOptions.Propagation");
     Ok(BindOptions {
-        propagation: spec.word("Propagation", &all, words::propagation)?.unwrap_or_default(),
-        non_recursive: spec.flag("NonRecursive")?,
-        create_mountpoint: spec.flag("CreateMountpoint")?,
-        read_only_non_recursive: spec.flag("ReadOnlyNonRecursive")?,
-        read_only_force_recursive: spec.flag("ReadOnlyForceRecursive")?,
+        propagation: word(field, &spec.propagation, &all, words::propagation)?,
+        non_recursive: spec.non_recursive,
+        create_mountpoint: spec.create_mountpoint,
+        read_only_non_recursive: spec.read_only_non_recursive,
+        read_only_force_recursive: spec.read_only_force_recursive,
     })
 }
 
-fn volume(spec: &Object<'_>) -> Result<VolumeOptions, ReadError> {
-    Ok(VolumeOptions {
-        no_copy: spec.flag("NoCopy")?,
-        labels: spec.map("Labels")?,
-        subpath: spec.text("Subpath")?,
-        driver: driver(spec, "DriverConfig")?,
-    })
+fn volume(spec: docker::VolumeOptions) -> VolumeOptions {
+    let driver = spec.driver_config.map(Into::into);
+    VolumeOptions { no_copy: spec.no_copy, labels: spec.labels, subpath: spec.subpath, driver }
 }
 
-fn tmpfs(spec: &Object<'_>) -> Result<TmpfsOptions, ReadError> {
-    Ok(TmpfsOptions {
-        size_bytes: spec.integer("SizeBytes")?,
-        mode: spec.integer("Mode")?,
-        options: spec.text_lists("Options")?,
-    })
+fn tmpfs(spec: docker::TmpfsOptions) -> TmpfsOptions {
+    TmpfsOptions { size_bytes: spec.size_bytes, mode: spec.mode, options: spec.options }
 }

@@ -14,11 +14,11 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::text::grammar::{self, InvalidValue, ShortVolume};
 
+use super::ReadError;
 use super::container::health;
 use super::mount::mount;
 use super::plain_limits::{cgroup, refuse_unsupported, resources, restart};
 use super::plain_network::{networks, ports};
-use super::{Object, ReadError};
 use crate::schema::{Config, Create, HostConfig, Words, decode_noting_unknown};
 
 /// The grace period that stands for a `StopTimeout` of -1.
@@ -98,9 +98,8 @@ fn warnings(unknown: impl Iterator<Item = String>, host: &HostConfig) -> Vec<Str
 }
 
 /// The settings that an image has too, for [`ContainerSpec::inherit`].
-pub(crate) fn image_defaults(config: &Config) -> Result<ContainerSpec> {
-    let check = Object::at(&config.healthcheck, "Healthcheck")?;
-    Ok(ContainerSpec {
+pub(crate) fn image_defaults(config: &Config) -> ContainerSpec {
+    ContainerSpec {
         labels: config.labels.clone(),
         command: Words::into_vec(config.entrypoint.clone()),
         args: Words::into_vec(config.cmd.clone()),
@@ -108,9 +107,9 @@ pub(crate) fn image_defaults(config: &Config) -> Result<ContainerSpec> {
         dir: config.working_dir.clone(),
         user: config.user.clone(),
         stop_signal: config.stop_signal.clone(),
-        healthcheck: check.is_there().then(|| health(&check)).transpose()?,
+        healthcheck: config.healthcheck.as_ref().map(health),
         ..ContainerSpec::default()
-    })
+    }
 }
 
 fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec> {
@@ -155,7 +154,7 @@ fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec> {
         pid: if host.pid_mode.starts_with("container:") { String::new() } else { host.pid_mode },
         userns_mode: host.userns_mode,
         shm_size_bytes: if host.shm_size == SHM_SIZE_BYTES { 0 } else { host.shm_size },
-        ..image_defaults(config)?
+        ..image_defaults(config)
     })
 }
 
@@ -208,8 +207,8 @@ fn mounts(host: &HostConfig) -> Result<(Vec<Mount>, BTreeMap<String, MountNotati
         add(short.mount()?, Form::Short, short.options);
     }
     for long in &host.mounts {
-        let long = Object::at(long, "HostConfig.Mounts")?;
-        add(mount(&long)?, Form::Unspecified, &long.object("BindOptions")?.text("Propagation")?);
+        let propagation = long.bind_options.as_ref().map_or("", |it| it.propagation.as_str());
+        add(mount(long, "HostConfig.Mounts")?, Form::Unspecified, propagation);
     }
     for (target, options) in &host.tmpfs {
         add(grammar::tmpfs(target, options), Form::Tmpfs, "");

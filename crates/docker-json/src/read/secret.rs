@@ -1,9 +1,7 @@
 //! Secrets, configs, and how a container refers to them.
 
 use swarm_types::Sensitive;
-use swarm_types::spec::secret::{
-    ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec,
-};
+use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 
 use super::{Object, ReadError, annotations, driver};
 
@@ -23,38 +21,5 @@ pub fn config(spec: &Object<'_>) -> Result<ConfigSpec, ReadError> {
         annotations: annotations(spec)?,
         data: spec.bytes("Data")?,
         templating: driver(spec, "Templating")?,
-    })
-}
-
-pub(super) fn secrets(container: &Object<'_>) -> Result<Vec<SecretReference>, ReadError> {
-    let one = |it: &Object<'_>| {
-        let id = it.text("SecretID")?;
-        Ok(SecretReference {
-            id: id.parse().map_err(|_| it.invalid("SecretID", "the id of a secret"))?,
-            name: it.text("SecretName")?,
-            target: file(&it.object("File")?)?,
-        })
-    };
-    container.objects("Secrets")?.iter().map(one).collect()
-}
-
-pub(super) fn configs(container: &Object<'_>) -> Result<Vec<ConfigReference>, ReadError> {
-    let one = |it: &Object<'_>| {
-        let id = it.text("ConfigID")?;
-        Ok(ConfigReference {
-            id: id.parse().map_err(|_| it.invalid("ConfigID", "the id of a config"))?,
-            name: it.text("ConfigName")?,
-            target: it.some_object("File")?.as_ref().map(file).transpose()?,
-        })
-    };
-    container.objects("Configs")?.iter().map(one).collect()
-}
-
-fn file(file: &Object<'_>) -> Result<FileTarget, ReadError> {
-    Ok(FileTarget {
-        name: file.text("Name")?,
-        uid: file.text("UID")?,
-        gid: file.text("GID")?,
-        mode: file.integer("Mode")?,
     })
 }

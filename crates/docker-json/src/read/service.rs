@@ -1,103 +1,117 @@
 //! A service's spec.
 
+use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, Protocol, PublishMode, ServiceMode,
     ServiceSpec, UpdateConfig, UpdateOrder,
 };
 
+use super::ReadError;
 use super::task::{Networks, task};
-use super::{Object, ReadError, annotations};
+use crate::schema::service as docker;
 use crate::view::json::words;
 
-/// `ServiceSpec`. `networks` are those that it may name.
-pub fn service(spec: &Object<'_>, networks: &Networks) -> Result<ServiceSpec, ReadError> {
-    let mode = mode(&spec.object("Mode")?)?;
+/// `networks` are those that the spec may name.
+pub fn service(spec: docker::ServiceSpec, networks: &Networks) -> Result<ServiceSpec, ReadError> {
     Ok(ServiceSpec {
-        annotations: annotations(spec)?,
-        task: task(spec, networks)?,
-        mode,
-        update: spec.some_object("UpdateConfig")?.as_ref().map(update).transpose()?,
-        rollback: spec.some_object("RollbackConfig")?.as_ref().map(update).transpose()?,
-        endpoint: endpoint(&spec.object("EndpointSpec")?)?,
+        mode: mode(&spec.mode)?,
+        annotations: Annotations { name: spec.name, labels: spec.labels },
+        task: task(spec.task_template, spec.networks, networks)?,
+        update: spec.update_config.map(|it| update(&it, "UpdateConfig")).transpose()?,
+        rollback: spec.rollback_config.map(|it| update(&it, "RollbackConfig")).transpose()?,
+        endpoint: endpoint(spec.endpoint_spec)?,
         ..ServiceSpec::default()
     })
 }
 
-/// Whether the `ServiceSpec` says how many replicas there are. `docker stack deploy` leaves the number
+/// Whether the spec says how many replicas there are. `docker stack deploy` leaves the number
 /// out if the file has none.
-pub fn names_replicas(spec: &Object<'_>) -> Result<bool, ReadError> {
-    let replicas: Option<u64> =
-        spec.object("Mode")?.object("Replicated")?.some_integer("Replicas")?;
-    Ok(replicas.is_some())
+pub fn names_replicas(spec: &docker::ServiceSpec) -> bool {
+    spec.mode.replicated.as_ref().is_some_and(|it| it.replicas.is_some())
 }
 
-fn mode(spec: &Object<'_>) -> Result<ServiceMode, ReadError> {
-    let mut modes = Vec::new();
-    if let Some(it) = spec.some_object("Replicated")? {
-        let replicas = it.some_integer("Replicas")?.unwrap_or(1);
-        modes.push(ServiceMode::Replicated { replicas });
+/// `path` leads to the object that has the field `key`.
+pub(super) fn invalid(path: &str, key: &str, expected: impl Into<String>) -> ReadError {
+    ReadError::Invalid { field: format!("{path}.{key}"), expected: expected.into() }
+}
+
+/// The one of `all` that `name` calls `text`, or the default for an empty text.
+pub(super) fn word<T: Copy + Default>(
+    (path, key): (&str, &str),
+    text: &str,
+    all: &[T],
+    name: impl Fn(T) -> &'static str,
+) -> Result<T, ReadError> {
+    if text.is_empty() {
+        return Ok(T::default());
     }
-    if spec.some_object("Global")?.is_some() {
-        modes.push(ServiceMode::Global);
-    }
-    if let Some(it) = spec.some_object("ReplicatedJob")? {
-        let max_concurrent = it.some_integer("MaxConcurrent")?.unwrap_or(1);
-        let total_completions = it.some_integer("TotalCompletions")?.unwrap_or(max_concurrent);
-        modes.push(ServiceMode::ReplicatedJob { max_concurrent, total_completions });
-    }
-    if spec.some_object("GlobalJob")?.is_some() {
-        modes.push(ServiceMode::GlobalJob);
-    }
-    match modes.as_slice() {
-        [] => Ok(ServiceMode::default()),
-        [mode] => Ok(*mode),
-        _ => Err(spec.invalid("Replicated", "one mode, not several")),
+    all.iter().copied().find(|it| name(*it) == text).ok_or_else(|| {
+        let words: Vec<&str> = all.iter().map(|it| name(*it)).collect();
+        invalid(path, key, format!("one of {}, not {text:?}", words.join(", ")))
+    })
+}
+
+fn mode(spec: &docker::ServiceMode) -> Result<ServiceMode, ReadError> {
+    let replicated =
+        |it: &docker::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
+    let job = |it: &docker::ReplicatedJob| {
+        let max_concurrent = it.max_concurrent.unwrap_or(1);
+        let total_completions = it.total_completions.unwrap_or(max_concurrent);
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions }
+    };
+    let modes = [
+        spec.replicated.as_ref().map(replicated),
+        spec.global.is_some().then_some(ServiceMode::Global),
+        spec.replicated_job.as_ref().map(job),
+        spec.global_job.is_some().then_some(ServiceMode::GlobalJob),
+    ];
+    let mut modes = modes.into_iter().flatten();
+    match (modes.next(), modes.next()) {
+        (first, None) => Ok(first.unwrap_or_default()),
+        _ => Err(invalid("Mode", "Replicated", "one mode, not several")),
     }
 }
 
-fn update(spec: &Object<'_>) -> Result<UpdateConfig, ReadError> {
+fn update(spec: &docker::UpdateConfig, path: &str) -> Result<UpdateConfig, ReadError> {
     let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
     let orders = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
-    let default = UpdateConfig::default();
-    let monitor = spec.duration("Monitor")?;
+    let (action, monitor) = (&spec.failure_action, spec.monitor.0);
     Ok(UpdateConfig {
-        parallelism: spec.integer("Parallelism")?,
-        delay: spec.duration("Delay")?,
-        failure_action: spec
-            .word("FailureAction", &actions, words::failure_action)?
-            .unwrap_or_default(),
-        monitor: if monitor.is_zero() { default.monitor } else { monitor },
-        max_failure_millionths: ratio(spec)?,
-        order: spec.word("Order", &orders, words::update_order)?.unwrap_or_default(),
+        parallelism: spec.parallelism,
+        delay: spec.delay.0,
+        failure_action: word((path, "FailureAction"), action, &actions, words::failure_action)?,
+        monitor: if monitor.is_zero() { UpdateConfig::default().monitor } else { monitor },
+        max_failure_millionths: millionths(spec.max_failure_ratio.0, path)?,
+        order: word((path, "Order"), &spec.order, &orders, words::update_order)?,
     })
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and 1e6")]
-fn ratio(spec: &Object<'_>) -> Result<u32, ReadError> {
-    let ratio = spec.some_float("MaxFailureRatio")?.unwrap_or_default();
+fn millionths(ratio: f64, path: &str) -> Result<u32, ReadError> {
     if !(0.0..=1.0).contains(&ratio) {
-        return Err(spec.invalid("MaxFailureRatio", "a number from 0 to 1"));
+        return Err(invalid(path, "MaxFailureRatio", "a number from 0 to 1"));
     }
     Ok((ratio * 1e6).round() as u32)
 }
 
-fn endpoint(spec: &Object<'_>) -> Result<EndpointSpec, ReadError> {
+fn endpoint(spec: docker::EndpointSpec) -> Result<EndpointSpec, ReadError> {
     let modes = [EndpointMode::Vip, EndpointMode::DnsRr];
     Ok(EndpointSpec {
-        mode: spec.word("Mode", &modes, words::endpoint_mode)?.unwrap_or_default(),
-        ports: spec.objects("Ports")?.iter().map(port).collect::<Result<_, _>>()?,
+        mode: word(("EndpointSpec", "Mode"), &spec.mode, &modes, words::endpoint_mode)?,
+        ports: spec.ports.into_iter().map(port).collect::<Result<_, _>>()?,
     })
 }
 
-fn port(spec: &Object<'_>) -> Result<PortConfig, ReadError> {
+fn port(spec: docker::PortConfig) -> Result<PortConfig, ReadError> {
+    let path = "EndpointSpec.Ports";
     let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
     let modes = [PublishMode::Ingress, PublishMode::Host];
     Ok(PortConfig {
-        name: spec.text("Name")?,
-        protocol: spec.word("Protocol", &protocols, Protocol::as_str)?.unwrap_or_default(),
-        target: spec.integer("TargetPort")?,
-        published: spec.integer("PublishedPort")?,
-        mode: spec.word("PublishMode", &modes, words::publish_mode)?.unwrap_or_default(),
+        name: spec.name,
+        protocol: word((path, "Protocol"), &spec.protocol, &protocols, Protocol::as_str)?,
+        target: spec.target_port,
+        published: spec.published_port,
+        mode: word((path, "PublishMode"), &spec.publish_mode, &modes, words::publish_mode)?,
         host_ip: None,
     })
 }

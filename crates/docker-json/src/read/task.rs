@@ -8,8 +8,11 @@ use swarm_types::spec::task::{
     TaskRuntime, TaskSpec,
 };
 
+use super::ReadError;
 use super::container::container;
-use super::{Object, ReadError, driver};
+use super::service::{invalid, word};
+use crate::schema::service::ServiceSpec;
+use crate::schema::task_spec as docker;
 use crate::view::json::words::{self, NamedNetwork};
 
 /// Networks of the cluster by id and name.
@@ -27,128 +30,117 @@ impl Networks {
 }
 
 /// Whether the spec names networks of the cluster, so that they must be known to read it.
-pub fn named_networks(spec: &Object<'_>) -> Result<bool, ReadError> {
-    let targets = attachments(spec)?;
-    let targets: Vec<String> =
-        targets.iter().map(|it| it.text("Target")).collect::<Result<_, _>>()?;
-    Ok(targets.iter().any(|target| matches!(words::named_network(target), NamedNetwork::Cluster)))
+pub fn named_networks(spec: &ServiceSpec) -> bool {
+    let mut all = spec.task_template.networks.iter().chain(&spec.networks);
+    all.any(|it| words::named_network(&it.target) == NamedNetwork::Cluster)
 }
 
-/// Clients before API 1.44 put the networks beside the template.
-fn attachments<'a>(spec: &Object<'a>) -> Result<Vec<Object<'a>>, ReadError> {
-    let own = spec.object("TaskTemplate")?.objects("Networks")?;
-    if own.is_empty() { spec.objects("Networks") } else { Ok(own) }
-}
-
-/// The `TaskTemplate` of a `ServiceSpec`.
-pub(super) fn task(service: &Object<'_>, known: &Networks) -> Result<TaskSpec, ReadError> {
-    let spec = service.object("TaskTemplate")?;
-    spec.refuse("PluginSpec", "")?;
-    spec.refuse("NetworkAttachmentSpec", "")?;
-    let runtime = spec.text("Runtime")?;
-    if !matches!(runtime.as_str(), "" | "container") {
-        return Err(spec.invalid("Runtime", "container"));
+/// The networks `beside` the template count if it has none.
+pub(super) fn task(
+    spec: docker::TaskSpec,
+    beside: Vec<docker::NetworkAttachmentConfig>,
+    known: &Networks,
+) -> Result<TaskSpec, ReadError> {
+    for (key, other) in
+        [("PluginSpec", spec.plugin_spec), ("NetworkAttachmentSpec", spec.network_attachment_spec)]
+    {
+        if other.is_some_and(|fields| !fields.is_empty()) {
+            return Err(ReadError::Unsupported { field: format!("TaskTemplate.{key}"), hint: "" });
+        }
     }
+    if !matches!(spec.runtime.as_str(), "" | "container") {
+        return Err(invalid("TaskTemplate", "Runtime", "container"));
+    }
+    let (attachments, path) = if spec.networks.is_empty() {
+        (beside, "Networks")
+    } else {
+        (spec.networks, "TaskTemplate.Networks")
+    };
+    let container = container(spec.container_spec.unwrap_or_default())?;
     Ok(TaskSpec {
-        runtime: TaskRuntime::Container(Box::new(container(&spec.object("ContainerSpec")?)?)),
-        resources: resources(&spec.object("Resources")?)?,
-        restart: spec
-            .some_object("RestartPolicy")?
-            .as_ref()
-            .map(restart)
-            .transpose()?
-            .unwrap_or_default(),
-        placement: placement(&spec.object("Placement")?)?,
-        networks: networks(service, known)?,
-        log_driver: driver(&spec, "LogDriver")?,
-        force_update: spec.integer("ForceUpdate")?,
+        runtime: TaskRuntime::Container(Box::new(container)),
+        resources: resources(spec.resources),
+        restart: restart(&spec.restart_policy)?,
+        placement: placement(spec.placement),
+        networks: networks(attachments, path, known)?,
+        log_driver: spec.log_driver.map(Into::into),
+        force_update: spec.force_update,
         ..TaskSpec::default()
     })
 }
 
 /// A task that names only `bridge` is on no network of the cluster, as one that names none.
 fn networks(
-    service: &Object<'_>,
+    attachments: Vec<docker::NetworkAttachmentConfig>,
+    path: &str,
     known: &Networks,
 ) -> Result<Vec<NetworkAttachmentConfig>, ReadError> {
     let mut networks = Vec::new();
-    for attachment in attachments(service)? {
-        let name = attachment.text("Target")?;
+    for docker::NetworkAttachmentConfig { target: name, aliases, driver_opts } in attachments {
         let target = match words::named_network(&name) {
             NamedNetwork::Bridge => continue,
             NamedNetwork::Node(target) => target,
             NamedNetwork::Cluster => {
                 NetworkTarget::Network(known.find(&name).ok_or_else(|| {
                     let expected = format!("a network of the cluster: network {name} not found");
-                    attachment.invalid("Target", expected)
+                    invalid(path, "Target", expected)
                 })?)
             }
         };
         networks.push(NetworkAttachmentConfig {
             target,
-            aliases: attachment.texts("Aliases")?,
+            aliases,
             addresses: Vec::new(),
-            driver_options: attachment.map("DriverOpts")?,
+            driver_options: driver_opts,
         });
     }
     Ok(networks)
 }
 
-fn resources(spec: &Object<'_>) -> Result<Resources, ReadError> {
-    let (limits, reservations) = (spec.object("Limits")?, spec.object("Reservations")?);
-    let generic = reservations.objects("GenericResources")?;
-    Ok(Resources {
-        limits: Limits {
-            nano_cpus: limits.integer("NanoCPUs")?,
-            memory_bytes: limits.integer("MemoryBytes")?,
-            pids: limits.integer("Pids")?,
-        },
+fn resources(spec: docker::Resources) -> Resources {
+    let docker::Limits { nano_cpus, memory_bytes, pids } = spec.limits;
+    Resources {
+        limits: Limits { nano_cpus, memory_bytes, pids },
         reservations: Reservations {
-            nano_cpus: reservations.integer("NanoCPUs")?,
-            memory_bytes: reservations.integer("MemoryBytes")?,
-            generic: generic.iter().map(resource).collect::<Result<_, _>>()?,
+            nano_cpus: spec.reservations.nano_cpus,
+            memory_bytes: spec.reservations.memory_bytes,
+            generic: spec.reservations.generic_resources.into_iter().map(resource).collect(),
         },
-        swap_bytes: spec.some_integer("SwapBytes")?,
-        memory_swappiness: spec.some_integer("MemorySwappiness")?,
-    })
-}
-
-fn resource(spec: &Object<'_>) -> Result<GenericResource, ReadError> {
-    if let Some(it) = spec.some_object("NamedResourceSpec")? {
-        return Ok(GenericResource::Named { kind: it.text("Kind")?, value: it.text("Value")? });
+        swap_bytes: spec.swap_bytes,
+        memory_swappiness: spec.memory_swappiness,
     }
-    let it = spec.object("DiscreteResourceSpec")?;
-    Ok(GenericResource::Discrete { kind: it.text("Kind")?, value: it.integer("Value")? })
 }
 
-fn restart(spec: &Object<'_>) -> Result<RestartPolicy, ReadError> {
+fn resource(spec: docker::GenericResource) -> GenericResource {
+    if let Some(docker::NamedResource { kind, value }) = spec.named_resource_spec {
+        return GenericResource::Named { kind, value };
+    }
+    let docker::DiscreteResource { kind, value } = spec.discrete_resource_spec.unwrap_or_default();
+    GenericResource::Discrete { kind, value }
+}
+
+fn restart(spec: &docker::RestartPolicy) -> Result<RestartPolicy, ReadError> {
+    let field = ("TaskTemplate.RestartPolicy", "Condition");
     let all = [RestartCondition::None, RestartCondition::OnFailure, RestartCondition::Any];
     let default = RestartPolicy::default();
     Ok(RestartPolicy {
-        condition: spec
-            .word("Condition", &all, words::restart_condition)?
-            .unwrap_or(default.condition),
-        delay: spec.some_duration("Delay")?.unwrap_or(default.delay),
-        max_attempts: spec.integer("MaxAttempts")?,
-        window: spec.duration("Window")?,
+        condition: word(field, &spec.condition, &all, words::restart_condition)?,
+        delay: spec.delay.map_or(default.delay, |it| it.0),
+        max_attempts: spec.max_attempts,
+        window: spec.window.0,
         ..default
     })
 }
 
-fn placement(spec: &Object<'_>) -> Result<Placement, ReadError> {
-    let preference = |it: &Object<'_>| {
-        let descriptor = it.object("Spread")?.text("SpreadDescriptor")?;
-        Ok(PlacementPreference::Spread { descriptor })
+fn placement(spec: docker::Placement) -> Placement {
+    let preference = |it: docker::PlacementPreference| PlacementPreference::Spread {
+        descriptor: it.spread.spread_descriptor,
     };
-    let platform = |it: &Object<'_>| {
-        Ok(Platform { architecture: it.text("Architecture")?, os: it.text("OS")? })
-    };
-    let preferences = spec.objects("Preferences")?;
-    let platforms = spec.objects("Platforms")?;
-    Ok(Placement {
-        constraints: spec.texts("Constraints")?,
-        preferences: preferences.iter().map(preference).collect::<Result<_, ReadError>>()?,
-        max_replicas: spec.integer("MaxReplicas")?,
-        platforms: platforms.iter().map(platform).collect::<Result<_, ReadError>>()?,
-    })
+    let platform = |it: docker::Platform| Platform { architecture: it.architecture, os: it.os };
+    Placement {
+        constraints: spec.constraints,
+        preferences: spec.preferences.into_iter().map(preference).collect(),
+        max_replicas: spec.max_replicas,
+        platforms: spec.platforms.into_iter().map(platform).collect(),
+    }
 }

@@ -23,6 +23,7 @@ use swarm_types::spec::task::{
 use swarm_types::{IdSource, Meta, Service};
 
 use super::*;
+use crate::schema::decode;
 use crate::view::json;
 
 fn text(text: &str) -> String {
@@ -146,7 +147,7 @@ fn there_and_back(spec: &ServiceSpec, networks: &Networks) -> ServiceSpec {
         job: None,
     });
     let inspected = serde_json::to_value(VisibleJson(&inspected)).unwrap();
-    service(&Object::root(&inspected["Spec"]).unwrap(), networks).unwrap()
+    service(decode(&inspected["Spec"]).unwrap(), networks).unwrap()
 }
 
 /// Clients send back all that they were shown: a difference would replace every task.
@@ -177,7 +178,7 @@ fn what_the_stock_client_sends_is_read() {
         }] }
     });
 
-    let spec = service(&Object::root(&sent).unwrap(), &Networks::default()).unwrap();
+    let spec = service(decode(&sent).unwrap(), &Networks::default()).unwrap();
 
     assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 2 });
     assert_eq!(spec.endpoint.ports[0].published, 8080);
@@ -191,7 +192,7 @@ fn networks_are_meant_by_id_or_name() {
     let known = Networks(vec![(id, text("back"))]);
     let read = |target: &str| {
         let sent = serde_json::json!({ "TaskTemplate": { "Networks": [{ "Target": target }] } });
-        let spec = service(&Object::root(&sent).unwrap(), &known);
+        let spec = service(decode(&sent).unwrap(), &known);
         spec.map(|spec| spec.task.networks.first().map(|it| it.target)).ok()
     };
 
@@ -201,4 +202,23 @@ fn networks_are_meant_by_id_or_name() {
     assert_eq!(read("host"), Some(Some(NetworkTarget::Host)));
     assert_eq!(read("bridge"), Some(None));
     assert_eq!(read("nope"), None);
+}
+
+#[test]
+fn refusal_names_the_field_with_those_around_it() {
+    use serde_json::json;
+
+    let container = |spec| json!({ "TaskTemplate": { "ContainerSpec": spec } });
+    for (sent, named) in [
+        (container(json!({ "Mounts": [{ "Type": "odd" }] })), "ContainerSpec.Mounts.Type: "),
+        (container(json!({ "healthcheck": { "interval": -1 } })), "healthcheck.interval: "),
+        (container(json!({ "Secrets": [{ "SecretID": "?" }] })), "Secrets.SecretID: "),
+        (json!({ "RollbackConfig": { "MaxFailureRatio": 2 } }), "RollbackConfig.MaxFailureRatio: "),
+        (json!({ "Networks": [{ "Target": "nope" }] }), ": Networks.Target: "),
+        (json!({ "Mode": { "Global": {}, "GlobalJob": {} } }), "one mode, not several"),
+        (json!({ "TaskTemplate": { "PluginSpec": { "Name": "a" } } }), "TaskTemplate.PluginSpec"),
+    ] {
+        let refusal = crate::specs::service(&sent, &[]).unwrap_err().to_string();
+        assert!(refusal.contains(named), "{refusal}");
+    }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
+use super::container_spec::{HealthConfig, compact};
 use super::{HostConfig, is_zero, or_null};
 
 /// The settings that do not depend on the host. An image has the same ones.
@@ -25,8 +25,8 @@ pub struct Config {
     #[serde(serialize_with = "or_null")]
     pub env: Vec<String>,
     pub cmd: Option<Words>,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub healthcheck: Value,
+    #[serde(skip_serializing_if = "is_zero", serialize_with = "compact")]
+    pub healthcheck: Option<HealthConfig>,
     #[serde(skip_serializing_if = "is_zero")]
     pub args_escaped: bool,
     pub image: String,

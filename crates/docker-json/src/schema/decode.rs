@@ -149,6 +149,7 @@ impl de::Error for ReadError {
         // serde names the types of Rust.
         match expected.to_string().as_str() {
             "a sequence" => Self::custom("an array"),
+            "f64" => Self::custom("a number"),
             "a map" => Self::custom("an object"),
             "i64" | "u8" | "u16" | "u32" | "u64" => Self::custom("an integer in range"),
             other => Self::custom(other),

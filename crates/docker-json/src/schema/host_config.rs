@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::mount::Mount;
 use super::{is_zero, or_null};
 
 /// The body of `POST /containers/{id}/update` has its limits and its restart policy.
@@ -105,7 +106,7 @@ pub struct HostConfig {
     #[serde(rename = "IOMaximumBandwidth")]
     pub io_maximum_bandwidth: u64,
     #[serde(skip_serializing_if = "is_zero")]
-    pub mounts: Vec<Value>,
+    pub mounts: Vec<Mount>,
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_zero")]

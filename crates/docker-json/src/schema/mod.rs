@@ -1,15 +1,20 @@
 //! Docker's messages about containers, as types that are both read and written.
 //!
 //! Fields and their order are those of moby's `api/types/container`. An `Option` is a nil-able Go value.
-//! Mounts and health checks stay JSON here: services have the same ones, and `read` and `view` convert them.
 #![expect(clippy::struct_excessive_bools, reason = "the fields of Docker's API")]
 
 mod config;
 mod container;
+pub mod container_spec;
 mod decode;
 mod encode;
 mod host_config;
 mod meta;
+pub mod mount;
+pub mod nanos;
+pub mod service;
+pub mod task;
+pub mod task_spec;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,

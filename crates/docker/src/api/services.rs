@@ -2,19 +2,19 @@
 
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use serde_json::json as object;
 use swarm_client::{Changed, Consistency, ServiceRow};
 use swarm_types::Sensitive;
 use swarm_types::apparmor;
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 
-use super::{Api, Shared, list as list_of, or_null};
+use super::{Api, Shared, list as list_of};
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::read::{self, Object};
+use crate::read;
+use crate::schema::{decode, service as docker};
 use crate::view::filter::Filters;
 use crate::view::json;
 
@@ -35,15 +35,7 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     let with_status = query.strict_flag("status")?;
     let rows = api.client.services(Consistency::Linearizable).await?.value;
     list_of(rows.iter().filter(|row| matches(row, &filters)).map(|row| {
-        let mut service = json::service(&row.service);
-        if with_status {
-            service["ServiceStatus"] = object!({
-                "RunningTasks": row.job.map_or(row.running, |job| job.running),
-                "DesiredTasks": row.concurrent(),
-                "CompletedTasks": row.job.map_or(0, |job| job.completed),
-            });
-        }
-        service
+        if with_status { json::service_with_status(row) } else { json::service(&row.service) }
     }))
 }
 
@@ -62,9 +54,9 @@ pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Out
 }
 
 pub(crate) async fn create(State(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
-    let spec = spec(&api, &body.object()?, registry_auth(&headers)).await?;
+    let spec = spec(&api, decode(&body.0)?, registry_auth(&headers)).await?;
     let Changed { service, warnings, .. } = api.client.create_service(&spec).await?;
-    reply::created(&object!({ "ID": service.id.as_str(), "Warnings": or_null(warnings) }))
+    reply::created(&docker::Accepted { id: service.id.to_string(), warnings })
 }
 
 pub(crate) async fn update(
@@ -80,17 +72,18 @@ pub(crate) async fn update(
     let changed = match query.text("rollback") {
         "previous" => api.client.rollback_service(&service).await?,
         "" | "none" => {
-            let body = body.object()?;
-            let mut spec = spec(&api, &body, registry_auth(&headers)).await?;
+            let body: docker::ServiceSpec = decode(&body.0)?;
+            let names_replicas = read::names_replicas(&body);
+            let mut spec = spec(&api, body, registry_auth(&headers)).await?;
             keep(&mut spec, &service.spec);
-            if !read::names_replicas(&body)? {
+            if !names_replicas {
                 spec.keep_scale(&service.spec);
             }
             api.client.update_service(&service, &spec).await?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };
-    reply::json(&object!({ "Warnings": or_null(changed.warnings) }))
+    reply::json(&docker::Accepted { id: String::new(), warnings: changed.warnings })
 }
 
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
@@ -99,8 +92,12 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outc
     reply::done()
 }
 
-async fn spec(api: &Api, spec: &Object<'_>, auth: Sensitive) -> Result<ServiceSpec, ApiError> {
-    let known = if read::named_networks(spec)? {
+async fn spec(
+    api: &Api,
+    spec: docker::ServiceSpec,
+    auth: Sensitive,
+) -> Result<ServiceSpec, ApiError> {
+    let known = if read::named_networks(&spec) {
         super::networks::known(api).await?
     } else {
         read::Networks::default()

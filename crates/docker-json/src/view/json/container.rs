@@ -2,147 +2,151 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
 use swarm_types::apparmor;
 use swarm_types::spec::container::{
-    ContainerSpec, CredentialSpec, HealthConfig, Privileges, Seccomp,
+    ContainerSpec, CredentialSpec, DnsConfig, HealthConfig, Privileges, SeLinuxContext, Seccomp,
 };
-use swarm_types::spec::mount::{BindOptions, Mount, TmpfsOptions, VolumeOptions};
+use swarm_types::spec::mount::Mount;
+use swarm_types::spec::secret::{ConfigReference, FileTarget, SecretReference};
 
-use super::payload::{config_reference, secret_reference};
-use super::{Fields, driver, each, nanoseconds, words};
+use super::words;
+use crate::schema::nanos::Nanos;
+use crate::schema::{self, Empty, Ulimit, container_spec as docker};
 
-pub(super) fn container(container: &ContainerSpec) -> Value {
-    let dns = Fields::default()
-        .with_some("Nameservers", json!(container.dns.nameservers))
-        .with_some("Search", json!(container.dns.search))
-        .with_some("Options", json!(container.dns.options));
-    let ulimits = each(&container.ulimits, |it| {
-        Fields::default().with("Name", it.name.as_str()).with("Soft", it.soft).with("Hard", it.hard)
-    });
-    Fields::default()
-        .with("Image", container.image.as_str())
-        .with_some("Labels", json!(container.labels))
-        .with_some("Command", json!(container.command))
-        .with_some("Args", json!(container.args))
-        .with_some("Hostname", container.hostname.as_str())
-        .with_some("Env", json!(container.env))
-        .with_some("Dir", container.dir.as_str())
-        .with_some("User", container.user.as_str())
-        .with_some("Groups", json!(container.groups))
-        .with_some("Privileges", privileges(&container.privileges))
-        .with_option("Init", container.init)
-        .with_some("StopSignal", container.stop_signal.as_str())
-        .with_some("TTY", container.tty)
-        .with_some("OpenStdin", container.open_stdin)
-        .with_some("ReadOnly", container.read_only)
-        .with_some("Mounts", each(&container.mounts, mount))
-        .with("StopGracePeriod", nanoseconds(container.stop_grace_period))
-        .with_some("Healthcheck", container.healthcheck.as_ref().map(health))
-        .with_some("Hosts", json!(container.hosts))
-        .with("DNSConfig", dns)
-        .with("Isolation", words::isolation(container.isolation))
-        .with_some("Sysctls", json!(container.sysctls))
-        .with_some("CapabilityAdd", json!(container.capability_add))
-        .with_some("CapabilityDrop", json!(container.capability_drop))
-        .with_some("Ulimits", ulimits)
-        .with_some("OomScoreAdj", container.oom_score_adj)
-        .with_some("Secrets", each(&container.secrets, secret_reference))
-        .with_some("Configs", each(&container.configs, config_reference))
-        .into()
+pub(super) fn container(spec: &ContainerSpec) -> docker::ContainerSpec {
+    let spec = spec.clone();
+    let DnsConfig { nameservers, search, options } = spec.dns;
+    let ulimits =
+        spec.ulimits.into_iter().map(|it| Ulimit { name: it.name, soft: it.soft, hard: it.hard });
+    docker::ContainerSpec {
+        image: spec.image,
+        labels: spec.labels,
+        command: spec.command,
+        args: spec.args,
+        hostname: spec.hostname,
+        env: spec.env,
+        dir: spec.dir,
+        user: spec.user,
+        groups: spec.groups,
+        privileges: Some(spec.privileges).filter(|it| *it != Privileges::default()).map(privileges),
+        init: spec.init,
+        stop_signal: spec.stop_signal,
+        tty: spec.tty,
+        open_stdin: spec.open_stdin,
+        read_only: spec.read_only,
+        mounts: spec.mounts.iter().map(mount).collect(),
+        stop_grace_period: Some(Nanos(spec.stop_grace_period)),
+        healthcheck: spec.healthcheck.as_ref().map(health),
+        hosts: spec.hosts,
+        dns_config: docker::DnsConfig { nameservers, search, options },
+        secrets: spec.secrets.into_iter().map(secret).collect(),
+        configs: spec.configs.into_iter().map(config).collect(),
+        isolation: words::isolation(spec.isolation).to_owned(),
+        sysctls: spec.sysctls,
+        capability_add: spec.capability_add,
+        capability_drop: spec.capability_drop,
+        ulimits: ulimits.collect(),
+        oom_score_adj: spec.oom_score_adj,
+    }
 }
 
-/// Empty when nothing is set.
-fn privileges(privileges: &Privileges) -> Value {
-    if *privileges == Privileges::default() {
-        return Value::Null;
+fn secret(reference: SecretReference) -> docker::SecretReference {
+    docker::SecretReference {
+        file: file(reference.target),
+        secret_id: reference.id.to_string(),
+        secret_name: reference.name,
     }
-    let spec = privileges.credential_spec.as_ref().map(|spec| {
-        let (config, file, registry) = match spec {
-            CredentialSpec::Config(id) => (id.to_string(), "", ""),
-            CredentialSpec::File(name) => (String::new(), name.as_str(), ""),
-            CredentialSpec::Registry(name) => (String::new(), "", name.as_str()),
+}
+
+fn config(reference: ConfigReference) -> docker::ConfigReference {
+    docker::ConfigReference {
+        runtime: reference.target.is_none().then_some(Empty {}),
+        file: reference.target.map(file),
+        config_id: reference.id.to_string(),
+        config_name: reference.name,
+    }
+}
+
+fn file(target: FileTarget) -> docker::FileTarget {
+    docker::FileTarget { name: target.name, uid: target.uid, gid: target.gid, mode: target.mode }
+}
+
+fn privileges(privileges: Privileges) -> docker::Privileges {
+    let none = docker::CredentialSpec::default();
+    let credential_spec = privileges.credential_spec.map(|spec| match spec {
+        CredentialSpec::Config(config) => docker::CredentialSpec { config, ..none },
+        CredentialSpec::File(file) => docker::CredentialSpec { file, ..none },
+        CredentialSpec::Registry(registry) => docker::CredentialSpec { registry, ..none },
+    });
+    let selinux = |SeLinuxContext { disable, user, role, kind, level }| docker::SeLinuxContext {
+        disable,
+        user,
+        role,
+        kind,
+        level,
+    };
+    let seccomp = privileges.seccomp.map(|it| {
+        let (mode, profile) = match it {
+            Seccomp::Default => ("default", String::new()),
+            Seccomp::Unconfined => ("unconfined", String::new()),
+            Seccomp::Custom(profile) => ("custom", STANDARD.encode(profile)),
         };
-        let spec = Fields::default().with_some("Config", config).with_some("File", file);
-        Value::from(spec.with_some("Registry", registry))
-    });
-    let selinux = privileges.selinux.as_ref().map(|it| {
-        let context = Fields::default().with("Disable", it.disable).with("User", it.user.as_str());
-        let context = context.with("Role", it.role.as_str()).with("Type", it.kind.as_str());
-        Value::from(context.with("Level", it.level.as_str()))
-    });
-    let mode = |word: &str| Fields::default().with("Mode", word);
-    let seccomp = privileges.seccomp.as_ref().map(|it| match it {
-        Seccomp::Default => Value::from(mode("default")),
-        Seccomp::Unconfined => mode("unconfined").into(),
-        Seccomp::Custom(profile) => mode("custom").with("Profile", STANDARD.encode(profile)).into(),
+        docker::Seccomp { mode: mode.to_owned(), profile }
     });
     // Docker's services have no form for another profile.
     let apparmor = match privileges.apparmor_profile.as_str() {
-        apparmor::DEFAULT => Some(Value::from(mode("default"))),
-        apparmor::UNCONFINED => Some(Value::from(mode("disabled"))),
+        apparmor::DEFAULT => Some("default"),
+        apparmor::UNCONFINED => Some("disabled"),
         _ => None,
     };
-    Fields::default()
-        .with("CredentialSpec", spec)
-        .with("SELinuxContext", selinux)
-        .with_some("Seccomp", seccomp)
-        .with_some("AppArmor", apparmor)
-        .with("NoNewPrivileges", privileges.no_new_privileges)
-        .into()
+    docker::Privileges {
+        credential_spec,
+        selinux_context: privileges.selinux.map(selinux),
+        seccomp,
+        app_armor: apparmor.map(|mode| docker::AppArmor { mode: mode.to_owned() }),
+        no_new_privileges: privileges.no_new_privileges,
+    }
 }
 
-pub(super) fn health(check: &HealthConfig) -> Value {
-    Fields::default()
-        .with_some("Test", json!(check.test))
-        .with_some("Interval", nanoseconds(check.interval))
-        .with_some("Timeout", nanoseconds(check.timeout))
-        .with_some("Retries", check.retries)
-        .with_some("StartPeriod", nanoseconds(check.start_period))
-        .with_some("StartInterval", nanoseconds(check.start_interval))
-        .into()
+pub(super) fn health(check: &HealthConfig) -> docker::HealthConfig {
+    docker::HealthConfig {
+        test: check.test.clone(),
+        interval: Nanos(check.interval),
+        timeout: Nanos(check.timeout),
+        start_period: Nanos(check.start_period),
+        start_interval: Nanos(check.start_interval),
+        retries: check.retries,
+    }
 }
 
-pub(super) fn mount(mount: &Mount) -> Fields {
-    let subpath = mount.image_subpath.as_str();
-    let image =
-        (!subpath.is_empty()).then(|| Value::from(Fields::default().with("Subpath", subpath)));
-    Fields::default()
-        .with("Type", words::mount_kind(mount.kind))
-        .with_some("Source", mount.source.as_str())
-        .with("Target", mount.target.as_str())
-        .with_some("ReadOnly", mount.read_only)
-        .with_some("Consistency", words::consistency(mount.consistency))
-        .with_some("BindOptions", mount.bind.as_ref().map(bind))
-        .with_some("VolumeOptions", mount.volume.as_ref().map(volume))
-        .with_some("TmpfsOptions", mount.tmpfs.as_ref().map(tmpfs))
-        .with_some("ImageOptions", image)
-        .without(&["ClusterOptions"])
-}
-
-fn bind(options: &BindOptions) -> Value {
-    Fields::default()
-        .with("Propagation", words::propagation(options.propagation))
-        .with_some("NonRecursive", options.non_recursive)
-        .with_some("CreateMountpoint", options.create_mountpoint)
-        .with_some("ReadOnlyNonRecursive", options.read_only_non_recursive)
-        .with_some("ReadOnlyForceRecursive", options.read_only_force_recursive)
-        .into()
-}
-
-fn volume(options: &VolumeOptions) -> Value {
-    Fields::default()
-        .with_some("NoCopy", options.no_copy)
-        .with_some("Labels", json!(options.labels))
-        .with_some("Subpath", options.subpath.as_str())
-        .with_some("DriverConfig", options.driver.as_ref().map(driver))
-        .into()
-}
-
-fn tmpfs(options: &TmpfsOptions) -> Value {
-    Fields::default()
-        .with_some("SizeBytes", options.size_bytes)
-        .with_some("Mode", options.mode)
-        .with_some("Options", json!(options.options))
-        .into()
+pub(super) fn mount(mount: &Mount) -> schema::mount::Mount {
+    let mount = mount.clone();
+    let subpath = Some(mount.image_subpath).filter(|it| !it.is_empty());
+    schema::mount::Mount {
+        kind: words::mount_kind(mount.kind).to_owned(),
+        source: mount.source,
+        target: mount.target,
+        read_only: mount.read_only,
+        consistency: words::consistency(mount.consistency).to_owned(),
+        bind_options: mount.bind.map(|it| schema::mount::BindOptions {
+            propagation: words::propagation(it.propagation).to_owned(),
+            non_recursive: it.non_recursive,
+            create_mountpoint: it.create_mountpoint,
+            read_only_non_recursive: it.read_only_non_recursive,
+            read_only_force_recursive: it.read_only_force_recursive,
+        }),
+        volume_options: mount.volume.map(|it| schema::mount::VolumeOptions {
+            no_copy: it.no_copy,
+            labels: it.labels,
+            subpath: it.subpath,
+            driver_config: it.driver.as_ref().map(Into::into),
+        }),
+        image_options: subpath.map(|subpath| schema::mount::ImageOptions { subpath }),
+        tmpfs_options: mount.tmpfs.map(|it| schema::mount::TmpfsOptions {
+            size_bytes: it.size_bytes,
+            mode: it.mode,
+            options: it.options,
+        }),
+        cluster_options: None,
+    }
 }

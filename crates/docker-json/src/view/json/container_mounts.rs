@@ -5,7 +5,7 @@ use swarm_proto::v1::mount_notation::Form;
 use swarm_types::spec::mount::{Mount, MountKind, anonymous_volume, clean_target};
 use swarm_types::text::grammar::ShortVolume;
 
-use super::{Instance, container, visible, words};
+use super::{Instance, container, words};
 use crate::schema::{HostConfig, MountPoint};
 
 impl Instance<'_> {
@@ -95,12 +95,12 @@ impl Instance<'_> {
                     host.tmpfs.insert(mount.target.clone(), options.collect::<Vec<_>>().join(","));
                 }
                 (Form::Unspecified, propagation) => {
-                    let mut long = visible(&container::mount(mount).into());
-                    let bind = long.get_mut("BindOptions").and_then(|it| it.as_object_mut());
+                    let mut long = container::mount(mount);
+                    let bind = long.bind_options.as_mut();
                     if let Some(bind) =
                         bind.filter(|_| propagation.is_empty() && self.local.container.is_some())
                     {
-                        bind.remove("Propagation");
+                        bind.propagation.clear();
                     }
                     host.mounts.push(long);
                 }

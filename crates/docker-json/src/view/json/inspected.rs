@@ -5,7 +5,7 @@ use swarm_proto::v1::container_health;
 use swarm_types::Timestamp;
 
 use super::instance::{container_state, exit_code, health};
-use super::{Instance, Surroundings, no_time, time, visible};
+use super::{Instance, Surroundings, no_time, time};
 use crate::read::NO_STOP_TIMEOUT;
 use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State, Words};
 
@@ -64,11 +64,7 @@ impl Instance<'_> {
             stdin_once: self.settings.input_once,
             env: spec.env,
             cmd: Words::of(&spec.args),
-            healthcheck: spec
-                .healthcheck
-                .as_ref()
-                .map(|it| visible(&super::container::health(it)))
-                .unwrap_or_default(),
+            healthcheck: spec.healthcheck.as_ref().map(super::container::health),
             image: spec.image,
             volumes: self.settings.volumes.iter().map(|path| (path.clone(), Empty {})).collect(),
             working_dir: spec.dir,

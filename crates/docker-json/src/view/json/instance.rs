@@ -33,7 +33,7 @@ impl<'a> Instance<'a> {
         spec.labels = container_labels(&local.task);
         let own = local.container.as_ref().and_then(|it| it.request.clone());
         let mut settings = own.unwrap_or_else(|| {
-            spec.inherit(&image_defaults(image).unwrap_or_default());
+            spec.inherit(&image_defaults(image));
             CreateContainerRequest {
                 exposed_ports: image.exposed_ports.keys().cloned().collect(),
                 volumes: image.volumes.keys().cloned().collect(),

@@ -38,6 +38,7 @@ pub use node::node;
 pub use node_network::{complete_bridge, node_networks};
 pub use payload::{config, secret};
 pub use service::service;
+pub use service::service_with_status;
 pub(crate) use service::spec as service_spec;
 pub use surroundings::{NetworkNames, Surroundings};
 pub use task::task;

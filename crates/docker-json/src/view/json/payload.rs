@@ -4,7 +4,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use swarm_types::spec::Annotations;
-use swarm_types::spec::secret::{ConfigReference, FileTarget, SecretReference};
 use swarm_types::{Config, Secret};
 
 use super::{Fields, driver};
@@ -38,27 +37,4 @@ fn annotated(annotations: &Annotations) -> Fields {
     Fields::default()
         .with("Name", annotations.name.as_str())
         .with("Labels", json!(annotations.labels))
-}
-
-pub(super) fn secret_reference(reference: &SecretReference) -> Fields {
-    Fields::default()
-        .with("File", file(&reference.target))
-        .with("SecretID", reference.id.as_str())
-        .with("SecretName", reference.name.as_str())
-}
-
-pub(super) fn config_reference(reference: &ConfigReference) -> Fields {
-    let fields = match &reference.target {
-        Some(target) => Fields::default().with("File", file(target)).without(&["Runtime"]),
-        None => Fields::default().with("Runtime", json!({})).without(&["File"]),
-    };
-    fields.with("ConfigID", reference.id.as_str()).with("ConfigName", reference.name.as_str())
-}
-
-fn file(target: &FileTarget) -> Fields {
-    Fields::default()
-        .with("Name", target.name.as_str())
-        .with("UID", target.uid.as_str())
-        .with("GID", target.gid.as_str())
-        .with("Mode", target.mode)
 }

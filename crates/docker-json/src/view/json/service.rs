@@ -1,207 +1,199 @@
 //! A service as `GET /services/{id}` shows it.
 
-use serde_json::{Value, json};
-use swarm_types::object::job::JobStatus;
-use swarm_types::object::service::UpdateStatus;
-use swarm_types::spec::service::{PortConfig, ServiceMode, ServiceSpec, UpdateConfig};
+use serde_json::Value;
+use swarm_client::ServiceRow;
+use swarm_types::spec::service::{
+    EndpointSpec, PortConfig, ServiceMode, ServiceSpec, UpdateConfig,
+};
 use swarm_types::spec::task::{
-    GenericResource, Placement, PlacementPreference, Resources, RestartPolicy, TaskSpec,
+    GenericResource, Limits, Placement, PlacementPreference, Resources, TaskSpec,
 };
 use swarm_types::{Service, Timestamp};
 
 use super::container::container;
-use super::{Fields, driver, each, nanoseconds, no_time, number, time, words};
-use crate::view::published;
-use crate::view::with_defaults;
+use super::words;
+use crate::schema::nanos::Nanos;
+use crate::schema::{Empty, ObjectVersion, Time, encode, service as docker, task_spec};
+use crate::view::{published, with_defaults};
 
 pub fn service(service: &Service) -> Value {
-    let previous = service.previous.as_ref().map(|previous| spec(&previous.spec));
-    let virtual_ips = each(&service.endpoint.virtual_ips, |it| {
-        let network = Fields::default().with("NetworkID", it.network.as_str());
-        network.with("Addr", it.address.to_string())
+    encode(&typed(service))
+}
+
+/// The service with the numbers of its tasks.
+pub fn service_with_status(row: &ServiceRow) -> Value {
+    let status = docker::ServiceStatus {
+        running: row.job.map_or(row.running, |job| job.running),
+        desired: row.concurrent(),
+        completed: row.job.map_or(0, |job| job.completed),
+    };
+    encode(&docker::Service { status: Some(status), ..typed(&row.service) })
+}
+
+fn typed(service: &Service) -> docker::Service {
+    let virtual_ips = service.endpoint.virtual_ips.iter().map(|it| docker::VirtualIp {
+        network_id: it.network.to_string(),
+        addr: it.address.to_string(),
     });
-    Fields::default()
-        .with("ID", service.id.as_str())
-        .with_meta(&service.meta)
-        .with("Spec", spec(&with_defaults(&service.spec)))
-        .with_some("PreviousSpec", previous)
-        .with(
-            "Endpoint",
-            Fields::default()
-                .with("Spec", endpoint(&service.spec))
-                .with_some("Ports", ports(&published(service)))
-                .with_some("VirtualIPs", virtual_ips),
-        )
-        .with_some("UpdateStatus", service.update_status.as_ref().map(update_status))
-        .with_some("JobStatus", service.job.as_ref().map(job))
-        .without(&["ServiceStatus"])
-        .into()
+    docker::Service {
+        id: service.id.to_string(),
+        version: ObjectVersion { index: service.meta.spec_version },
+        created_at: service.meta.created_at.into(),
+        updated_at: service.meta.updated_at.into(),
+        spec: spec(&with_defaults(&service.spec)),
+        previous_spec: service.previous.as_ref().map(|previous| spec(&previous.spec)),
+        endpoint: docker::Endpoint {
+            spec: endpoint(&service.spec.endpoint),
+            ports: ports(&published(service)),
+            virtual_ips: virtual_ips.collect(),
+        },
+        update_status: service.update_status.as_ref().map(|it| docker::UpdateStatus {
+            state: it.state.as_str().to_owned(),
+            started_at: it.started_at.map(Time::from),
+            completed_at: it.completed_at.map(Time::from),
+            message: it.message.clone(),
+        }),
+        status: None,
+        job_status: service.job.as_ref().map(|job| docker::JobStatus {
+            job_iteration: ObjectVersion { index: job.iteration },
+            last_execution: Time(Some(job.last_execution).filter(|at| *at != Timestamp::default())),
+        }),
+    }
 }
 
 /// The spec of a service.
-pub(crate) fn spec(spec: &ServiceSpec) -> Value {
-    Fields::default()
-        .with("Name", spec.annotations.name.as_str())
-        .with("Labels", json!(spec.annotations.labels))
-        .with("TaskTemplate", template(&spec.task))
-        .with("Mode", mode(spec.mode))
-        .with_some("UpdateConfig", spec.update.as_ref().map(update))
-        .with_some("RollbackConfig", spec.rollback.as_ref().map(update))
-        .with("EndpointSpec", endpoint(spec))
-        .into()
+pub(crate) fn spec(spec: &ServiceSpec) -> docker::ServiceSpec {
+    docker::ServiceSpec {
+        name: spec.annotations.name.clone(),
+        labels: spec.annotations.labels.clone(),
+        task_template: template(&spec.task),
+        mode: mode(spec.mode),
+        update_config: spec.update.as_ref().map(update),
+        rollback_config: spec.rollback.as_ref().map(update),
+        networks: Vec::new(),
+        endpoint_spec: endpoint(&spec.endpoint),
+    }
 }
 
-fn job(job: &JobStatus) -> Value {
-    let has_run = job.last_execution != Timestamp::default();
-    let last = if has_run { time(job.last_execution) } else { no_time() };
-    Fields::default()
-        .with("JobIteration", Fields::default().with("Index", job.iteration))
-        .with("LastExecution", last)
-        .into()
-}
-
-fn mode(mode: ServiceMode) -> Value {
-    let (key, numbers) = match mode {
+fn mode(mode: ServiceMode) -> docker::ServiceMode {
+    let mut it = docker::ServiceMode::default();
+    match mode {
         ServiceMode::Replicated { replicas } => {
-            ("Replicated", Fields::default().with("Replicas", replicas))
+            it.replicated = Some(docker::Replicated { replicas: Some(replicas) });
         }
-        ServiceMode::Global => ("Global", Fields::default()),
+        ServiceMode::Global => it.global = Some(Empty {}),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            let numbers = Fields::default().with("MaxConcurrent", max_concurrent);
-            ("ReplicatedJob", numbers.with("TotalCompletions", total_completions))
+            it.replicated_job = Some(docker::ReplicatedJob {
+                max_concurrent: Some(max_concurrent),
+                total_completions: Some(total_completions),
+            });
         }
-        ServiceMode::GlobalJob => ("GlobalJob", Fields::default()),
+        ServiceMode::GlobalJob => it.global_job = Some(Empty {}),
+    }
+    it
+}
+
+fn update(config: &UpdateConfig) -> docker::UpdateConfig {
+    docker::UpdateConfig {
+        parallelism: config.parallelism,
+        delay: Nanos(config.delay),
+        failure_action: words::failure_action(config.failure_action).to_owned(),
+        monitor: Nanos(config.monitor),
+        max_failure_ratio: docker::Ratio(f64::from(config.max_failure_millionths) / 1e6),
+        order: words::update_order(config.order).to_owned(),
+    }
+}
+
+fn endpoint(spec: &EndpointSpec) -> docker::EndpointSpec {
+    docker::EndpointSpec {
+        mode: words::endpoint_mode(spec.mode).to_owned(),
+        ports: ports(&spec.ports),
+    }
+}
+
+pub(super) fn ports(ports: &[PortConfig]) -> Vec<docker::PortConfig> {
+    let one = |port: &PortConfig| docker::PortConfig {
+        name: port.name.clone(),
+        protocol: port.protocol.as_str().to_owned(),
+        target_port: port.target,
+        published_port: port.published,
+        publish_mode: words::publish_mode(port.mode).to_owned(),
     };
-    let modes = ["Replicated", "Global", "ReplicatedJob", "GlobalJob"];
-    let others: Vec<&str> = modes.into_iter().filter(|mode| *mode != key).collect();
-    Fields::default().with(key, numbers).without(&others).into()
+    ports.iter().map(one).collect()
 }
 
-fn update(config: &UpdateConfig) -> Value {
-    Fields::default()
-        .with("Parallelism", config.parallelism)
-        .with_some("Delay", nanoseconds(config.delay))
-        .with("FailureAction", words::failure_action(config.failure_action))
-        .with_some("Monitor", nanoseconds(config.monitor))
-        .with("MaxFailureRatio", number(f64::from(config.max_failure_millionths) / 1e6))
-        .with("Order", words::update_order(config.order))
-        .into()
+pub(super) fn template(task: &TaskSpec) -> task_spec::TaskSpec {
+    let networks = task.networks.iter().map(|it| task_spec::NetworkAttachmentConfig {
+        target: words::network(it.target),
+        aliases: it.aliases.clone(),
+        driver_opts: it.driver_options.clone(),
+    });
+    task_spec::TaskSpec {
+        container_spec: task.container().map(container),
+        resources: resources(&task.resources),
+        restart_policy: task_spec::RestartPolicy {
+            condition: words::restart_condition(task.restart.condition).to_owned(),
+            delay: Some(Nanos(task.restart.delay)),
+            max_attempts: task.restart.max_attempts,
+            window: Nanos(task.restart.window),
+        },
+        placement: placement(task.placement.clone()),
+        networks: networks.collect(),
+        log_driver: task.log_driver.as_ref().map(Into::into),
+        force_update: task.force_update,
+        runtime: "container".to_owned(),
+        ..task_spec::TaskSpec::default()
+    }
 }
 
-fn endpoint(spec: &ServiceSpec) -> Value {
-    Fields::default()
-        .with("Mode", words::endpoint_mode(spec.endpoint.mode))
-        .with_some("Ports", ports(&spec.endpoint.ports))
-        .into()
+fn resources(resources: &Resources) -> task_spec::Resources {
+    let Limits { nano_cpus, memory_bytes, pids } = resources.limits;
+    task_spec::Resources {
+        limits: task_spec::Limits { nano_cpus, memory_bytes, pids },
+        reservations: task_spec::Reservations {
+            nano_cpus: resources.reservations.nano_cpus,
+            memory_bytes: resources.reservations.memory_bytes,
+            generic_resources: generic(&resources.reservations.generic),
+        },
+        swap_bytes: resources.swap_bytes,
+        memory_swappiness: resources.memory_swappiness,
+    }
 }
 
-pub(super) fn ports(ports: &[PortConfig]) -> Vec<Value> {
-    each(ports, |port| {
-        Fields::default()
-            .with_some("Name", port.name.as_str())
-            .with("Protocol", port.protocol.as_str())
-            .with("TargetPort", port.target)
-            .with_some("PublishedPort", port.published)
-            .with("PublishMode", words::publish_mode(port.mode))
-    })
-}
-
-fn update_status(status: &UpdateStatus) -> Value {
-    Fields::default()
-        .with("State", status.state.as_str())
-        .with_some("StartedAt", status.started_at.map(time))
-        .with_some("CompletedAt", status.completed_at.map(time))
-        .with("Message", status.message.as_str())
-        .into()
-}
-
-pub(super) fn template(task: &TaskSpec) -> Value {
-    Fields::default()
-        .with_some("ContainerSpec", task.container().map(container))
-        .with("Resources", resources(&task.resources))
-        .with("RestartPolicy", restart(&task.restart))
-        .with("Placement", placement(&task.placement))
-        .with_some("Networks", networks(task))
-        .with_some("LogDriver", task.log_driver.as_ref().map(driver))
-        .with("ForceUpdate", task.force_update)
-        .with("Runtime", "container")
-        .without(&["PluginSpec", "NetworkAttachmentSpec"])
-        .into()
-}
-
-fn resources(resources: &Resources) -> Value {
-    let limits = Fields::default()
-        .with_some("NanoCPUs", resources.limits.nano_cpus)
-        .with_some("MemoryBytes", resources.limits.memory_bytes)
-        .with_some("Pids", resources.limits.pids);
-    let reservations = Fields::default()
-        .with_some("NanoCPUs", resources.reservations.nano_cpus)
-        .with_some("MemoryBytes", resources.reservations.memory_bytes)
-        .with_some("GenericResources", generic(&resources.reservations.generic));
-    Fields::default()
-        .with("Limits", limits)
-        .with("Reservations", reservations)
-        .with_option("SwapBytes", resources.swap_bytes)
-        .with_option("MemorySwappiness", resources.memory_swappiness)
-        .into()
-}
-
-pub(super) fn generic(resources: &[GenericResource]) -> Vec<Value> {
-    let (named, discrete) = ("NamedResourceSpec", "DiscreteResourceSpec");
-    let one = |resource: &GenericResource| {
-        let kind = |kind: &str| Fields::default().with("Kind", kind);
-        let it = match resource {
-            GenericResource::Named { kind: it, value } => Fields::default()
-                .with(named, kind(it).with("Value", value.as_str()))
-                .without(&[discrete]),
-            GenericResource::Discrete { kind: it, value } => {
-                Fields::default().with(discrete, kind(it).with("Value", *value)).without(&[named])
-            }
-        };
-        it.into()
+pub(super) fn generic(resources: &[GenericResource]) -> Vec<task_spec::GenericResource> {
+    let one = |resource| match resource {
+        GenericResource::Named { kind, value } => task_spec::GenericResource {
+            named_resource_spec: Some(task_spec::NamedResource { kind, value }),
+            discrete_resource_spec: None,
+        },
+        GenericResource::Discrete { kind, value } => task_spec::GenericResource {
+            named_resource_spec: None,
+            discrete_resource_spec: Some(task_spec::DiscreteResource { kind, value }),
+        },
     };
-    resources.iter().map(one).collect()
+    resources.iter().cloned().map(one).collect()
 }
 
-fn restart(policy: &RestartPolicy) -> Value {
-    Fields::default()
-        .with("Condition", words::restart_condition(policy.condition))
-        .with("Delay", nanoseconds(policy.delay))
-        .with("MaxAttempts", policy.max_attempts)
-        .with_some("Window", nanoseconds(policy.window))
-        .into()
-}
-
-fn placement(placement: &Placement) -> Value {
-    let platforms = each(&placement.platforms, |it| {
-        Fields::default().with("Architecture", it.architecture.as_str()).with("OS", it.os.as_str())
-    });
-    let preferences = each(&placement.preferences, |PlacementPreference::Spread { descriptor }| {
-        let spread = Fields::default().with("SpreadDescriptor", descriptor.as_str());
-        Fields::default().with("Spread", spread)
-    });
-    Fields::default()
-        .with_some("Constraints", json!(placement.constraints))
-        .with_some("Preferences", preferences)
-        .with_some("MaxReplicas", placement.max_replicas)
-        .with_some("Platforms", platforms)
-        .into()
-}
-
-fn networks(task: &TaskSpec) -> Vec<Value> {
-    each(&task.networks, |network| {
-        let target = words::network(network.target);
-        Fields::default()
-            .with("Target", target)
-            .with_some("Aliases", json!(network.aliases))
-            .with_some("DriverOpts", json!(network.driver_options))
-    })
+fn placement(placement: Placement) -> task_spec::Placement {
+    let preference = |PlacementPreference::Spread { descriptor }| task_spec::PlacementPreference {
+        spread: task_spec::SpreadOver { spread_descriptor: descriptor },
+    };
+    let platforms = placement
+        .platforms
+        .into_iter()
+        .map(|it| task_spec::Platform { architecture: it.architecture, os: it.os });
+    task_spec::Placement {
+        constraints: placement.constraints,
+        preferences: placement.preferences.into_iter().map(preference).collect(),
+        max_replicas: placement.max_replicas,
+        platforms: platforms.collect(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use swarm_template::VisibleJson;
-    use swarm_types::spec::service::ServiceSpec;
 
     use super::*;
     use crate::view::fixture;
@@ -242,7 +234,7 @@ mod tests {
     fn a_ratio_is_written_as_go_writes_it() {
         let ratio = |max_failure_millionths| {
             let config = UpdateConfig { max_failure_millionths, ..UpdateConfig::default() };
-            update(&config)["MaxFailureRatio"].to_string()
+            encode(&update(&config))["MaxFailureRatio"].to_string()
         };
         assert_eq!([ratio(0), ratio(250_000), ratio(1_000_000)], ["0", "0.25", "1"]);
     }
