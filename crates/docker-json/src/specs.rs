@@ -16,17 +16,17 @@ pub use crate::read::ReadError;
 
 /// Reads the spec of a secret.
 pub fn secret(spec: &Value) -> Result<SecretSpec, ReadError> {
-    read::secret(&Object::root(spec)?)
+    read::secret(decode(spec)?)
 }
 
 /// Reads the spec of a config.
 pub fn config(spec: &Value) -> Result<ConfigSpec, ReadError> {
-    read::config(&Object::root(spec)?)
+    read::config(decode(spec)?)
 }
 
 /// Reads the spec of a network.
 pub fn network(spec: &Value) -> Result<NetworkSpec, ReadError> {
-    read::network(&Object::root(spec)?)
+    read::network(decode(spec)?)
 }
 
 /// Reads the spec of a service. `networks` has the id and name of each network that it may use.

@@ -140,7 +140,7 @@ fn swarm_routes() -> Vec<Route> {
         delete("/secrets/{id}", payloads::remove::<Secret>),
         post("/secrets/{id}/update", payloads::update::<Secret>)
             .differs("with other data, it rotates the secret"),
-        get("/configs", payloads::list::<Config>).differs("without the data"),
+        get("/configs", payloads::list::<Config>),
         post("/configs/create", payloads::create::<Config>),
         get("/configs/{id}", payloads::inspect::<Config>),
         delete("/configs/{id}", payloads::remove::<Config>),

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use swarm_client::Client;
 use swarm_http::connections;
-use swarm_types::Principal;
+use swarm_types::{Principal, Timestamp};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -38,6 +38,7 @@ pub struct Server {
     node: Arc<dyn Node>,
     execs: Arc<ExecTables>,
     events: Arc<Events>,
+    started: Timestamp,
     running: TaskTracker,
     stopping: CancellationToken,
 }
@@ -46,7 +47,7 @@ impl Server {
     /// Starts to record events. All work runs in `running`, and ends with `stopping`.
     pub fn start(node: impl Node, running: TaskTracker, stopping: CancellationToken) -> Self {
         let (node, execs, events) = (Arc::new(node), Arc::default(), Arc::default());
-        let server = Self { node, execs, events, running, stopping };
+        let server = Self { node, execs, events, started: Timestamp::now(), running, stopping };
         let own = server.clone();
         server.running.spawn(async move {
             let client = own.node.client(Principal::LocalAdmin);
@@ -84,6 +85,7 @@ impl Server {
             principal,
             node: self.node.clone(),
             events: self.events.clone(),
+            started: self.started,
             running: self.running.clone(),
             stopping: self.stopping.clone(),
             closed,

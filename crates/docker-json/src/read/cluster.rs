@@ -1,70 +1,61 @@
 //! The cluster's settings.
 
+use std::time::Duration;
+
 use swarm_types::Sensitive;
+use swarm_types::spec::Annotations;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa, RaftConfig};
 
-use super::{Object, ReadError, annotations, driver};
+use crate::schema::cluster as wire;
 
 /// `SwarmSpec`. A field that is absent or zero means its default.
-pub fn cluster(spec: &Object<'_>) -> Result<ClusterSpec, ReadError> {
+pub fn cluster(spec: wire::Spec) -> ClusterSpec {
     let default = ClusterSpec::default();
-    let mut annotations = annotations(spec)?;
-    if annotations.name.is_empty() {
-        annotations.name = default.annotations.name;
-    }
-    let history = spec.object("Orchestration")?.some_integer("TaskHistoryRetentionLimit")?;
-    let heartbeat = spec.object("Dispatcher")?.duration("HeartbeatPeriod")?;
-    Ok(ClusterSpec {
-        annotations,
+    let history = spec.orchestration.task_history_retention_limit;
+    let heartbeat = Duration::from_nanos(spec.dispatcher.heartbeat_period);
+    ClusterSpec {
+        annotations: Annotations {
+            name: or(spec.name, default.annotations.name),
+            labels: spec.labels,
+        },
         task_history_limit: history.unwrap_or(default.task_history_limit),
-        raft: raft(&spec.object("Raft")?)?,
+        raft: raft(&spec.raft),
         heartbeat_period: or(heartbeat, default.heartbeat_period),
-        node_stop_grace: default.node_stop_grace,
-        network_key_period: default.network_key_period,
-        rebalance: default.rebalance,
-        backup: default.backup,
-        ca: ca(&spec.object("CAConfig")?)?,
-        default_log_driver: driver(&spec.object("TaskDefaults")?, "LogDriver")?,
-        autolock: spec.object("EncryptionConfig")?.flag("AutoLockManagers")?,
-    })
+        ca: ca(spec.ca_config),
+        default_log_driver: spec.task_defaults.log_driver.map(Into::into),
+        autolock: spec.encryption_config.auto_lock_managers,
+        ..default
+    }
 }
 
-fn raft(spec: &Object<'_>) -> Result<RaftConfig, ReadError> {
+fn raft(spec: &wire::Raft) -> RaftConfig {
     let default = RaftConfig::default();
-    let slow = spec.integer("LogEntriesForSlowFollowers")?;
-    Ok(RaftConfig {
-        snapshot_interval: or(spec.integer("SnapshotInterval")?, default.snapshot_interval),
-        keep_old_snapshots: spec.integer("KeepOldSnapshots")?,
+    let slow = spec.log_entries_for_slow_followers;
+    RaftConfig {
+        snapshot_interval: or(spec.snapshot_interval, default.snapshot_interval),
+        keep_old_snapshots: spec.keep_old_snapshots,
         log_entries_for_slow_followers: or(slow, default.log_entries_for_slow_followers),
-        election_tick: or(spec.integer("ElectionTick")?, default.election_tick),
-        heartbeat_tick: or(spec.integer("HeartbeatTick")?, default.heartbeat_tick),
+        election_tick: or(spec.election_tick, default.election_tick),
+        heartbeat_tick: or(spec.heartbeat_tick, default.heartbeat_tick),
         election_timeout: default.election_timeout,
-    })
+    }
 }
 
-fn ca(spec: &Object<'_>) -> Result<CaConfig, ReadError> {
-    let external = |it: &Object<'_>| {
-        Ok::<_, ReadError>(ExternalCa {
-            protocol: it.text("Protocol")?,
-            url: it.text("URL")?,
-            options: it.map("Options")?,
-            ca_cert: it.text("CACert")?,
-        })
+fn ca(spec: wire::CaConfig) -> CaConfig {
+    let external = |wire::ExternalCa { protocol, url, options, ca_cert }| ExternalCa {
+        protocol,
+        url,
+        options,
+        ca_cert,
     };
-    Ok(CaConfig {
-        node_cert_expiry: or(
-            spec.duration("NodeCertExpiry")?,
-            CaConfig::default().node_cert_expiry,
-        ),
-        external_cas: spec
-            .objects("ExternalCAs")?
-            .iter()
-            .map(external)
-            .collect::<Result<_, _>>()?,
-        signing_cert: spec.text("SigningCACert")?,
-        signing_key: Sensitive::new(spec.text("SigningCAKey")?.into_bytes()),
-        force_rotate: spec.integer("ForceRotate")?,
-    })
+    let expiry = Duration::from_nanos(spec.node_cert_expiry);
+    CaConfig {
+        node_cert_expiry: or(expiry, CaConfig::default().node_cert_expiry),
+        external_cas: spec.external_cas.into_iter().map(external).collect(),
+        signing_cert: spec.signing_ca_cert,
+        signing_key: Sensitive::new(spec.signing_ca_key.into_bytes()),
+        force_rotate: spec.force_rotate,
+    }
 }
 
 /// Zero means the default.
@@ -74,11 +65,10 @@ fn or<T: Default + PartialEq>(given: T, default: T) -> T {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use serde_json::json;
 
     use super::*;
+    use crate::schema::decode;
 
     #[test]
     fn the_settings_of_the_stock_client_are_the_defaults() {
@@ -88,7 +78,7 @@ mod tests {
             "EncryptionConfig": { "AutoLockManagers": false }
         });
 
-        assert_eq!(cluster(&Object::root(&sent).unwrap()).unwrap(), ClusterSpec::default());
+        assert_eq!(cluster(decode(&sent).unwrap()), ClusterSpec::default());
     }
 
     #[test]
@@ -99,9 +89,10 @@ mod tests {
             "CAConfig": { "ForceRotate": 3 }
         });
 
-        let spec = cluster(&Object::root(&sent).unwrap()).unwrap();
+        let spec = cluster(decode(&sent).unwrap());
 
         assert_eq!((spec.task_history_limit, spec.ca.force_rotate), (0, 3));
         assert_eq!(spec.heartbeat_period, Duration::from_secs(7));
+        assert_eq!(cluster(decode(&crate::view::json::cluster_spec(&spec)).unwrap()), spec);
     }
 }

@@ -18,8 +18,6 @@ mod service;
 mod task;
 mod update;
 
-use swarm_types::spec::{Annotations, Driver};
-
 pub use cluster::cluster;
 pub use image_config::image_config;
 pub use network::network;
@@ -33,15 +31,6 @@ pub use secret::{config, secret};
 pub use service::{names_replicas, service};
 pub use task::{Networks, named_networks};
 pub use update::update;
-
-fn annotations(spec: &Object<'_>) -> Result<Annotations, ReadError> {
-    Ok(Annotations { name: spec.text("Name")?, labels: spec.map("Labels")? })
-}
-
-fn driver(spec: &Object<'_>, key: &str) -> Result<Option<Driver>, ReadError> {
-    let Some(driver) = spec.some_object(key)? else { return Ok(None) };
-    Ok(Some(Driver { name: driver.text("Name")?, options: driver.map("Options")? }))
-}
 
 #[cfg(test)]
 mod tests;

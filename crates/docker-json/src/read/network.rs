@@ -4,58 +4,61 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
-use swarm_types::spec::Driver;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
+use swarm_types::spec::{Annotations, Driver};
 
-use super::{Object, ReadError, annotations};
+use super::ReadError;
+use crate::schema::network::{self as wire, Ipam, Network};
 
 /// `NetworkCreateRequest`.
-pub fn network(spec: &Object<'_>) -> Result<NetworkSpec, ReadError> {
-    spec.refuse("ConfigOnly", "")?;
-    if spec.some_flag("EnableIPv4")? == Some(false) {
-        return Err(spec.invalid("EnableIPv4", "true: networks of the cluster have IPv4 addresses"));
+pub fn network(spec: Network) -> Result<NetworkSpec, ReadError> {
+    if spec.config_only {
+        return Err(ReadError::Unsupported { field: "ConfigOnly".to_owned(), hint: "" });
     }
-    let from = spec.object("ConfigFrom")?.text("Network")?;
+    if spec.enable_ipv4 == Some(false) {
+        let expected = "true: networks of the cluster have IPv4 addresses".to_owned();
+        return Err(ReadError::Invalid { field: "EnableIPv4".to_owned(), expected });
+    }
     Ok(NetworkSpec {
-        annotations: annotations(spec)?,
-        driver: Driver { name: spec.text("Driver")?, options: spec.map("Options")? },
-        ipv6: spec.flag("EnableIPv6")?,
-        internal: spec.flag("Internal")?,
-        attachable: spec.flag("Attachable")?,
-        ingress: spec.flag("Ingress")?,
-        ipam: spec.some_object("IPAM")?.as_ref().map(ipam).transpose()?,
-        config_from: Some(from).filter(|from| !from.is_empty()),
+        annotations: Annotations { name: spec.name, labels: spec.labels.unwrap_or_default() },
+        driver: Driver { name: spec.driver, options: spec.options },
+        ipv6: spec.enable_ipv6,
+        internal: spec.internal,
+        attachable: spec.attachable,
+        ingress: spec.ingress,
+        ipam: spec.ipam.map(ipam).transpose()?,
+        config_from: Some(spec.config_from.network).filter(|from| !from.is_empty()),
     })
 }
 
-fn ipam(spec: &Object<'_>) -> Result<IpamSpec, ReadError> {
+fn ipam(spec: Ipam) -> Result<IpamSpec, ReadError> {
     // The name that clients send for the built-in driver.
-    let name = spec.text("Driver")?;
-    let name = if name == "default" { String::new() } else { name };
+    let name = if spec.driver == "default" { String::new() } else { spec.driver };
     Ok(IpamSpec {
-        driver: Driver { name, options: spec.map("Options")? },
-        configs: spec.objects("Config")?.iter().map(subnet).collect::<Result<_, _>>()?,
+        driver: Driver { name, options: spec.options },
+        configs: spec.config.iter().flatten().map(subnet).collect::<Result<_, _>>()?,
     })
 }
 
-fn subnet(spec: &Object<'_>) -> Result<IpamConfig, ReadError> {
-    let network = |key: &str| {
-        let text = spec.text(key)?;
-        let parsed = (!text.is_empty()).then(|| text.parse::<IpNetwork>()).transpose();
-        parsed.map_err(|_| spec.invalid(key, "a subnet such as 10.0.9.0/24"))
+fn subnet(spec: &wire::IpamConfig) -> Result<IpamConfig, ReadError> {
+    let refused = |what: &str, name: &str, why: &str| {
+        ReadError::Refused(format!("invalid network config:\ninvalid {what} {name}: {why}").into())
     };
-    let address = |key: &str, text: &str| {
-        text.parse::<IpAddr>().map_err(|_| spec.invalid(key, "an IP address"))
+    let block = |what: &str, text: &str| {
+        let parsed = text.parse::<IpNetwork>().ok().filter(|_| text.contains('/'));
+        parsed.ok_or_else(|| refused(what, text, "invalid CIDR block notation"))
     };
-    let gateway = spec.text("Gateway")?;
-    let reserved = spec.map("AuxiliaryAddresses")?;
+    let address = |what: &str, name: &str, text: &str| {
+        text.parse::<IpAddr>().map_err(|_| refused(what, name, "invalid address"))
+    };
+    let reserved = spec.auxiliary_addresses.iter();
     let reserved =
-        reserved.into_iter().map(|(name, at)| Ok((name, address("AuxiliaryAddresses", &at)?)));
+        reserved.map(|(name, at)| Ok((name.clone(), address("auxiliary address", name, at)?)));
+    let (range, gateway) = (&spec.ip_range, &spec.gateway);
     Ok(IpamConfig {
-        subnet: network("Subnet")?
-            .ok_or_else(|| spec.invalid("Subnet", "a subnet such as 10.0.9.0/24"))?,
-        range: network("IPRange")?,
-        gateway: (!gateway.is_empty()).then(|| address("Gateway", &gateway)).transpose()?,
+        subnet: block("subnet", &spec.subnet)?,
+        range: (!range.is_empty()).then(|| block("ip-range", range)).transpose()?,
+        gateway: (!gateway.is_empty()).then(|| address("gateway", gateway, gateway)).transpose()?,
         reserved: reserved.collect::<Result<BTreeMap<_, _>, ReadError>>()?,
     })
 }

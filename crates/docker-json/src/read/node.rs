@@ -1,24 +1,36 @@
 //! A node's spec.
 
+use swarm_types::spec::Annotations;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 
-use super::{Object, ReadError, annotations};
+use super::ReadError;
+use crate::schema::node::Spec;
 
 /// `NodeSpec`, on top of the present one: Docker has no word for some of its fields.
-pub fn node(spec: &Object<'_>, present: &NodeSpec) -> Result<NodeSpec, ReadError> {
-    let roles = [NodeRole::Worker, NodeRole::Manager];
-    let role = spec.word("Role", &roles, NodeRole::as_str)?;
+pub fn node(spec: Spec, present: &NodeSpec) -> Result<NodeSpec, ReadError> {
     Ok(NodeSpec {
-        annotations: annotations(spec)?,
-        role: role.ok_or_else(|| spec.invalid("Role", "worker or manager"))?,
-        availability: availability(spec)?
-            .ok_or_else(|| spec.invalid("Availability", "active, pause or drain"))?,
+        role: one_of("Role", &spec.role, &[NodeRole::Worker, NodeRole::Manager], NodeRole::as_str)?,
+        availability: availability(&spec.availability)?,
+        annotations: Annotations { name: spec.name, labels: spec.labels },
         ..present.clone()
     })
 }
 
-/// `Availability`; `None` when it is not given.
-pub fn availability(spec: &Object<'_>) -> Result<Option<Availability>, ReadError> {
+/// The value of `Availability`.
+pub fn availability(text: &str) -> Result<Availability, ReadError> {
     let all = [Availability::Active, Availability::Pause, Availability::Drain];
-    spec.word("Availability", &all, Availability::as_str)
+    one_of("Availability", text, &all, Availability::as_str)
+}
+
+fn one_of<T: Copy>(
+    field: &str,
+    text: &str,
+    all: &[T],
+    name: fn(T) -> &'static str,
+) -> Result<T, ReadError> {
+    all.iter().copied().find(|it| name(*it) == text).ok_or_else(|| {
+        let words: Vec<&str> = all.iter().copied().map(name).collect();
+        let expected = format!("one of {}, not {text:?}", words.join(", "));
+        ReadError::Invalid { field: field.to_owned(), expected }
+    })
 }

@@ -3,6 +3,7 @@
 //! Fields and their order are those of moby's `api/types/container`. An `Option` is a nil-able Go value.
 #![expect(clippy::struct_excessive_bools, reason = "the fields of Docker's API")]
 
+pub mod cluster;
 mod config;
 mod container;
 pub mod container_spec;
@@ -15,6 +16,11 @@ pub mod nanos;
 pub mod service;
 pub mod task;
 pub mod task_spec;
+pub mod network;
+pub mod node;
+pub mod node_info;
+pub mod payload;
+pub mod volume;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,

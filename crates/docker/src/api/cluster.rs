@@ -3,7 +3,6 @@
 use axum::extract::State;
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
-use serde_json::json as object;
 use swarm_client::{Joining, Leaving, LocalState, NewCluster};
 use swarm_types::Sensitive;
 use swarm_types::spec::node::{Availability, NodeRole};
@@ -13,7 +12,9 @@ use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::read::{self, Object};
+use crate::read::{self, ReadError};
+use crate::schema::cluster::{Init, Join, Unlock};
+use crate::schema::decode;
 use crate::view::json;
 
 /// Listen address that clients send by default.
@@ -43,40 +44,43 @@ async fn tokens(api: &Api) -> Result<[Sensitive; 2], ApiError> {
 }
 
 pub(crate) async fn init(State(api): Shared, body: Json) -> Outcome {
-    let body = body.object()?;
-    let (advertise, listen) = (body.text("AdvertiseAddr")?, listen(&body)?);
-    let data_path = body.text("DataPathAddr")?;
-    if body.flag("ForceNewCluster")? {
-        body.refuse("DataPathPort", " (a forced new cluster keeps its port)")?;
+    let body: Init = decode(&body.0)?;
+    let (advertise, listen) = (body.advertise_addr, listen(body.listen_addr));
+    let data_path = body.data_path_addr;
+    if body.force_new_cluster {
+        if body.data_path_port != 0 {
+            let hint = " (a forced new cluster keeps its port)";
+            return Err(ReadError::Unsupported { field: "DataPathPort".to_owned(), hint }.into());
+        }
         let founded = api.client.force_new(&advertise, &listen, &data_path).await?;
-        return reply::json(&founded.node.as_str().into());
+        return reply::json(&founded.node.as_str());
     }
-    let mut spec = read::cluster(&body.object("Spec")?)?;
-    spec.autolock |= body.flag("AutoLockManagers")?;
+    let mut spec = read::cluster(body.spec);
+    spec.autolock |= body.auto_lock_managers;
     let new = NewCluster {
         advertise,
         listen,
         data_path,
-        data_path_port: body.integer("DataPathPort")?,
-        availability: availability(&body)?,
+        data_path_port: body.data_path_port,
+        availability: availability(&body.availability)?,
         spec,
-        address_pools: body.texts("DefaultAddrPool")?,
-        mask_length: body.integer("SubnetSize")?,
+        address_pools: body.default_addr_pool,
+        mask_length: body.subnet_size,
     };
     let founded = api.client.init_with(&new).await?;
     api.events.await_cluster().await;
-    reply::json(&founded.node.as_str().into())
+    reply::json(&founded.node.as_str())
 }
 
 pub(crate) async fn join(State(api): Shared, body: Json) -> Outcome {
-    let body = body.object()?;
+    let body: Join = decode(&body.0)?;
     let joining = Joining {
-        token: Sensitive::new(body.text("JoinToken")?.into_bytes()),
-        managers: body.texts("RemoteAddrs")?,
-        advertise: body.text("AdvertiseAddr")?,
-        listen: listen(&body)?,
-        data_path: body.text("DataPathAddr")?,
-        availability: availability(&body)?,
+        token: Sensitive::new(body.join_token.into_bytes()),
+        managers: body.remote_addrs,
+        advertise: body.advertise_addr,
+        listen: listen(body.listen_addr),
+        data_path: body.data_path_addr,
+        availability: availability(&body.availability)?,
     };
     if joining.managers.is_empty() {
         return Err(ApiError::invalid("at least 1 RemoteAddr is required to join"));
@@ -85,20 +89,19 @@ pub(crate) async fn join(State(api): Shared, body: Json) -> Outcome {
     reply::done()
 }
 
-fn listen(body: &Object<'_>) -> Result<String, ApiError> {
-    let listen = body.text("ListenAddr")?;
-    Ok(if listen == ANY_ADDRESS { String::new() } else { listen })
+fn listen(address: String) -> String {
+    if address == ANY_ADDRESS { String::new() } else { address }
 }
 
-fn availability(body: &Object<'_>) -> Result<Availability, ApiError> {
-    Ok(read::availability(body)?.unwrap_or_default())
+fn availability(text: &str) -> Result<Availability, ReadError> {
+    if text.is_empty() { Ok(Availability::default()) } else { read::availability(text) }
 }
 
 pub(crate) async fn leave(State(api): Shared, query: Query) -> Outcome {
     let leaving = if query.flag("force") { Leaving::Forced } else { Leaving::WorkerOnly };
     if api.client.info().await?.state == LocalState::Inactive {
         let text = "This node is not part of a swarm";
-        return Err(ApiError::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, text));
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     if let Some(counted) = api.client.leave(leaving).await? {
         tracing::warn!("{counted}");
@@ -108,7 +111,7 @@ pub(crate) async fn leave(State(api): Shared, query: Query) -> Outcome {
 
 pub(crate) async fn update(State(api): Shared, query: Query, body: Json) -> Outcome {
     let version = query.version()?;
-    let mut spec = read::cluster(&body.object()?)?;
+    let mut spec = read::cluster(decode(&body.0)?);
     let rotated = [
         (query.strict_flag("rotateWorkerToken")?, Rotated::Token(NodeRole::Worker)),
         (query.strict_flag("rotateManagerToken")?, Rotated::Token(NodeRole::Manager)),
@@ -147,14 +150,19 @@ async fn rotate(api: &Api, what: Rotated) -> Result<(), ApiError> {
 
 pub(crate) async fn unlock_key(State(api): Shared) -> Outcome {
     let key = api.client.unlock_key().await?;
-    reply::json(&object!({ "UnlockKey": String::from_utf8_lossy(key.expose()) }))
+    reply::json(&Unlock { unlock_key: String::from_utf8_lossy(key.expose()).into_owned() })
 }
 
 pub(crate) async fn unlock(State(api): Shared, body: Json) -> Outcome {
-    if api.client.info().await?.state != LocalState::Locked {
-        return Err(ApiError::new(axum::http::StatusCode::CONFLICT, "swarm is not locked"));
+    let info = api.client.info().await?;
+    if info.state != LocalState::Locked {
+        if !info.is_manager {
+            // The node refuses this call, and says whether it is a worker or in no swarm.
+            api.client.cluster().await?;
+        }
+        return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));
     }
-    let key = Sensitive::new(body.object()?.text("UnlockKey")?.into_bytes());
-    api.client.unlock(&key).await?;
+    let Unlock { unlock_key } = decode(&body.0)?;
+    api.client.unlock(&Sensitive::new(unlock_key.into_bytes())).await?;
     reply::done()
 }

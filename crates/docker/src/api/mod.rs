@@ -22,8 +22,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use serde_json::Value;
 use swarm_client::Client;
-use swarm_types::Principal;
 use swarm_types::spec::Annotations;
+use swarm_types::{Principal, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -43,6 +43,8 @@ pub(crate) struct Api {
     /// The events of all objects, which only admins may read. Publish a change only after `client` has
     /// accepted it.
     pub(crate) events: Arc<events::Events>,
+    /// When the daemon began to serve the API.
+    pub(crate) started: Timestamp,
     /// Tasks that outlive their request, such as hijacked connections.
     pub(crate) running: TaskTracker,
     /// Cancelled when the node stops.

@@ -2,24 +2,25 @@
 
 mod members;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json as object};
 use swarm_client::{ClientError, Consistency, ContainerChange, RefusalCode, TaskFilter};
 use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Network, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::{Api, Shared, list as list_of};
+use super::{Api, Shared};
 use crate::http::ApiError;
 use crate::http::body::Json;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read::{self, Networks};
+use crate::schema::network::{self as wire, Created, Disconnect, Pruned};
 use crate::schema::{Connect, decode};
 use crate::view::filter::Filters;
 use crate::view::json::{self, NetworkNames};
@@ -54,37 +55,48 @@ async fn cluster(api: &Api) -> Result<Vec<Network>, ApiError> {
 }
 
 /// The networks of the cluster and of this node.
-async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
-    let mut networks = json::node_networks();
-    let (link, gateway) = api.client.default_bridge().await?;
-    if let Some(bridge) = networks.iter_mut().find(|it| it["Name"] == "bridge") {
-        json::complete_bridge(bridge, &link, &gateway);
-    }
+async fn all(api: &Api) -> Result<Vec<wire::Network>, ApiError> {
+    let mut networks = predefined(api).await?;
     networks.extend(api.client.bridge_networks().await?.iter().map(json::local_network));
-    networks.extend(cluster(api).await?.iter().map(json::network));
+    networks.extend(cluster(api).await?.iter().map(json::cluster_network));
     Ok(networks)
 }
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+/// The networks that every node has. They have no record, and exist from the start of the daemon.
+async fn predefined(api: &Api) -> Result<Vec<wire::Network>, ApiError> {
+    let (link, gateway) = api.client.default_bridge().await?;
+    Ok(json::node_networks(api.started, &link, &gateway))
+}
+
+/// The network as Docker answers at that version.
+fn answer(mut network: wire::Network, version: Version) -> wire::Network {
+    network.enable_ipv4 = network.enable_ipv4.filter(|_| version.0 >= 48);
+    // Docker has `null` for the empty maps of a network of the cluster, until the node is on it.
+    if network.scope == "swarm" && network.containers.as_ref().is_none_or(BTreeMap::is_empty) {
+        network.containers = None;
+        network.labels = network.labels.filter(|labels| !labels.is_empty());
+    }
+    network
+}
+
+pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("type", "", &["builtin", "custom"])?;
     let (names, ids) = (filters.expressions("name")?, filters.expressions("id")?);
     let dangling = filters.flag("dangling")?;
     let used = if dangling.is_some() { used(&api).await? } else { BTreeSet::new() };
-    list_of(all(&api).await?.into_iter().filter(|network| {
-        let is_used = is_predefined(network)
-            || ["Id", "Name"]
-                .iter()
-                .any(|key| network[key].as_str().is_some_and(|wanted| used.contains(wanted)));
+    let networks = all(&api).await?.into_iter().filter(|it| {
+        let is_used = is_predefined(it) || used.contains(&it.id) || used.contains(&it.name);
         dangling.is_none_or(|dangling| dangling != is_used)
-            && names.matches(network["Name"].as_str().unwrap_or_default())
-            && ids.matches(network["Id"].as_str().unwrap_or_default())
-            && matches(network, &filters)
-    }))
+            && names.matches(&it.name)
+            && ids.matches(&it.id)
+            && matches(it, &filters)
+    });
+    reply::json(&networks.map(|it| answer(it, version)).collect::<Vec<_>>())
 }
 
-fn is_predefined(network: &Value) -> bool {
-    network["Scope"] == "local" && json::node_networks().iter().any(|it| it["Id"] == network["Id"])
+fn is_predefined(network: &wire::Network) -> bool {
+    json::node_network_id(&network.name).is_some_and(|id| id == network.id)
 }
 
 /// The networks that are in use by a service, a task, or a container of this node.
@@ -116,38 +128,37 @@ async fn used_here(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     Ok(requests.flat_map(|request| request.networks).map(|it| it.network).collect())
 }
 
-fn matches(network: &Value, filters: &Filters) -> bool {
-    let text = |key: &str| network[key].as_str().unwrap_or_default();
+fn matches(network: &wire::Network, filters: &Filters) -> bool {
     let kind = if is_predefined(network) { "builtin" } else { "custom" };
-    let labels = network["Labels"].as_object().into_iter().flatten();
-    let labels =
-        labels.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().into()));
-    filters.any("driver", |driver| text("Driver") == driver)
-        && filters.any("scope", |scope| text("Scope") == scope)
+    filters.any("driver", |driver| network.driver == driver)
+        && filters.any("scope", |scope| network.scope == scope)
         && filters.any("type", |wanted| wanted == kind)
-        && filters.labels("label", &labels.collect())
+        && filters.labels("label", network.labels.as_ref().unwrap_or(&BTreeMap::new()))
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn inspect(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    version: Version,
+) -> Outcome {
     query.strict_flag("verbose")?;
     let scope = query.text("scope");
-    if scope == "swarm"
-        && let Some(network) = json::node_networks().into_iter().find(|it| it["Name"] == *name)
-    {
-        return reply::json(&for_services(network));
+    if scope == "swarm" && json::node_network_id(&name).is_some() {
+        let network = pick(&predefined(&api).await?, &name)?.clone();
+        return reply::json(&answer(for_services(network), version));
     }
     let mut networks = all(&api).await?;
-    networks.retain(|network| scope.is_empty() || network["Scope"] == scope);
-    reply::json(&members::with_members(&api, pick(&networks, &name)?).await?)
+    networks.retain(|network| scope.is_empty() || network.scope == scope);
+    let network = members::with_members(&api, pick(&networks, &name)?.clone()).await?;
+    reply::json(&answer(network, version))
 }
 
 /// Selects a network by id, name or unique start of an id. Of a local network and a network of the
 /// cluster with the same name, the local one is meant.
-fn pick<'a>(networks: &'a [Value], wanted: &str) -> Result<&'a Value, ApiError> {
-    let named = networks.iter().find(|it| it["Name"] == wanted).map(|it| &it["Id"]);
-    let matches = |it: &&Value| {
-        Match::of(wanted, it["Id"].as_str().unwrap_or_default(), named == Some(&it["Id"]))
-    };
+fn pick<'a>(networks: &'a [wire::Network], wanted: &str) -> Result<&'a wire::Network, ApiError> {
+    let named = networks.iter().find(|it| it.name == wanted).map(|it| &it.id);
+    let matches = |it: &&wire::Network| Match::of(wanted, &it.id, named == Some(&it.id));
     match lookup::find(networks, matches) {
         Ok((network, _)) => Ok(network),
         Err(Miss::Unknown) => Err(ApiError::not_found("network", wanted)),
@@ -159,26 +170,28 @@ fn pick<'a>(networks: &'a [Value], wanted: &str) -> Result<&'a Value, ApiError> 
 
 /// A network of each node as the cluster knows it: `docker service create --network host` looks it
 /// up there, and names its id in the service.
-fn for_services(mut network: Value) -> Value {
-    network["Id"] = network["Name"].clone();
-    network["Scope"] = "swarm".into();
-    network
+fn for_services(network: wire::Network) -> wire::Network {
+    wire::Network { id: network.name.clone(), scope: "swarm".to_owned(), ..network }
 }
 
 pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
-    let body = body.object()?;
-    let (name, driver) = (body.text("Name")?, body.text("Driver")?);
-    if json::node_networks().iter().any(|it| it["Name"] == name.as_str()) {
+    let body: wire::Network = decode(&body.0)?;
+    let is_of_cluster = body.scope == "swarm" || body.ingress;
+    let spec = read::network(body)?;
+    let (name, driver) = (&spec.annotations.name, &spec.driver.name);
+    if json::node_network_id(name).is_some() {
         let text = format!("operation is not permitted on predefined {name} network");
         return Err(ApiError::new(StatusCode::FORBIDDEN, text));
     }
-    let spec = read::network(&body)?;
     match driver.as_str() {
         "overlay" => {}
-        "" if body.text("Scope")? == "swarm" || spec.ingress => {}
+        "" if is_of_cluster => {}
+        "" | "bridge" if name.trim().is_empty() => {
+            return Err(ApiError::invalid(format!("invalid name: {name}")));
+        }
         "" | "bridge" => {
             let network = api.client.create_bridge_network(&spec).await.map_err(in_use)?;
-            return reply::created(&object!({ "Id": network.id.as_str(), "Warning": "" }));
+            return reply::created(&Created { id: network.id.to_string(), warning: String::new() });
         }
         "host" | "null" => {
             let text = format!("only one instance of \"{driver}\" network is allowed");
@@ -192,9 +205,16 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
             return Err(ApiError::not_supported(text));
         }
     }
-    let created = api.client.create_network(&spec).await?;
+    let created = api.client.create_network(&spec).await.map_err(no_manager)?;
     let warning = created.warnings.join("; ");
-    reply::created(&object!({ "Id": created.network.id.as_str(), "Warning": warning }))
+    reply::created(&Created { id: created.network.id.to_string(), warning })
+}
+
+/// Docker answers with 403 if a node in no swarm is asked to create a network of the cluster.
+fn no_manager(error: ClientError) -> ApiError {
+    let is_alone = error.refusal_code() == Some(RefusalCode::NoManager);
+    let error = ApiError::from(error);
+    if is_alone { ApiError { status: StatusCode::FORBIDDEN, ..error } } else { error }
 }
 
 /// Docker answers with 403 if a local network or its subnet is in use.
@@ -216,15 +236,21 @@ async fn find_local(api: &Api, wanted: &str) -> Result<Option<Network>, ApiError
     };
     // Only the start of an id needs the networks of the cluster, which may have no quorum.
     let is_meant =
-        how != Match::IdPrefix || pick(&all(api).await?, wanted)?["Id"] == network.id.as_str();
+        how != Match::IdPrefix || pick(&all(api).await?, wanted)?.id == network.id.as_str();
     Ok(is_meant.then_some(network))
 }
 
 /// Adds a network to a container of this node that belongs to no service, also while it runs.
 pub(crate) async fn connect(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
     let Connect { container, endpoint_config } = decode(&body.0)?;
-    let change = ContainerChange::Connect(read::endpoint(name, endpoint_config)?);
-    super::containers::change::change(&api, &container, change).await?;
+    let change = ContainerChange::Connect(read::endpoint(name.clone(), endpoint_config)?);
+    if let Err(error) = super::containers::change::change(&api, &container, change).await {
+        // The node refuses an unknown network as invalid, because `docker run` would answer a 404 with a pull.
+        if error.status == StatusCode::BAD_REQUEST {
+            pick(&all(&api).await?, &name)?;
+        }
+        return Err(error);
+    }
     reply::done()
 }
 
@@ -233,7 +259,7 @@ pub(crate) async fn disconnect(
     Path(name): Path<String>,
     body: Json,
 ) -> Outcome {
-    let container = body.object()?.text("Container")?;
+    let Disconnect { container } = decode(&body.0)?;
     super::containers::change::change(&api, &container, ContainerChange::Disconnect(name)).await?;
     reply::done()
 }
@@ -243,9 +269,10 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outc
         api.client.remove_bridge_network(network.id).await.map_err(in_use)?;
         return reply::no_content();
     }
+    let is_of_node = predefined(&api).await?.iter().any(|it| it.name == name || it.id == name);
     let network = match api.client.network(&name, Consistency::Linearizable).await {
         Ok(network) => network.value,
-        Err(_) if is_of_node(&name) => {
+        Err(_) if is_of_node => {
             let text = format!("{name} is a pre-defined network and cannot be removed");
             return Err(ApiError::new(StatusCode::FORBIDDEN, text));
         }
@@ -266,10 +293,6 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outc
             Err(error) => return Err(error.into()),
         }
     }
-}
-
-fn is_of_node(name: &str) -> bool {
-    json::node_networks().iter().any(|it| it["Name"] == name || it["Id"] == name)
 }
 
 /// Removes networks that no service and no task uses.
@@ -309,7 +332,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         }
     }
     api.pruned("network", 0);
-    reply::json(&object!({ "NetworksDeleted": super::or_null(removed) }))
+    reply::json(&Pruned { networks_deleted: removed })
 }
 
 #[cfg(test)]
@@ -318,15 +341,17 @@ mod tests {
 
     #[test]
     fn the_name_of_a_network_wins_over_the_id_prefix_of_another() {
-        let networks = [("db1", "local"), ("db2", "other"), ("x", "db"), ("y", "local")]
-            .map(|(id, name)| object!({ "Id": id, "Name": name }));
+        let networks =
+            [("db1", "local"), ("db2", "other"), ("x", "db"), ("y", "local")].map(|(id, name)| {
+                wire::Network { id: id.into(), name: name.into(), ..wire::Network::default() }
+            });
         for (wanted, expected) in [
             ("db", Ok("x")),
             ("local", Ok("db1")),
             ("d", Err(StatusCode::BAD_REQUEST)),
             ("z", Err(StatusCode::NOT_FOUND)),
         ] {
-            let found = pick(&networks, wanted).map(|it| it["Id"].as_str().unwrap());
+            let found = pick(&networks, wanted).map(|it| it.id.as_str());
             assert_eq!(found.map_err(|error| error.status), expected, "{wanted}");
         }
     }

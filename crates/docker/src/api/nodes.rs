@@ -10,6 +10,7 @@ use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read;
+use crate::schema::decode;
 use crate::view::filter::Filters;
 use crate::view::json;
 
@@ -52,7 +53,7 @@ pub(crate) async fn update(
 ) -> Outcome {
     let version = query.version()?;
     let mut node = api.client.node(&name, Consistency::Linearizable).await?.value;
-    let spec = read::node(&body.object()?, &node.spec)?;
+    let spec = read::node(decode(&body.0)?, &node.spec)?;
     node.meta.spec_version = version;
     api.client.update_node(&node, &spec).await?;
     reply::done()

@@ -1,7 +1,7 @@
-//! `/secrets` and `/configs`. Only `inspect` of a config returns data.
+//! `/secrets` and `/configs`. No answer has the data of a secret.
 
 use axum::extract::{Path, State};
-use serde_json::{Value, json as object};
+use serde_json::Value;
 use swarm_client::{Consistency, PayloadApi};
 use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Config, Secret};
@@ -10,26 +10,32 @@ use super::{Shared, annotated, list as list_of};
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::read::{self, Object, ReadError};
+use crate::read::{self, ReadError};
+use crate::schema::decode;
+use crate::schema::payload::{Created, Spec};
 use crate::view::json;
 
 /// A secret or config in Docker's API.
 pub(crate) trait Resource: PayloadApi {
     /// The filters of its list.
     const FILTERS: &[&str];
-    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError>;
+    /// Whether Docker's list has the data, which the managers' list never has.
+    const LISTS_DATA: bool;
+    const READ: fn(Spec) -> Result<Self::Spec, ReadError>;
     const JSON: fn(&Self) -> Value;
 }
 
 impl Resource for Secret {
     const FILTERS: &[&str] = &["id", "label", "name", "names"];
-    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError> = read::secret;
+    const LISTS_DATA: bool = false;
+    const READ: fn(Spec) -> Result<Self::Spec, ReadError> = read::secret;
     const JSON: fn(&Self) -> Value = json::secret;
 }
 
 impl Resource for Config {
     const FILTERS: &[&str] = &["id", "label", "name"];
-    const READ: fn(&Object<'_>) -> Result<Self::Spec, ReadError> = read::config;
+    const LISTS_DATA: bool = true;
+    const READ: fn(Spec) -> Result<Self::Spec, ReadError> = read::config;
     const JSON: fn(&Self) -> Value = json::config;
 }
 
@@ -39,13 +45,22 @@ pub(crate) async fn list<P: Resource>(State(api): Shared, query: Query) -> Outco
     all.retain(|it| {
         !it.is_internal() && annotated(&it.id().to_string(), it.spec().annotations(), &filters)
     });
+    if P::LISTS_DATA {
+        for listed in std::mem::take(&mut all) {
+            match P::get(&api.client, listed.id(), Consistency::Linearizable).await {
+                Ok(whole) => all.push(whole.value),
+                Err(error) if error.is_missing() => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
     list_of(all.iter().map(P::JSON))
 }
 
 pub(crate) async fn create<P: Resource>(State(api): Shared, body: Json) -> Outcome {
-    let spec = P::READ(&body.object()?)?;
+    let spec = P::READ(decode(&body.0)?)?;
     let created = P::create(&api.client, &spec).await?;
-    reply::created(&object!({ "ID": created.id().to_string() }))
+    reply::created(&Created { id: created.id().to_string() })
 }
 
 pub(crate) async fn inspect<P: Resource>(State(api): Shared, Path(name): Path<String>) -> Outcome {
@@ -60,7 +75,7 @@ pub(crate) async fn update<P: Resource>(
 ) -> Outcome {
     let version = query.version()?;
     let present: P = api.client.payload(&name).await?;
-    let spec = P::READ(&body.object()?)?;
+    let spec = P::READ(decode(&body.0)?)?;
     // An update changes only the labels. New data needs a rotation.
     let mut labels = spec.clone();
     labels.copy_data(present.spec());

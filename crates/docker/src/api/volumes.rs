@@ -1,7 +1,6 @@
 //! `/volumes`: the named volumes of this node.
 
 use axum::extract::{Path, State};
-use serde_json::{Value, json as object};
 use swarm_client::{LocalVolume, Missing};
 
 use super::{Api, Shared};
@@ -10,10 +9,16 @@ use crate::http::body::Json;
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::view::json;
+use crate::read::ReadError;
+use crate::schema::decode;
+use crate::schema::volume::{Create, List, Pruned, Volume};
+use crate::view::filter::Filters;
 
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
-    let filters = query.filters(&["dangling", "driver", "label", "name"])?;
+    let unreadable =
+        |error: ApiError| ApiError::invalid(format!("error reading volume filters: {error}"));
+    let pairs = query.filter_pairs().map_err(unreadable)?;
+    let filters = Filters::new(pairs, &["dangling", "driver", "label", "name"])?;
     let dangling = filters.flag("dangling")?;
     let names = filters.expressions("name")?;
     let volumes = api.client.volumes().await?;
@@ -23,26 +28,29 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
             && filters.labels("label", &it.labels)
             && dangling.is_none_or(|dangling| dangling == (it.containers == 0))
     });
-    let volumes: Vec<Value> = volumes.map(json::volume).collect();
-    reply::json(&object!({ "Volumes": volumes, "Warnings": Value::Null }))
+    reply::json(&List { volumes: volumes.map(Volume::from).collect(), warnings: Vec::new() })
 }
 
 pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
-    let body = body.object()?;
-    body.refuse("ClusterVolumeSpec", "")?;
+    let body: Create = decode(&body.0)?;
+    if !body.cluster_volume_spec.is_empty() {
+        return Err(
+            ReadError::Unsupported { field: "ClusterVolumeSpec".to_owned(), hint: "" }.into()
+        );
+    }
     let wanted = LocalVolume {
-        name: body.text("Name")?,
-        driver: body.text("Driver")?,
-        labels: body.map("Labels")?,
-        options: body.map("DriverOpts")?,
+        name: body.name,
+        driver: body.driver,
+        labels: body.labels,
+        options: body.driver_opts,
         ..LocalVolume::default()
     };
     let volume = api.client.create_volume(&wanted).await?;
-    reply::created(&json::volume(&volume))
+    reply::created(&Volume::from(&volume))
 }
 
 pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
-    reply::json(&json::volume(&find(&api, &name).await?))
+    reply::json(&Volume::from(&find(&api, &name).await?))
 }
 
 async fn find(api: &Api, name: &str) -> Result<LocalVolume, ApiError> {
@@ -75,8 +83,9 @@ pub(crate) async fn prune(State(api): Shared, query: Query, version: Version) ->
     api.pruned("volume", pruned.freed_bytes);
     match pruned.failed.into_iter().next() {
         Some(error) => Err(error.into()),
-        None => reply::json(
-            &object!({ "VolumesDeleted": pruned.removed, "SpaceReclaimed": pruned.freed_bytes }),
-        ),
+        None => reply::json(&Pruned {
+            volumes_deleted: pruned.removed,
+            space_reclaimed: pruned.freed_bytes,
+        }),
     }
 }

@@ -1,81 +1,91 @@
 //! The cluster and its settings under Docker's keys.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_client::ClusterSettings;
 use swarm_types::Sensitive;
 use swarm_types::object::node::TlsInfo;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa};
 
-use super::{Fields, driver, each, nanoseconds};
+use crate::schema::{Driver, ObjectVersion, cluster as wire, encode};
 
 /// The cluster as `GET /swarm` shows it, with the tokens of workers and managers, or as `/info`
 /// does without them.
 pub fn cluster(cluster: &ClusterSettings, tokens: Option<[&Sensitive; 2]>) -> Value {
     let token = |token: &Sensitive| String::from_utf8_lossy(token.expose()).into_owned();
-    let tokens = tokens.map(|[worker, manager]| {
-        Value::from(Fields::default().with("Worker", token(worker)).with("Manager", token(manager)))
-    });
-    Fields::default()
-        .with("ID", cluster.id.to_string())
-        .with_meta(&cluster.meta)
-        .with("Spec", spec(&cluster.spec))
-        .with("TLSInfo", tls_info(&cluster.tls))
-        .with("RootRotationInProgress", cluster.root_rotation_in_progress)
-        .with("DefaultAddrPool", json!(cluster.address_pools))
-        .with("SubnetSize", cluster.subnet_size)
-        .with("DataPathPort", cluster.data_path_port)
-        .with_some("JoinTokens", tokens)
-        .into()
+    encode(&wire::Cluster {
+        id: cluster.id.to_string(),
+        version: ObjectVersion { index: cluster.meta.spec_version },
+        created_at: cluster.meta.created_at.into(),
+        updated_at: cluster.meta.updated_at.into(),
+        spec: spec(&cluster.spec),
+        tls_info: tls_info(&cluster.tls),
+        root_rotation_in_progress: cluster.root_rotation_in_progress,
+        default_addr_pool: cluster.address_pools.clone(),
+        subnet_size: cluster.subnet_size,
+        data_path_port: cluster.data_path_port,
+        join_tokens: tokens.map(|[worker, manager]| wire::JoinTokens {
+            worker: token(worker),
+            manager: token(manager),
+        }),
+    })
 }
 
-pub(super) fn tls_info(tls: &TlsInfo) -> Fields {
-    Fields::default()
-        .with("TrustRoot", tls.trust_root.as_str())
-        .with("CertIssuerSubject", STANDARD.encode(&tls.issuer_subject))
-        .with("CertIssuerPublicKey", STANDARD.encode(&tls.issuer_public_key))
+pub(super) fn tls_info(tls: &TlsInfo) -> wire::TlsInfo {
+    wire::TlsInfo {
+        trust_root: tls.trust_root.clone(),
+        cert_issuer_subject: STANDARD.encode(&tls.issuer_subject),
+        cert_issuer_public_key: STANDARD.encode(&tls.issuer_public_key),
+    }
 }
 
 /// The settings of the cluster.
 pub fn cluster_spec(settings: &ClusterSpec) -> Value {
-    spec(settings).into()
+    encode(&spec(settings))
 }
 
-pub(super) fn spec(spec: &ClusterSpec) -> Fields {
-    let raft = Fields::default()
-        .with("SnapshotInterval", spec.raft.snapshot_interval)
-        .with("KeepOldSnapshots", spec.raft.keep_old_snapshots)
-        .with("LogEntriesForSlowFollowers", spec.raft.log_entries_for_slow_followers)
-        .with("ElectionTick", spec.raft.election_tick)
-        .with("HeartbeatTick", spec.raft.heartbeat_tick);
-    let history = Fields::default().with("TaskHistoryRetentionLimit", spec.task_history_limit);
-    let dispatcher = Fields::default().with("HeartbeatPeriod", nanoseconds(spec.heartbeat_period));
-    let defaults =
-        Fields::default().with_some("LogDriver", spec.default_log_driver.as_ref().map(driver));
-    Fields::default()
-        .with("Name", spec.annotations.name.as_str())
-        .with("Labels", json!(spec.annotations.labels))
-        .with("Orchestration", history)
-        .with("Raft", raft)
-        .with("Dispatcher", dispatcher)
-        .with("CAConfig", ca_config(&spec.ca))
-        .with("TaskDefaults", defaults)
-        .with("EncryptionConfig", Fields::default().with("AutoLockManagers", spec.autolock))
+pub(super) fn spec(spec: &ClusterSpec) -> wire::Spec {
+    let log_driver = spec.default_log_driver.as_ref().map(Driver::from);
+    wire::Spec {
+        name: spec.annotations.name.clone(),
+        labels: spec.annotations.labels.clone(),
+        orchestration: wire::Orchestration {
+            task_history_retention_limit: Some(spec.task_history_limit),
+        },
+        raft: wire::Raft {
+            snapshot_interval: spec.raft.snapshot_interval,
+            keep_old_snapshots: spec.raft.keep_old_snapshots,
+            log_entries_for_slow_followers: spec.raft.log_entries_for_slow_followers,
+            election_tick: spec.raft.election_tick,
+            heartbeat_tick: spec.raft.heartbeat_tick,
+        },
+        dispatcher: wire::Dispatcher { heartbeat_period: nanoseconds(spec.heartbeat_period) },
+        ca_config: ca_config(&spec.ca),
+        task_defaults: wire::TaskDefaults { log_driver },
+        encryption_config: wire::EncryptionConfig { auto_lock_managers: spec.autolock },
+    }
 }
 
 /// Without the signing key, which no call shows.
-fn ca_config(ca: &CaConfig) -> Fields {
-    let external = |it: &ExternalCa| {
-        Fields::default()
-            .with("Protocol", it.protocol.as_str())
-            .with("URL", it.url.as_str())
-            .with_some("Options", json!(it.options))
-            .with("CACert", it.ca_cert.as_str())
+fn ca_config(ca: &CaConfig) -> wire::CaConfig {
+    let external = |ExternalCa { protocol, url, options, ca_cert }| wire::ExternalCa {
+        protocol,
+        url,
+        options,
+        ca_cert,
     };
-    Fields::default()
-        .with("NodeCertExpiry", nanoseconds(ca.node_cert_expiry))
-        .with_some("ExternalCAs", each(&ca.external_cas, external))
-        .with_some("SigningCACert", ca.signing_cert.as_str())
-        .with_some("ForceRotate", ca.force_rotate)
+    wire::CaConfig {
+        node_cert_expiry: nanoseconds(ca.node_cert_expiry),
+        external_cas: ca.external_cas.iter().cloned().map(external).collect(),
+        signing_ca_cert: ca.signing_cert.clone(),
+        signing_ca_key: String::new(),
+        force_rotate: ca.force_rotate,
+    }
+}
+
+fn nanoseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

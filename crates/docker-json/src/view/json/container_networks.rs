@@ -9,7 +9,7 @@ use swarm_types::spec::task::NetworkTarget;
 use swarm_types::text::grammar::port_key;
 
 use super::words::{self, BRIDGE};
-use super::{Instance, NetworkNames, container_state, node_networks};
+use super::{Instance, NetworkNames, container_state, node_network_id};
 use crate::schema::{EndpointIpam, EndpointSettings, NetworkSettings, Port, PortBinding};
 
 impl Instance<'_> {
@@ -108,9 +108,8 @@ impl Instance<'_> {
         if let Some((id, _)) = names.iter().find(|(_, name)| **name == wanted.network) {
             endpoint.network_id = id.to_string();
             endpoint.dns_names = self.dns_names(wanted);
-        } else if let Some(network) = node_networks().iter().find(|it| it["Name"] == wanted.network)
-        {
-            network["Id"].as_str().unwrap_or_default().clone_into(&mut endpoint.network_id);
+        } else if let Some(id) = node_network_id(&wanted.network) {
+            endpoint.network_id = id;
         }
         endpoint
     }

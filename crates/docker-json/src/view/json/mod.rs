@@ -11,6 +11,7 @@ mod inspected;
 mod instance;
 mod network;
 mod node;
+mod node_info;
 mod node_network;
 mod payload;
 mod service;
@@ -20,7 +21,6 @@ mod volume;
 pub mod words;
 
 use serde_json::{Map, Value, json};
-use swarm_client::Info;
 use swarm_types::spec::Driver;
 use swarm_types::{Meta, Timestamp};
 
@@ -32,10 +32,10 @@ pub use inspected::container;
 pub use instance::{
     Instance, container_labels, container_state, container_summary, health, is_image,
 };
-pub use network::local_network;
-pub use network::network;
+pub use network::{cluster_network, local_network, network};
 pub use node::node;
-pub use node_network::{complete_bridge, node_networks};
+pub use node_info::info;
+pub use node_network::{node_network_id, node_networks};
 pub use payload::{config, secret};
 pub use service::service;
 pub use service::service_with_status;
@@ -44,39 +44,6 @@ pub use surroundings::{NetworkNames, Surroundings};
 pub use task::task;
 pub use task::tasks;
 pub use volume::volume;
-
-/// Translates the node's state to Docker's `Swarm` section; `expires` is the end of the node's
-/// certificate.
-pub fn info(info: &Info, expires: Option<Timestamp>) -> Value {
-    let text = |id: Option<String>| Value::from(id.unwrap_or_default());
-    let id = text(info.cluster.map(|id| id.to_string()));
-    let cluster = Fields::default().with("ID", id).with_some("DataPathPort", info.data_path_port);
-    let cluster = match &info.settings {
-        Some(spec) => cluster.with("Spec", cluster::spec(spec)),
-        None => cluster.without(&["Spec"]),
-    };
-    let remote = info.manager_addresses.iter().map(|addr| json!({ "Addr": addr }));
-    let reachable: Vec<String> = info.reachable.iter().map(ToString::to_string).collect();
-    let swarm = Fields::default()
-        .with("NodeID", text(info.node.map(|id| id.to_string())))
-        .with("NodeAddr", info.host())
-        .with("LocalNodeState", info.state.to_string())
-        .with("ControlAvailable", info.is_manager)
-        .with("Error", info.error.as_str())
-        .with("Nodes", info.nodes)
-        .with("Managers", info.managers)
-        .with_some("RemoteManagers", remote.collect::<Vec<_>>())
-        .with("Cluster", cluster)
-        .with("Leader", text(info.leader.map(|id| id.to_string())))
-        .with_some("Reachable", reachable)
-        .with_some("CertificateExpiresAt", expires.map(time))
-        .with("RaftIndex", info.applied_index);
-    Fields::default()
-        .with("Swarm", swarm)
-        .with("ServerVersion", info.version.as_str())
-        .with("ContainerdVersion", info.containerd_version.as_str())
-        .into()
-}
 
 /// An object that is built key by key. Omitted keys are kept aside with their zero value, so that
 /// a template can tell an empty field from an unknown one.

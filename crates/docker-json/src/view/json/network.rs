@@ -1,71 +1,79 @@
 //! A network as `GET /networks/{id}` shows it.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use serde_json::Value;
 use swarm_types::Network;
 use swarm_types::spec::network::IpamConfig;
 
-use super::time;
+use crate::schema::network as wire;
 
-/// The network.
+/// A network of the cluster. Templates may name keys that it lacks, because `--verbose` adds some.
 #[must_use]
 pub fn network(network: &Network) -> Value {
-    let spec = &network.spec;
-    let asked = spec.ipam.as_ref();
-    let configs = if network.ipam.is_empty() {
-        asked.map_or(&[][..], |ipam| &ipam.configs)
-    } else {
-        &network.ipam
-    };
-    let driver = asked.map_or("", |ipam| &ipam.driver.name);
-    let mut options = spec.driver.options.clone();
-    options.extend(network.driver_options.clone());
+    serde_json::to_value(cluster_network(network)).unwrap_or_default()
+}
+
+/// A network of the cluster, with the subnets and identifiers that the managers have chosen.
+pub fn cluster_network(network: &Network) -> wire::Network {
+    let subnets = if network.ipam.is_empty() { asked(network) } else { &network.ipam };
+    let mut shown = message(network, "swarm", subnets);
     if !network.vnis.is_empty() {
         let vnis: Vec<String> = network.vnis.iter().map(ToString::to_string).collect();
-        options.insert("com.docker.network.driver.overlay.vxlanid_list".to_owned(), vnis.join(","));
+        let key = "com.docker.network.driver.overlay.vxlanid_list";
+        shown.options.insert(key.to_owned(), vnis.join(","));
     }
-    json!({
-        "Name": spec.annotations.name,
-        "Id": network.id.as_str(),
-        "Created": time(network.meta.created_at),
-        "Scope": "swarm",
-        "Driver": spec.driver.name,
-        "EnableIPv4": true,
-        "EnableIPv6": spec.ipv6,
-        "IPAM": {
-            "Driver": if driver.is_empty() { "default" } else { driver },
-            "Options": asked.map(|ipam| &ipam.driver.options).filter(|it| !it.is_empty()),
-            "Config": configs.iter().map(subnet).collect::<Vec<_>>(),
+    shown
+}
+
+/// A network that exists only on this node. As in Docker, a subnet of the user is shown as it was given.
+pub fn local_network(network: &Network) -> wire::Network {
+    let given = asked(network);
+    message(network, "local", if given.is_empty() { &network.ipam } else { given })
+}
+
+fn asked(network: &Network) -> &[IpamConfig] {
+    network.spec.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs)
+}
+
+fn message(network: &Network, scope: &str, subnets: &[IpamConfig]) -> wire::Network {
+    let spec = &network.spec;
+    let ipam = spec.ipam.as_ref().map(|ipam| ipam.driver.clone()).unwrap_or_default();
+    let mut options = spec.driver.options.clone();
+    options.extend(network.driver_options.clone());
+    wire::Network {
+        name: spec.annotations.name.clone(),
+        id: network.id.to_string(),
+        created: network.meta.created_at.into(),
+        scope: scope.to_owned(),
+        driver: spec.driver.name.clone(),
+        enable_ipv4: Some(true),
+        enable_ipv6: spec.ipv6,
+        ipam: Some(wire::Ipam {
+            driver: if ipam.name.is_empty() { "default".to_owned() } else { ipam.name },
+            options: ipam.options,
+            config: Some(subnets.iter().map(subnet).collect()),
+        }),
+        internal: spec.internal,
+        attachable: spec.attachable,
+        ingress: spec.ingress,
+        config_from: wire::ConfigReference {
+            network: spec.config_from.clone().unwrap_or_default(),
         },
-        "Internal": spec.internal,
-        "Attachable": spec.attachable,
-        "Ingress": spec.ingress,
-        "ConfigFrom": { "Network": spec.config_from.as_deref().unwrap_or_default() },
-        "ConfigOnly": false,
-        "Containers": {},
-        "Options": options,
-        "Labels": spec.annotations.labels,
-    })
+        config_only: false,
+        containers: Some(BTreeMap::new()),
+        options,
+        labels: Some(spec.annotations.labels.clone()),
+        peers: Vec::new(),
+    }
 }
 
-/// A network that exists only on this node.
-pub fn local_network(local: &Network) -> Value {
-    let local = Network { vnis: Vec::new(), ..local.clone() };
-    let mut rendered = network(&local);
-    rendered["Scope"] = "local".into();
-    rendered
-}
-
-fn subnet(config: &IpamConfig) -> Value {
-    let mut rendered = Map::new();
-    rendered.insert("Subnet".to_owned(), config.subnet.to_string().into());
-    if let Some(range) = &config.range {
-        rendered.insert("IPRange".to_owned(), range.to_string().into());
+fn subnet(config: &IpamConfig) -> wire::IpamConfig {
+    let reserved = config.reserved.iter().map(|(name, at)| (name.clone(), at.to_string()));
+    wire::IpamConfig {
+        subnet: config.subnet.to_string(),
+        ip_range: config.range.map(|it| it.to_string()).unwrap_or_default(),
+        gateway: config.gateway.map(|it| it.to_string()).unwrap_or_default(),
+        auxiliary_addresses: reserved.collect(),
     }
-    if let Some(gateway) = &config.gateway {
-        rendered.insert("Gateway".to_owned(), gateway.to_string().into());
-    }
-    if !config.reserved.is_empty() {
-        rendered.insert("AuxiliaryAddresses".to_owned(), json!(config.reserved));
-    }
-    Value::Object(rendered)
 }

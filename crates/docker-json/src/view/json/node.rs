@@ -1,61 +1,61 @@
 //! A node as `GET /nodes/{id}` shows it.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_client::{Managers, Standing};
 use swarm_types::Node;
+use swarm_types::object::node::{NodeDescription, Plugin};
 
 use super::cluster::tls_info;
-use super::{Fields, each};
+use crate::schema::{ObjectVersion, encode, node as wire};
 use crate::view::reachability;
 
 /// The node, and how its manager stands among the others.
 pub fn node(node: &Node, managers: &Managers) -> Value {
-    let description = &node.description;
-    let spec = Fields::default()
-        .with_some("Name", node.spec.annotations.name.as_str())
-        .with("Labels", json!(node.spec.annotations.labels))
-        .with("Role", node.spec.role.as_str())
-        .with("Availability", node.spec.availability.as_str());
-    let status = Fields::default()
-        .with("State", node.status.state.as_str())
-        .with_some("Message", node.message())
-        .with_some("Addr", node.status.addr.as_str());
-    let manager = managers.standing(node).map(|standing| {
-        Value::from(
-            Fields::default()
-                .with_some("Leader", standing == Standing::Leader)
-                .with("Reachability", reachability(standing))
-                .with("Addr", managers.addr(node)),
-        )
-    });
-    let plugins = each(&description.plugins, |it| {
-        Fields::default().with("Type", it.kind.as_str()).with("Name", it.name.as_str())
-    });
-    let engine = Fields::default()
-        .with("EngineVersion", description.engine_version.as_str())
-        .with_some("Labels", json!(description.engine_labels))
-        .with_some("Plugins", plugins);
-    let platform = Fields::default()
-        .with("Architecture", description.platform.architecture.as_str())
-        .with("OS", description.platform.os.as_str());
-    let resources = Fields::default()
-        .with("NanoCPUs", description.nano_cpus)
-        .with("MemoryBytes", description.memory_bytes)
-        .without(&["GenericResources"]);
-    let description = Fields::default()
-        .with("Hostname", description.hostname.as_str())
-        .with("Platform", platform)
-        .with("Resources", resources)
-        .with("Engine", engine)
-        .with("TLSInfo", tls_info(&description.tls))
-        .with_some("Warnings", json!(description.warnings))
-        .without(&["CSIInfo"]);
-    Fields::default()
-        .with("ID", node.id.as_str())
-        .with_meta(&node.meta)
-        .with("Spec", spec)
-        .with("Description", description)
-        .with("Status", status)
-        .with_some("ManagerStatus", manager)
-        .into()
+    encode(&wire::Node {
+        id: node.id.to_string(),
+        version: ObjectVersion { index: node.meta.spec_version },
+        created_at: node.meta.created_at.into(),
+        updated_at: node.meta.updated_at.into(),
+        spec: wire::Spec {
+            name: node.spec.annotations.name.clone(),
+            labels: node.spec.annotations.labels.clone(),
+            role: node.spec.role.as_str().to_owned(),
+            availability: node.spec.availability.as_str().to_owned(),
+        },
+        description: description(&node.description),
+        status: wire::Status {
+            state: node.status.state.as_str(),
+            message: node.message(),
+            addr: node.status.addr.clone(),
+        },
+        manager_status: managers.standing(node).map(|standing| wire::ManagerStatus {
+            leader: standing == Standing::Leader,
+            reachability: reachability(standing),
+            addr: managers.addr(node).to_owned(),
+        }),
+    })
+}
+
+fn description(description: &NodeDescription) -> wire::Description {
+    let plugin = |it: &Plugin| wire::Plugin { kind: it.kind.clone(), name: it.name.clone() };
+    wire::Description {
+        hostname: description.hostname.clone(),
+        platform: wire::Platform {
+            architecture: description.platform.architecture.clone(),
+            os: description.platform.os.clone(),
+        },
+        resources: wire::Resources {
+            nano_cpus: description.nano_cpus,
+            memory_bytes: description.memory_bytes,
+            generic: None,
+        },
+        engine: wire::Engine {
+            version: description.engine_version.clone(),
+            labels: description.engine_labels.clone(),
+            plugins: description.plugins.iter().map(plugin).collect(),
+        },
+        tls_info: tls_info(&description.tls),
+        warnings: description.warnings.clone(),
+        csi_info: None,
+    }
 }

@@ -1,50 +1,66 @@
 //! The networks that every node has by itself, in the shape of those of the cluster.
 
+use std::collections::BTreeMap;
+
 use ipnetwork::Ipv4Network;
-use serde_json::{Value, json};
+use swarm_types::Timestamp;
+
+use crate::schema::network::{Ipam, IpamConfig, Network};
 
 /// Name and driver, as they are listed beside the cluster's networks.
 const OF_NODES: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
 
-/// The networks that every node has by itself.
-pub fn node_networks() -> Vec<Value> {
-    let one = |(name, driver): (&str, &str)| {
+/// The id of a network that every node has; `None` for any other name.
+pub fn node_network_id(name: &str) -> Option<String> {
+    OF_NODES.iter().any(|(own, _)| *own == name).then(|| {
         let id: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
-        json!({
-            "Name": name,
-            "Id": format!("{id:0<64}"),
-            "Created": super::no_time(),
-            "Scope": "local",
-            "Driver": driver,
-            "EnableIPv4": true,
-            "EnableIPv6": false,
-            "IPAM": { "Driver": "default", "Options": null, "Config": null },
-            "Internal": false,
-            "Attachable": false,
-            "Ingress": false,
-            "ConfigFrom": { "Network": "" },
-            "ConfigOnly": false,
-            "Containers": {},
-            "Options": {},
-            "Labels": {},
-        })
+        format!("{id:0<64}")
+    })
+}
+
+/// The networks that every node has by itself. `link` is the link of the network `bridge`, and `gateway`
+/// the node's address on it with its prefix length, if it has one yet.
+pub fn node_networks(created: Timestamp, link: &str, gateway: &str) -> Vec<Network> {
+    let one = |(name, driver): (&str, &str)| {
+        let is_bridge = name == "bridge";
+        Network {
+            name: name.to_owned(),
+            id: node_network_id(name).unwrap_or_default(),
+            created: created.into(),
+            scope: "local".to_owned(),
+            driver: driver.to_owned(),
+            enable_ipv4: Some(true),
+            ipam: Some(Ipam {
+                driver: "default".to_owned(),
+                options: BTreeMap::new(),
+                config: is_bridge
+                    .then(|| gateway.parse::<Ipv4Network>().into_iter().map(subnet).collect()),
+            }),
+            containers: Some(BTreeMap::new()),
+            options: if is_bridge { bridge_options(link) } else { BTreeMap::new() },
+            labels: Some(BTreeMap::new()),
+            ..Network::default()
+        }
     };
     OF_NODES.into_iter().map(one).collect()
 }
 
-/// Adds the settings of the network `bridge`. `gateway` is the node's address on `link` with its prefix
-/// length, if it has one yet.
-pub fn complete_bridge(bridge: &mut Value, link: &str, gateway: &str) {
-    let config = gateway.parse().ok().map(|it: Ipv4Network| {
-        json!({ "Subnet": format!("{}/{}", it.network(), it.prefix()), "Gateway": it.ip().to_string() })
-    });
-    bridge["IPAM"]["Config"] = Vec::from_iter(config).into();
-    bridge["Options"] = json!({
-        "com.docker.network.bridge.default_bridge": "true",
-        "com.docker.network.bridge.enable_icc": "true",
-        "com.docker.network.bridge.enable_ip_masquerade": "true",
-        "com.docker.network.bridge.host_binding_ipv4": "0.0.0.0",
-        "com.docker.network.bridge.name": link,
-        "com.docker.network.driver.mtu": "1500",
-    });
+fn subnet(gateway: Ipv4Network) -> IpamConfig {
+    IpamConfig {
+        subnet: format!("{}/{}", gateway.network(), gateway.prefix()),
+        gateway: gateway.ip().to_string(),
+        ..IpamConfig::default()
+    }
+}
+
+fn bridge_options(link: &str) -> BTreeMap<String, String> {
+    let options = [
+        ("bridge.default_bridge", "true"),
+        ("bridge.enable_icc", "true"),
+        ("bridge.enable_ip_masquerade", "true"),
+        ("bridge.host_binding_ipv4", "0.0.0.0"),
+        ("bridge.name", link),
+        ("driver.mtu", "1500"),
+    ];
+    options.map(|(key, value)| (format!("com.docker.network.{key}"), value.to_owned())).into()
 }

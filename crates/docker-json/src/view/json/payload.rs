@@ -2,39 +2,43 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_types::spec::Annotations;
-use swarm_types::{Config, Secret};
+use swarm_types::{Config, Meta, Secret};
 
-use super::{Fields, driver};
+use crate::schema::payload::{Payload, Spec};
+use crate::schema::{Driver, ObjectVersion, encode};
 
 /// A config with its data.
 pub fn config(config: &Config) -> Value {
-    let spec = annotated(&config.spec.annotations)
-        .with_some("Data", STANDARD.encode(&config.spec.data))
-        .with_some("Templating", config.spec.templating.as_ref().map(driver));
-    Fields::default()
-        .with("ID", config.id.as_str())
-        .with_meta(&config.meta)
-        .with("Spec", spec)
-        .into()
+    let spec = Spec {
+        data: STANDARD.encode(&config.spec.data),
+        templating: config.spec.templating.as_ref().map(Driver::from),
+        ..annotated(&config.spec.annotations)
+    };
+    payload(config.id.as_str(), &config.meta, spec)
 }
 
 /// A secret without its data.
 pub fn secret(secret: &Secret) -> Value {
-    let spec = annotated(&secret.spec.annotations)
-        .with_some("Driver", secret.spec.driver.as_ref().map(driver))
-        .with_some("Templating", secret.spec.templating.as_ref().map(driver))
-        .without(&["Data"]);
-    Fields::default()
-        .with("ID", secret.id.as_str())
-        .with_meta(&secret.meta)
-        .with("Spec", spec)
-        .into()
+    let spec = Spec {
+        driver: secret.spec.driver.as_ref().map(Driver::from),
+        templating: secret.spec.templating.as_ref().map(Driver::from),
+        ..annotated(&secret.spec.annotations)
+    };
+    payload(secret.id.as_str(), &secret.meta, spec)
 }
 
-fn annotated(annotations: &Annotations) -> Fields {
-    Fields::default()
-        .with("Name", annotations.name.as_str())
-        .with("Labels", json!(annotations.labels))
+fn annotated(annotations: &Annotations) -> Spec {
+    Spec { name: annotations.name.clone(), labels: annotations.labels.clone(), ..Spec::default() }
+}
+
+fn payload(id: &str, meta: &Meta, spec: Spec) -> Value {
+    encode(&Payload {
+        id: id.to_owned(),
+        version: ObjectVersion { index: meta.spec_version },
+        created_at: meta.created_at.into(),
+        updated_at: meta.updated_at.into(),
+        spec,
+    })
 }

@@ -1,25 +1,26 @@
 //! A volume of a node as `GET /volumes/{name}` shows it.
 
-use std::collections::BTreeMap;
-
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_client::LocalVolume;
 
-use super::time;
+use crate::schema::volume::Volume;
 
-/// The volume.
+/// The volume. Templates may name keys that it lacks, because a volume of the cluster has more.
 #[must_use]
 pub fn volume(volume: &LocalVolume) -> Value {
-    let or_null = |pairs: &BTreeMap<String, String>| {
-        if pairs.is_empty() { Value::Null } else { json!(pairs) }
-    };
-    json!({
-        "CreatedAt": time(volume.created_at),
-        "Driver": volume.driver,
-        "Labels": or_null(&volume.labels),
-        "Mountpoint": volume.mountpoint,
-        "Name": volume.name,
-        "Options": or_null(&volume.options),
-        "Scope": "local",
-    })
+    serde_json::to_value(Volume::from(volume)).unwrap_or_default()
+}
+
+impl From<&LocalVolume> for Volume {
+    fn from(volume: &LocalVolume) -> Self {
+        Self {
+            created_at: volume.created_at.into(),
+            driver: volume.driver.clone(),
+            labels: volume.labels.clone(),
+            mountpoint: volume.mountpoint.clone(),
+            name: volume.name.clone(),
+            options: volume.options.clone(),
+            scope: "local",
+        }
+    }
 }

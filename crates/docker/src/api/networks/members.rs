@@ -1,40 +1,40 @@
 //! The containers and nodes that are on a network.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json as object};
 use swarm_client::{Consistency, LocalTask, TaskFilter};
 use swarm_types::{NodeId, Task};
 
 use crate::api::{Api, containers};
 use crate::http::ApiError;
+use crate::schema::network::{Member, Network, Peer};
 
 /// The network with the running containers of this node that are on it.
-pub(super) async fn with_members(api: &Api, network: &Value) -> Result<Value, ApiError> {
-    let (mut network, mut members) = (network.clone(), Map::new());
+pub(super) async fn with_members(api: &Api, mut network: Network) -> Result<Network, ApiError> {
+    let mut members = BTreeMap::new();
     for local in containers::own(&api.client).await? {
         members.extend(member(&local, &network).map(|it| (local.task.id.to_hex(), it)));
     }
     let attachments = api.client.attachments().await?;
-    for attachment in attachments.iter().filter(|it| network["Id"] == it.network_id.as_str()) {
+    for attachment in attachments.iter().filter(|it| network.id == it.network_id.as_str()) {
         if let Some(link) = attachment.links.first() {
             let member = entry(&attachment.container, "", &link.mac, &link.address);
             members.insert(attachment.container.clone(), member);
         }
     }
-    network["Containers"] = members.into();
-    if network["Scope"] == "swarm" {
-        network["Peers"] = peers(api, &network).await.into();
+    network.containers = Some(members);
+    if network.scope == "swarm" {
+        network.peers = peers(api, &network).await;
     }
     Ok(network)
 }
 
 /// The entry of a container or task; `None` unless it runs on the network.
-fn member(local: &LocalTask, network: &Value) -> Option<Value> {
-    let (task, id) = (&local.task, network["Id"].as_str()?);
+fn member(local: &LocalTask, network: &Network) -> Option<Member> {
+    let (task, id) = (&local.task, network.id.as_str());
     if let Some(container) = &local.container {
         let own = container.endpoints.iter().find(|it| match it.network_id.is_empty() {
-            true => network["Scope"] == "local" && network["Name"] == it.network,
+            true => network.scope == "local" && network.name == it.network,
             false => it.network_id == id.as_bytes(),
         })?;
         let address = format!("{}/{}", own.address, own.prefix_length);
@@ -46,18 +46,18 @@ fn member(local: &LocalTask, network: &Value) -> Option<Value> {
     (!task.status.state.is_terminal()).then(|| entry(&task.name(), "", "", &address))
 }
 
-fn entry(name: &str, endpoint: &str, mac: &str, address: &str) -> Value {
-    object!({
-        "Name": name,
-        "EndpointID": endpoint,
-        "MacAddress": mac,
-        "IPv4Address": address,
-        "IPv6Address": "",
-    })
+fn entry(name: &str, endpoint: &str, mac: &str, address: &str) -> Member {
+    Member {
+        name: name.to_owned(),
+        endpoint_id: endpoint.to_owned(),
+        mac_address: mac.to_owned(),
+        ipv4_address: address.to_owned(),
+        ipv6_address: String::new(),
+    }
 }
 
 /// The nodes with tasks on a network, as Docker shows them; none on a worker, which does not know them.
-async fn peers(api: &Api, network: &Value) -> Vec<Value> {
+async fn peers(api: &Api, network: &Network) -> Vec<Peer> {
     let all = TaskFilter::default();
     let (tasks, nodes) = tokio::join!(
         api.client.tasks(&all, Consistency::Stale),
@@ -65,11 +65,11 @@ async fn peers(api: &Api, network: &Value) -> Vec<Value> {
     );
     let (Ok(tasks), Ok(nodes)) = (tasks, nodes) else { return Vec::new() };
     let is_on = |task: &&Task| {
-        task.may_run() && task.networks.iter().any(|it| network["Id"] == it.network.as_str())
+        task.may_run() && task.networks.iter().any(|it| network.id == it.network.as_str())
     };
     let on: BTreeSet<NodeId> = tasks.value.iter().filter(is_on).filter_map(|it| it.node).collect();
     let nodes = nodes.value.iter().filter(|node| on.contains(&node.id));
     nodes
-        .map(|node| object!({ "Name": node.description.hostname, "IP": node.status.addr }))
+        .map(|node| Peer { name: node.description.hostname.clone(), ip: node.status.addr.clone() })
         .collect()
 }
