@@ -9,6 +9,7 @@ use swarm_manager::Audit;
 use swarm_proto::v1;
 use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
+use swarm_types::TaskId;
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::object::volume::{ReportedVolume, SCOPE_LABEL, is_volume_option};
 use swarm_types::text::with_causes;
@@ -56,7 +57,12 @@ impl volumes_server::Volumes for Volumes {
         }
         audit
             .end(async {
-                let volume = made.map_err(|error| refused(&error))?;
+                let volume = made.map_err(|error| match &error {
+                    Error::BadVolume { name, why } => {
+                        Status::invalid_argument(format!("create {name}: {why}"))
+                    }
+                    _ => refused(&error),
+                })?;
                 Ok(v1::CreateLocalVolumeResponse { volume: Some(to_proto(volume)) })
             })
             .await
@@ -116,18 +122,18 @@ pub(crate) async fn remove(
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.reported_volume(name).await.map_err(|error| refused(&error))?;
     let mut removal = runtime.remove_volume(name);
-    if let Some(copy) = copy {
-        // Check first: the managers forget the volume when they release its current copy.
-        let mut users = runtime.volume_users().await.map_err(|error| refused(&error))?;
-        let users = users.remove(name).unwrap_or_default();
-        if let Some(container) = users.first().cloned() {
-            match copy.mark {
-                Some(mark) if is_stale_with_ended_tasks(local, name, &users).await => {
-                    removal = runtime.remove_stale_copy(name, mark.id);
-                }
-                _ => return Err(refused(&Error::VolumeInUse { name: name.clone(), container })),
+    // Check first: the managers forget the volume when they release its current copy.
+    let mut users = runtime.volume_users().await.map_err(|error| refused(&error))?;
+    let users = users.remove(name).unwrap_or_default();
+    if volume.is_some() && !users.is_empty() {
+        match copy.as_ref().and_then(|copy| copy.mark.as_ref()) {
+            Some(mark) if is_stale_with_ended_tasks(local, name, &users).await => {
+                removal = runtime.remove_stale_copy(name, mark.id);
             }
+            _ => return Err(in_use(name, &users)),
         }
+    }
+    if let Some(copy) = copy {
         let is_named = volume.as_ref().is_some_and(is_named);
         release(local, &copy, request.prune, is_named).await?;
     }
@@ -227,6 +233,13 @@ fn to_proto(volume: Volume) -> v1::LocalVolume {
         created_at_ns: nanos(volume.created_at),
         ..v1::LocalVolume::default()
     }
+}
+
+/// Docker's text, with the ids that `docker ps` shows: scripts read them from it.
+fn in_use(name: &str, users: &[String]) -> Status {
+    let shown = |id: &String| id.parse::<TaskId>().map_or_else(|_| id.clone(), |id| id.to_hex());
+    let ids: Vec<String> = users.iter().map(shown).collect();
+    Status::failed_precondition(format!("remove {name}: volume is in use - [{}]", ids.join(", ")))
 }
 
 fn refused(error: &Error) -> Status {

@@ -122,7 +122,7 @@ impl Filters {
             let is_on = match value {
                 "1" | "t" | "T" | "true" | "TRUE" | "True" => true,
                 "0" | "f" | "F" | "false" | "FALSE" | "False" => false,
-                _ => return Err(invalid(key, value, "true or false".to_owned())),
+                _ => return Err(invalid(key, &format!("[{value}]"), "true or false".to_owned())),
             };
             if flag.replace(is_on) == Some(!is_on) {
                 return Err(invalid(key, value, "either true or false".to_owned()));

@@ -200,8 +200,17 @@ fn check_name(name: &str) -> Result<(), Error> {
     if is_volume_name(name) {
         return Ok(());
     }
-    let why =
-        "a name has 2 to 255 letters, digits, `_`, `.` or `-`, beginning with a letter or digit";
+    // The texts for short names and for other characters are Docker's.
+    let why = match name.len() {
+        0 | 1 => "volume name is too short, names should be at least two alphanumeric characters"
+            .to_owned(),
+        256.. => "volume name is too long, names have at most 255 characters".to_owned(),
+        _ => format!(
+            "{name:?} includes invalid characters for a local volume name, only \
+             \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use \
+             absolute path"
+        ),
+    };
     Err(bad(name, why))
 }
 
@@ -276,7 +285,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for name in ["a", ".", "..", "../x", ".new-1", "a/b", "-a", "a b", &"a".repeat(256)] {
             let refused = create(dir.path(), &wanted(name)).unwrap_err().to_string();
-            assert!(refused.contains("a name has"), "{refused}");
+            assert!(refused.contains("volume name"), "{refused}");
             assert!(read(dir.path(), name).is_err() && remove(dir.path(), name).is_err());
         }
         let other = NewVolume { driver: "nfs".into(), ..wanted("data") };
