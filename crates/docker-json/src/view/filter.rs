@@ -148,12 +148,6 @@ impl Filters {
         Ok(until)
     }
 
-    /// Whether none of the labels refused under `key` is there.
-    #[must_use]
-    pub fn without(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
-        !self.values(key).any(|refused| has(labels, refused))
-    }
-
     /// Whether Docker prunes an object with these labels. It keeps only objects that have all of `label!`.
     #[must_use]
     pub fn prunes(&self, labels: &BTreeMap<String, String>) -> bool {
@@ -200,6 +194,17 @@ mod tests {
         assert!(filters.any("mode", |_| false));
         assert!(filters.labels("label", &labels(&[("x", "1"), ("y", "")])));
         assert!(!filters.labels("label", &labels(&[("x", "2"), ("y", "")])));
+    }
+
+    #[test]
+    fn a_prune_keeps_only_what_has_all_excluded_labels() {
+        let given = ["a", "b"].map(|label| ("label!".to_owned(), label.to_owned()));
+        let filters = Filters::new(given, &["label!"]).unwrap();
+        let prunes = |keys: &[&str]| {
+            filters.prunes(&keys.iter().map(|key| ((*key).to_owned(), String::new())).collect())
+        };
+
+        assert!(prunes(&[]) && prunes(&["a"]) && !prunes(&["a", "b"]));
     }
 
     #[test]

@@ -130,9 +130,7 @@ async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Resul
         let what = format!("{which} local volumes not used by at least one container");
         confirmed(&what, "volume", out)?;
     }
-    let is_selected = |it: &LocalVolume| {
-        filters.labels("label", &it.labels) && filters.without("label!", &it.labels)
-    };
+    let is_selected = |it: &LocalVolume| filters.prunes(&it.labels);
     let pruned = client.prune_volumes(all, is_selected).await?;
     if !pruned.removed.is_empty() {
         out.line("Deleted Volumes:")?;

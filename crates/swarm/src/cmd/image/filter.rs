@@ -1,6 +1,4 @@
-//! Filters of `swarm image ls` and `swarm image prune`.
-
-use std::collections::BTreeMap;
+//! Filters of `swarm image ls`.
 
 use swarm_client::Image;
 use swarm_docker_json::view::patterns::Patterns;
@@ -35,11 +33,6 @@ pub(super) fn matching(
             && matches(&image.name, &names)
     };
     Ok(images.iter().filter(keeps).cloned().collect())
-}
-
-/// Whether the labels match every `label` filter and no `label!` filter.
-pub(super) fn labelled(filters: &Filters, labels: &BTreeMap<String, String>) -> bool {
-    filters.labels("label", labels) && filters.without("label!", labels)
 }
 
 /// Returns the creation time of the image with that name.
@@ -78,6 +71,8 @@ fn matches(name: &str, patterns: &Patterns) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]

@@ -7,7 +7,7 @@ use swarm_client::{Client, ImageRemoval};
 use swarm_types::Timestamp;
 use swarm_types::text::decimal_size;
 
-use super::{filter, rm};
+use super::rm;
 use crate::cmd::prune::{confirmed, outrun};
 use crate::output::Printer;
 use crate::view::filter::{FilterArgs, parse};
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: Prune, client: &Client, out: &mut Printer) -> anyh
     images.retain(|it| {
         (args.all || it.is_untagged(&present))
             && it.containers == 0
-            && filter::labelled(&filters, &it.labels)
+            && filters.prunes(&it.labels)
             && until.is_none_or(|until| it.created_at_ns.unwrap_or(0) < until.0)
     });
     let (mut failed, mut freed) = (Vec::new(), 0);
