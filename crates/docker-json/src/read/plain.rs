@@ -177,7 +177,7 @@ fn options(host: &HostConfig) -> HostOptions {
 }
 
 fn notation(config: &Config, host: &HostConfig) -> Notation {
-    let [rows, columns] = host.console_size;
+    let [rows, columns] = host.console_size.first_chunk::<2>().copied().unwrap_or_default();
     Notation {
         mounts: BTreeMap::new(),
         security_options: host.security_opt.clone(),

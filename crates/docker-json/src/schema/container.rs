@@ -1,18 +1,17 @@
-//! The answers about a container. Times are in RFC 3339.
+//! The answers about a container.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::Value;
 
-use super::{Config, EndpointSettings, HostConfig, PortBinding, is_zero, or_null};
+use super::{Config, EndpointSettings, HostConfig, PortBinding, Time, is_zero, or_null};
 
 /// `GET /containers/{id}/json`
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Container {
     pub id: String,
-    pub created: Value,
+    pub created: Time,
     pub path: String,
     pub args: Vec<String>,
     pub state: State,
@@ -32,6 +31,10 @@ pub struct Container {
     pub exec_ids: Vec<String>,
     pub host_config: HostConfig,
     pub graph_driver: GraphDriver,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub size_rw: Option<i64>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub size_root_fs: Option<i64>,
     pub mounts: Vec<MountPoint>,
     pub config: Config,
     pub network_settings: NetworkSettings,
@@ -50,6 +53,10 @@ pub struct Summary {
     /// Seconds since the Unix epoch.
     pub created: i64,
     pub ports: Vec<Port>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub size_rw: Option<i64>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub size_root_fs: Option<i64>,
     pub labels: BTreeMap<String, String>,
     pub state: &'static str,
     pub status: String,
@@ -96,8 +103,8 @@ pub struct State {
     pub pid: u32,
     pub exit_code: i32,
     pub error: String,
-    pub started_at: Value,
-    pub finished_at: Value,
+    pub started_at: Time,
+    pub finished_at: Time,
     #[serde(skip_serializing_if = "is_zero")]
     pub health: Option<Health>,
 }
@@ -113,8 +120,8 @@ pub struct Health {
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Probe {
-    pub start: Value,
-    pub end: Value,
+    pub start: Time,
+    pub end: Time,
     pub exit_code: i32,
     pub output: String,
 }
@@ -144,16 +151,25 @@ pub struct MountPoint {
     pub propagation: &'static str,
 }
 
-/// The fields from `EndpointID` to `MacAddress` repeat those of the network `bridge`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkSettings {
-    pub bridge: String,
     #[serde(rename = "SandboxID")]
     pub sandbox_id: String,
     pub sandbox_key: String,
     /// `None` for a port that is only exposed.
     pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,
+    /// `None` from version 1.52 of the API.
+    #[serde(flatten)]
+    pub default_network: Option<DefaultNetwork>,
+    pub networks: BTreeMap<String, EndpointSettings>,
+}
+
+/// The fields from `EndpointID` on repeat those of the network `bridge`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DefaultNetwork {
+    pub bridge: String,
     pub hairpin_mode: bool,
     #[serde(rename = "LinkLocalIPv6Address")]
     pub link_local_ipv6_address: String,
@@ -177,5 +193,4 @@ pub struct NetworkSettings {
     #[serde(rename = "IPv6Gateway")]
     pub ipv6_gateway: String,
     pub mac_address: String,
-    pub networks: BTreeMap<String, EndpointSettings>,
 }

@@ -27,7 +27,7 @@ pub struct HostConfig {
     #[serde(serialize_with = "or_null")]
     pub volumes_from: Vec<String>,
     /// Rows and columns.
-    pub console_size: [u32; 2],
+    pub console_size: Vec<u32>,
     #[serde(skip_serializing_if = "is_zero")]
     pub annotations: BTreeMap<String, String>,
     #[serde(serialize_with = "or_null")]

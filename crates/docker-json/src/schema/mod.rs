@@ -7,8 +7,10 @@ pub mod cluster;
 mod config;
 mod container;
 pub mod container_spec;
+pub mod container_calls;
 mod decode;
 mod encode;
+pub mod exec;
 mod host_config;
 mod meta;
 pub mod mount;
@@ -26,8 +28,8 @@ pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,
 };
 pub use container::{
-    Container, GraphDriver, Health, MountPoint, NetworkSettings, Port, Probe, State, Summary,
-    SummaryHostConfig, SummaryNetworks,
+    Container, DefaultNetwork, GraphDriver, Health, MountPoint, NetworkSettings, Port, Probe,
+    State, Summary, SummaryHostConfig, SummaryNetworks,
 };
 pub use decode::decode;
 pub(crate) use decode::decode_noting_unknown;

@@ -10,7 +10,9 @@ use swarm_types::text::grammar::port_key;
 
 use super::words::{self, BRIDGE};
 use super::{Instance, NetworkNames, container_state, node_network_id};
-use crate::schema::{EndpointIpam, EndpointSettings, NetworkSettings, Port, PortBinding};
+use crate::schema::{
+    DefaultNetwork, EndpointIpam, EndpointSettings, NetworkSettings, Port, PortBinding,
+};
 
 impl Instance<'_> {
     pub(super) fn network_mode(&self) -> String {
@@ -31,13 +33,15 @@ impl Instance<'_> {
             sandbox_id: if netns.is_empty() { String::new() } else { self.local.task.id.to_hex() },
             sandbox_key: netns,
             ports: self.port_map(),
-            endpoint_id: bridge.endpoint_id,
-            gateway: bridge.gateway,
-            ip_address: bridge.ip_address,
-            ip_prefix_len: bridge.ip_prefix_len,
-            mac_address: bridge.mac_address,
+            default_network: Some(DefaultNetwork {
+                endpoint_id: bridge.endpoint_id,
+                gateway: bridge.gateway,
+                ip_address: bridge.ip_address,
+                ip_prefix_len: bridge.ip_prefix_len,
+                mac_address: bridge.mac_address,
+                ..DefaultNetwork::default()
+            }),
             networks,
-            ..NetworkSettings::default()
         }
     }
 

@@ -30,7 +30,7 @@ impl Instance<'_> {
             },
             auto_remove: settings.auto_remove,
             volumes_from: settings.volumes_from.clone(),
-            console_size: [size.rows, size.columns],
+            console_size: vec![size.rows, size.columns],
             dns: self.spec.dns.nameservers.clone(),
             dns_options: self.spec.dns.options.clone(),
             dns_search: self.spec.dns.search.clone(),

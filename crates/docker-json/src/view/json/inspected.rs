@@ -5,9 +5,9 @@ use swarm_proto::v1::container_health;
 use swarm_types::Timestamp;
 
 use super::instance::{container_state, exit_code, health};
-use super::{Instance, Surroundings, no_time, time};
+use super::{Instance, Surroundings};
 use crate::read::NO_STOP_TIMEOUT;
-use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State, Words};
+use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State, Time, Words};
 
 /// Docker's name for containerd's snapshotter.
 const STORAGE_DRIVER: &str = "overlayfs";
@@ -19,7 +19,7 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
     let file = |name| dir.map(|dir| format!("{dir}/{name}")).unwrap_or_default();
     Container {
         id: task.id.to_hex(),
-        created: time(task.meta.created_at),
+        created: task.meta.created_at.into(),
         path: program.next().unwrap_or_default(),
         args: program.collect(),
         app_armor_profile: it.spec.privileges.apparmor_profile.clone(),
@@ -87,10 +87,10 @@ fn state(local: &LocalTask) -> State {
         None if status == "running" => (task.status.at, Timestamp(0)),
         None => (task.ran_at, if status == "exited" { task.status.at } else { Timestamp(0) }),
     };
-    let or_never = |at: Timestamp| if at.0 == 0 { no_time() } else { time(at) };
+    let or_never = |at: Timestamp| Time((at.0 != 0).then_some(at));
     let probe = |it: container_health::Probe| Probe {
-        start: time(Timestamp(it.started_at_ns)),
-        end: time(Timestamp(it.ended_at_ns)),
+        start: Timestamp(it.started_at_ns).into(),
+        end: Timestamp(it.ended_at_ns).into(),
         exit_code: it.exit_code,
         output: it.output,
     };

@@ -93,6 +93,8 @@ pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
         command: command_line(&it.program()),
         created: task.meta.created_at.0 / 1_000_000_000,
         ports: it.port_list(),
+        size_rw: None,
+        size_root_fs: None,
         labels: it.spec.labels.clone(),
         state: container_state(it.local),
         status: status(it.local, Timestamp::now()),

@@ -6,7 +6,6 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json as object};
 use swarm_client::LocalTask;
 use swarm_proto::field;
 use swarm_proto::v1::FileStat;
@@ -20,7 +19,7 @@ use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::http::{body, stream};
-use crate::view::json;
+use crate::schema::container_calls::{FileChange, PathStat};
 
 /// Header with what the path is.
 const STAT: &str = "x-docker-container-path-stat";
@@ -80,9 +79,9 @@ pub(crate) async fn changes(State(api): Shared, Path(name): Path<String>) -> Out
             Kind::Added => 1,
             Kind::Deleted => 2,
         };
-        object!({ "Path": change.path, "Kind": kind })
+        FileChange { kind, path: change.path.clone() }
     });
-    reply::json(&super::super::or_null(rendered.collect::<Vec<Value>>()))
+    reply::json(&(!changes.is_empty()).then(|| rendered.collect::<Vec<_>>()))
 }
 
 /// The container of that name, if it is on this node.
@@ -106,14 +105,15 @@ fn path(query: &Query) -> Result<&str, ApiError> {
 }
 
 fn with_stat(mut response: Response, stat: &FileStat) -> Outcome {
-    let rendered = object!({
-        "name": stat.name,
-        "size": stat.size_bytes,
-        "mode": go_mode(stat.mode),
-        "mtime": json::time(Timestamp(stat.modified_at_ns)),
-        "linkTarget": stat.link_target,
-    });
-    let value = HeaderValue::try_from(STANDARD.encode(rendered.to_string()));
+    let stat = PathStat {
+        name: stat.name.clone(),
+        size: stat.size_bytes,
+        mode: go_mode(stat.mode),
+        mtime: Timestamp(stat.modified_at_ns).into(),
+        link_target: stat.link_target.clone(),
+    };
+    let value =
+        HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&stat).unwrap_or_default()));
     let value = value.map_err(|error| {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("describe the file: {error}"))
     })?;

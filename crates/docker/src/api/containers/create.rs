@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde_json::{Value, json as object};
+use serde_json::Value;
 use swarm_client::Client;
 
 use super::super::Shared;
@@ -12,6 +12,7 @@ use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read::{self, Creation};
+use crate::schema::container_calls::Created;
 
 pub(crate) async fn create(State(api): Shared, query: Query, body: Json) -> Outcome {
     let Creation { mut request, image, network_mode, pid_mode, mut warnings } =
@@ -22,7 +23,7 @@ pub(crate) async fn create(State(api): Shared, query: Query, body: Json) -> Outc
     let (id, of_node) = api.client.create_container(request).await?;
     warnings.extend(of_node);
     listener.until(id, "create").await;
-    reply::created(&object!({ "Id": id.to_hex(), "Warnings": warnings }))
+    reply::created(&Created { id: id.to_hex(), warnings })
 }
 
 /// Fails with 404 if the node has the image for another platform. `docker run` then pulls the right one.

@@ -7,7 +7,6 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::json as object;
 use swarm_client::{Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, TerminalSize};
 use swarm_types::{IdSource, StartFailure, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,7 +23,8 @@ use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::http::stream::{self, Channel};
-use crate::read::Object;
+use crate::schema::decode;
+use crate::schema::exec::{ExecConfig, ExecCreated, ExecInspect, ExecStart, ProcessConfig};
 use crate::view::json;
 
 /// Characters of a program's name that events show.
@@ -58,9 +58,8 @@ pub(super) const fn without_program(task: TaskId) -> ExecCommand {
 }
 
 pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
-    let body = body.object()?;
-    let args = body.texts("Cmd")?;
-    if args.is_empty() {
+    let body: ExecConfig = decode(&body.0)?;
+    if body.cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
     }
     if json::container_state(&super::find_local(&api.client, &name).await?) == "paused" {
@@ -71,31 +70,31 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
     authorize(&api, task.id).await?;
     let command = ExecCommand {
         task: task.id,
-        args,
-        env: body.texts("Env")?,
-        dir: body.text("WorkingDir")?,
-        user: body.text("User")?,
-        tty: body.flag("Tty")?,
-        size: size(&body)?,
-        stdin: body.flag("AttachStdin")?,
-        privileged: body.flag("Privileged")?,
+        args: body.cmd,
+        env: body.env,
+        dir: body.working_dir,
+        user: body.user,
+        tty: body.tty,
+        size: size(&body.console_size),
+        stdin: body.attach_stdin,
+        privileged: body.privileged,
     };
-    let detach_keys = read_keys(&body.text("DetachKeys")?)?;
+    let detach_keys = read_keys(&body.detach_keys)?;
     let id = IdSource::system().draw::<TaskId>().to_hex();
     let (container, step) = (Subject::of(&task), step("exec_create", &command));
     api.execs.add(Command {
         id: id.clone(),
         container: container.clone(),
         command,
-        stdout: body.flag("AttachStdout")?,
-        stderr: body.flag("AttachStderr")?,
+        stdout: body.attach_stdout,
+        stderr: body.attach_stderr,
         detach_keys,
         pid: 0,
         stage: Stage::Created,
         input: None,
     })?;
     api.events.exec(&container, &step, &id, None);
-    reply::created(&object!({ "Id": id }))
+    reply::created(&ExecCreated { id })
 }
 
 /// `exec_start: sh`. Docker adds the arguments, but they may be passwords, and many read events.
@@ -111,8 +110,7 @@ pub(crate) async fn start(
     hijack: Hijack,
     body: Json,
 ) -> Outcome {
-    let body = body.object()?;
-    let detach = body.flag("Detach")?;
+    let ExecStart { detach, console_size } = decode(&body.0)?;
     let created = api.execs.with(&id, |it| {
         let created = (it.stage == Stage::Created).then(|| it.clone());
         if created.is_some() {
@@ -124,7 +122,7 @@ pub(crate) async fn start(
         let text = format!("exec instance {id} was started already");
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     };
-    command.command.size = size(&body)?.or(command.command.size);
+    command.command.size = size(&console_size).or(command.command.size);
     command.command.stdin &= !detach;
     if detach {
         let (output, input) = begin(&api, &command).await?;
@@ -177,12 +175,11 @@ pub(crate) fn spawn(api: &Arc<Api>, work: impl Future<Output = ()> + Send + 'sta
 }
 
 /// `ConsoleSize`: lines, then characters per line.
-fn size(body: &Object<'_>) -> Result<Option<TerminalSize>, ApiError> {
-    let size = body.integers("ConsoleSize")?;
-    Ok(match size.as_slice() {
-        [rows, columns] if *rows > 0 => Some(TerminalSize { rows: *rows, columns: *columns }),
+fn size(console_size: &[u32]) -> Option<TerminalSize> {
+    match *console_size {
+        [rows, columns] if rows > 0 => Some(TerminalSize { rows, columns }),
         _ => None,
-    })
+    }
 }
 
 /// Records the exit of a command that goes on without its client.
@@ -309,29 +306,25 @@ pub(crate) async fn resize(State(api): Shared, Path(id): Path<String>, query: Qu
 
 pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outcome {
     let it = api.execs.with(&id, |it| it.clone())?;
-    let command = &it.command;
-    let (program, arguments) = command.args.split_first().map_or(("", &[][..]), |(a, b)| (a, b));
-    let exit = if let Stage::Exited(code) = it.stage { Some(code) } else { None };
-    let mut view = object!({
-        "ID": it.id,
-        "Running": it.stage == Stage::Running,
-        "ExitCode": exit,
-        "ProcessConfig": {
-            "tty": command.tty,
-            "entrypoint": program,
-            "arguments": arguments,
-            "privileged": command.privileged,
+    let command = it.command;
+    let mut args = command.args.into_iter();
+    reply::json(&ExecInspect {
+        id: it.id,
+        running: it.stage == Stage::Running,
+        exit_code: if let Stage::Exited(code) = it.stage { Some(code) } else { None },
+        process_config: ProcessConfig {
+            tty: command.tty,
+            entrypoint: args.next().unwrap_or_default(),
+            arguments: args.collect(),
+            privileged: command.privileged,
+            user: command.user,
         },
-        "OpenStdin": command.stdin,
-        "OpenStdout": it.stdout,
-        "OpenStderr": it.stderr,
-        "CanRemove": false,
-        "ContainerID": command.task.to_hex(),
-        "DetachKeys": STANDARD.encode(&it.detach_keys),
-        "Pid": it.pid,
-    });
-    if !command.user.is_empty() {
-        view["ProcessConfig"]["user"] = command.user.as_str().into();
-    }
-    reply::json(&view)
+        open_stdin: command.stdin,
+        open_stderr: it.stderr,
+        open_stdout: it.stdout,
+        can_remove: false,
+        container_id: command.task.to_hex(),
+        detach_keys: STANDARD.encode(&it.detach_keys),
+        pid: it.pid,
+    })
 }

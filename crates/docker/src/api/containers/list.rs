@@ -1,17 +1,17 @@
 //! `/containers/json`
 
 use axum::extract::State;
-use serde_json::{Value, json as object};
+use serde_json::Value;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
 use swarm_types::text::grammar::port_key;
 use swarm_types::{Task, Timestamp};
 
-use super::super::{Api, Shared, images, list as list_of};
+use super::super::{Api, Shared, images};
 use crate::http::ApiError;
 use crate::http::query::Query;
-use crate::http::reply::Outcome;
-use crate::schema::MountPoint;
+use crate::http::reply::{self, Outcome};
+use crate::schema::{MountPoint, Summary, encode};
 use crate::view::filter::Filters;
 use crate::view::json::{self, Instance, Surroundings};
 
@@ -36,11 +36,16 @@ const STATES: &[&str] =
     &["created", "dead", "exited", "paused", "removing", "restarting", "running"];
 
 pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
-    list_of(select(&api, &query).await?.into_iter())
+    reply::json(&summaries(&api, &query).await?)
+}
+
+/// As [`summaries`], encoded.
+pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiError> {
+    Ok(summaries(api, query).await?.iter().map(encode).collect())
 }
 
 /// The containers that a query asks for, the newest first.
-pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiError> {
+pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, ApiError> {
     let filters = query.filters(KEYS)?;
     filters.word("status", "", STATES)?;
     filters.word("health", "", &["starting", "healthy", "unhealthy", "none"])?;
@@ -77,9 +82,10 @@ pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiEr
         instances.iter().filter(|it| matches(it, &filters, &around)).take(limit).collect();
     let mut views = Vec::new();
     for instance in matching {
-        let mut view = object!(json::container_summary(instance, &around));
+        let mut view = json::container_summary(instance, &around);
         if query.flag("size") {
-            super::extras::add_sizes(api, instance.local.task.id, &mut view).await;
+            (view.size_rw, view.size_root_fs) =
+                super::extras::sizes(api, instance.local.task.id).await;
         }
         views.push(view);
     }

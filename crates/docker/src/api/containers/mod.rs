@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json as object};
+use serde_json::Value;
 use swarm_client::{Client, Consistency, ContainerChange, LocalTask, TaskFilter, pick_container};
 use swarm_proto::v1::wait_request::Condition;
 use swarm_types::lookup::Miss;
@@ -35,6 +35,7 @@ use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::http::stream;
+use crate::schema::container_calls::{Pruned, WaitError, Waited};
 use crate::schema::{Config, decode};
 use crate::view::json::{self, Instance};
 
@@ -120,12 +121,11 @@ pub(crate) async fn inspect(
     if let Some(profile) = host::apparmor_profile(local.task.id, container.state.pid) {
         container.app_armor_profile = profile;
     }
-    let mut view = object!(container);
     if query.flag("size") {
-        extras::add_sizes(&api, local.task.id, &mut view).await;
+        (container.size_rw, container.size_root_fs) = extras::sizes(&api, local.task.id).await;
     }
-    extras::drop_old_fields(&mut view, version);
-    reply::json(&view)
+    extras::fit_to_version(&mut container, version);
+    reply::json(&container)
 }
 
 async fn instance<'a>(client: &Client, local: &'a LocalTask) -> Instance<'a> {
@@ -184,11 +184,8 @@ pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Qu
         let mut end = api.client.watch_container(local.task.id, condition).await?;
         return Ok(stream::answer("application/json", |sender| async move {
             let (code, why) = end.reached().await.unwrap_or_else(|error| (1, error.to_string()));
-            let mut answer = object!({ "StatusCode": code });
-            if !why.is_empty() {
-                answer["Error"] = object!({ "Message": why });
-            }
-            sender.send_json(&answer).await;
+            let error = (!why.is_empty()).then_some(WaitError { message: why });
+            sender.send_json(&Waited { error, status_code: code.into() }).await;
         }));
     }
     Ok(stream::answer("application/json", |sender| async move {
@@ -203,7 +200,7 @@ pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Qu
             }
         }
         let code = last.status.container.as_ref().and_then(|it| it.exit_code).unwrap_or_default();
-        sender.send_json(&object!({ "StatusCode": code })).await;
+        sender.send_json(&Waited { error: None, status_code: code.into() }).await;
     }))
 }
 
@@ -234,7 +231,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         }
     }
     api.pruned("container", freed);
-    reply::json(&object!({ "ContainersDeleted": super::or_null(removed), "SpaceReclaimed": freed }))
+    reply::json(&Pruned { containers_deleted: removed, space_reclaimed: freed })
 }
 
 pub(crate) async fn logs(

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::json as object;
 use swarm_types::Task;
 use tokio::process::Command;
 
@@ -15,6 +14,7 @@ use super::super::{Api, Shared};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
+use crate::schema::container_calls::Top;
 
 /// How long `ps` may take.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(crate) async fn top(State(api): Shared, Path(name): Path<String>, query: Que
     }
     let (titles, processes) = table(&String::from_utf8_lossy(&output.stdout), &pids)
         .ok_or_else(|| ApiError::invalid("Couldn't find PID field in ps output"))?;
-    reply::json(&object!({ "Titles": titles, "Processes": processes }))
+    reply::json(&Top { processes, titles })
 }
 
 /// Processes of a container of this node.

@@ -1,7 +1,6 @@
 //! `POST /containers/{id}/update`: limits and restart policy.
 
 use axum::extract::{Path, State};
-use serde_json::json as object;
 
 use super::super::Shared;
 use super::{find_local, of_service};
@@ -10,6 +9,7 @@ use crate::http::body::Json;
 use crate::http::reply::{self, Outcome};
 use crate::read;
 use crate::schema::Config;
+use crate::schema::container_calls::Updated;
 use crate::view::json::Instance;
 
 pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
@@ -21,5 +21,5 @@ pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: J
     let update = read::update(&body.0, present)?;
     api.client.update_container(local.task.id, update).await?;
     api.events.container(&local.task, "update");
-    reply::json(&object!({ "Warnings": [] }))
+    reply::json(&Updated::default())
 }
