@@ -168,6 +168,10 @@ impl WholeLines {
     ) -> Option<Vec<u8>> {
         let mut text = self.0.remove(&(task, stderr)).map(|it| it.text).unwrap_or_default();
         text.extend(data);
+        if partial && data.is_empty() {
+            // The stream has ended within a line, which may have been taken already.
+            return Some(text).filter(|text| !text.is_empty());
+        }
         if !partial || text.len() >= MAX_LINE {
             return Some(text);
         }

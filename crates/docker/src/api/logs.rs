@@ -122,6 +122,7 @@ impl Reader {
         let mut logs = MergedLogs::default();
         let mut lines = Lines {
             shape: self.shape,
+            is_service: matches!(self.source, Source::Service(_)),
             whole: WholeLines::default(),
             broken: [(); 2].map(|()| BTreeSet::new()),
         };
@@ -213,6 +214,8 @@ impl Reader {
 /// Makes frames of the parts of lines.
 struct Lines {
     shape: Shape,
+    /// Whether the lines of several tasks follow each other. Each then needs its newline.
+    is_service: bool,
     /// Lines of a service are sent whole: its clients expect the details at the start of each frame.
     whole: WholeLines,
     /// Tasks whose last line goes on, by stream.
@@ -233,6 +236,11 @@ impl Lines {
                 }
                 // Only the first part of a line has the time.
                 let broken = &mut self.broken[usize::from(stderr)];
+                if partial && data.is_empty() {
+                    // The stream has ended within a line.
+                    let needs_newline = broken.remove(&task) && self.is_service;
+                    return needs_newline.then(|| line(self.shape, None, at, stderr, &[], false));
+                }
                 let goes_on = if partial { !broken.insert(task) } else { broken.remove(&task) };
                 let task = tasks.get(&task).filter(|_| !goes_on);
                 Some(line(self.shape, task, at, stderr, &data, partial))

@@ -34,13 +34,21 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Record<'a> {
     pub(super) kind: Kind,
-    /// The line goes on in the next record of its kind.
+    /// No newline follows the data. See [`Self::ends_line`].
     pub(super) partial: bool,
     /// The line began in an earlier record of its kind.
     pub(super) continues: bool,
     /// Nanoseconds since the epoch.
     pub(super) at: i64,
     pub(super) data: &'a [u8],
+}
+
+impl Record<'_> {
+    /// Whether this is the last record of its line. An empty partial record ends a stream's last line
+    /// that has no newline.
+    pub(super) const fn ends_line(&self) -> bool {
+        !self.partial || self.data.is_empty()
+    }
 }
 
 /// Result of parsing a record.

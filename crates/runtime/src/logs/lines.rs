@@ -39,10 +39,12 @@ impl Lines {
         }
     }
 
-    /// Writes the incomplete line as the last one of the stream.
+    /// Writes the incomplete line as the last one of the stream, and the empty part that ends it.
     pub(super) fn end(&mut self, at: i64, out: &mut Vec<u8>) {
-        if self.begun || !self.held.is_empty() {
-            self.write(&[], Ends::Line, at, out);
+        self.show(at, out);
+        if self.begun {
+            self.write(&[], Ends::Part, at, out);
+            self.begun = false;
         }
     }
 
@@ -101,7 +103,8 @@ mod tests {
     #[test]
     fn long_lines_become_parts() {
         let long = vec![b'x'; MAX_DATA];
-        assert_eq!(cut(&[b"ab\n\nc"]), [(2, false, false), (0, false, false), (1, false, false)]);
+        assert_eq!(cut(&[b"ab\n\n"]), [(2, false, false), (0, false, false)]);
+        assert_eq!(cut(&[b"c"]), [(1, true, false), (0, true, true)]);
         assert_eq!(cut(&[&long, b"\n"]), [(MAX_DATA, true, false), (0, false, true)]);
         assert_eq!(cut(&[&long[1..], b"\n"]), [(MAX_DATA - 1, false, false)]);
         assert_eq!(cut(&[&long, b"yz\na\n"])[1..], [(2, false, true), (1, false, false)]);
@@ -124,12 +127,8 @@ mod tests {
                 joined.extend_from_slice(record.data);
                 joined.extend((!record.partial).then_some(b'\n'));
             }
-            let mut expected = stream;
-            if expected.last().is_some_and(|last| *last != b'\n') {
-                expected.push(b'\n');
-            }
-            prop_assert!(joined == expected);
-            let whole: Vec<_> = cut(&[&expected]);
+            prop_assert!(joined == stream);
+            let whole: Vec<_> = cut(&[&stream]);
             let pieces: Vec<_> = records(&out)
                 .map(|(one, _)| (one.data.len(), one.partial, one.continues)).collect();
             prop_assert_eq!(whole, pieces);

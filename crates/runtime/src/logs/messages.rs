@@ -62,7 +62,7 @@ impl Messages {
     pub(super) fn line(&mut self, record: &Record<'_>) -> Option<Vec<u8>> {
         let begun = &mut self.begun[usize::from(record.kind == Kind::Stderr)];
         begun.extend_from_slice(record.data);
-        let is_complete = !record.partial || begun.len() >= MAX_DATA;
+        let is_complete = record.ends_line() || begun.len() >= MAX_DATA;
         (is_complete && !begun.is_empty()).then(|| std::mem::take(begun))
     }
 
@@ -78,7 +78,7 @@ impl Messages {
                 message.extend((!matches!(address, LogAddress::Udp(_))).then_some(b'\n'));
                 vec![message]
             }
-            LogServer::Journald => vec![self.journal(severity, record.partial, line)],
+            LogServer::Journald => vec![self.journal(severity, !record.ends_line(), line)],
             LogServer::Gelf { address, compression } => {
                 let mut message = self.gelf(severity, record.at, line);
                 if let LogAddress::Tcp(_) = address {

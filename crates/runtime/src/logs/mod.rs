@@ -106,7 +106,8 @@ pub struct LogLine {
     pub stream: LogStream,
     /// Any bytes, at most 16 KiB, without the newline.
     pub data: Vec<u8>,
-    /// Whether the next record of this stream continues the line.
+    /// Whether no newline follows `data`. The next record of this stream continues the line, unless `data`
+    /// is empty: the stream has then ended within the line.
     pub partial: bool,
 }
 

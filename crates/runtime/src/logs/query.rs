@@ -123,7 +123,7 @@ fn scan(dir: &Path, from: Position, to: Position, wanted: &Wanted) -> io::Result
             }
             let stream = stream(record.kind);
             block.continues[stream].get_or_insert(record.continues);
-            block.ends.extend((!record.partial).then_some(stream));
+            block.ends.extend(record.ends_line().then_some(stream));
         })?;
         if step == Step::Caught {
             break;

@@ -62,7 +62,7 @@ impl SegmentReader {
             let skip = &mut skip[query::stream(record.kind)];
             match *skip {
                 0 => lines.push(line(record)),
-                _ => *skip -= u64::from(!record.partial),
+                _ => *skip -= u64::from(record.ends_line()),
             }
         })?;
         let ended = end.is_some_and(|end| cursor.position() >= end);

@@ -124,7 +124,7 @@ impl Store {
         }
         let stored = self.put(frames);
         for (record, _) in records(&frames[stored..]) {
-            self.dropped.lines += u64::from(!record.partial);
+            self.dropped.lines += u64::from(record.ends_line());
             self.dropped.bytes += record.data.len() as u64;
         }
     }

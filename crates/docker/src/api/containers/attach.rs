@@ -95,7 +95,8 @@ async fn converse(
                 false => (wanted.stdout, Channel::Stdout),
             };
             let frame = stream::frame(wanted.tty, channel, &data);
-            if (is_wanted || wanted.tty) && hijack::send(&mut writer, &frame).await.is_err() {
+            let is_sent = (is_wanted || wanted.tty) && !data.is_empty();
+            if is_sent && hijack::send(&mut writer, &frame).await.is_err() {
                 return;
             }
         }
