@@ -8,7 +8,7 @@ pub struct Signal(u8);
 
 /// Not a signal.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("unknown signal {0:?}")]
+#[error("invalid signal: {0}")]
 pub struct UnknownSignal(pub String);
 
 impl Signal {

@@ -28,16 +28,6 @@ impl StartFailure {
         Self::parse(message).unwrap_or(Self::NotExecutable)
     }
 
-    /// The failure that a standalone container records. Any missing object counts as
-    /// [`Self::NotFound`], not only the command.
-    #[must_use]
-    pub fn of_container(message: &str) -> Self {
-        match contains_any(message, ["not found", "no such file"]) {
-            true => Self::NotFound,
-            false => Self::NotExecutable,
-        }
-    }
-
     /// The exit code of a shell for this failure.
     #[must_use]
     pub const fn exit_code(self) -> u8 {
@@ -64,6 +54,5 @@ mod tests {
         assert_eq!(code("permission denied"), Some(126));
         assert_eq!(code("port 80 is in use"), None);
         assert_eq!(StartFailure::of_process("network not found"), StartFailure::NotExecutable);
-        assert_eq!(StartFailure::of_container("network not found"), StartFailure::NotFound);
     }
 }

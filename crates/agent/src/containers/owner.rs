@@ -285,6 +285,12 @@ impl Owner {
             Command::Connect(network) => self.add_network(network).await.map(|()| true),
             Command::Disconnect(network) => self.remove_network(&network).await.map(|()| true),
             Command::Update(update) => self.update(*update).await.map(|()| true),
+            Command::Remove { force: false, .. } if phase == Phase::Paused => {
+                Err(ContainerError::State(format!(
+                    "cannot remove container \"/{}\": container is paused and must be unpaused first",
+                    self.task.name()
+                )))
+            }
             Command::Remove { force: false, .. } if runs || phase == Phase::Restarting => {
                 Err(ContainerError::State(format!(
                     "cannot remove container \"/{}\": container is running: stop the container before \
@@ -342,7 +348,8 @@ impl Owner {
             container.pid = self.live.pid;
             container.out_of_memory = self.record.out_of_memory;
             let has_ended = self.record.finished_at_ns != 0 || !self.record.error.is_empty();
-            container.exit_code = has_ended.then_some(self.record.exit_code);
+            let is_over = has_ended && !matches!(phase, Phase::Running | Phase::Paused);
+            container.exit_code = is_over.then_some(self.record.exit_code);
         }
         let once_started =
             |path: PathBuf| if started == 0 { String::new() } else { path.display().to_string() };

@@ -15,6 +15,8 @@ use crate::executor::{ExecError, Executor, Exit};
 
 /// Exit code of a container whose end nobody saw, as after a power loss.
 const LOST: i32 = 255;
+/// Exit code of a container that does not start for another reason than its command.
+const NOT_STARTED: i32 = 128;
 /// How long a start waits for a containerd that does not answer.
 const CONTAINERD_RESTART: Duration = Duration::from_secs(30);
 
@@ -37,7 +39,8 @@ impl Owner {
         let Err(error) = self.try_start().await else { return Ok(()) };
         self.record = before;
         let why = error.to_string();
-        self.record.exit_code = StartFailure::of_container(&why).exit_code().into();
+        self.record.exit_code =
+            StartFailure::parse(&why).map_or(NOT_STARTED, |it| it.exit_code().into());
         let never = self.record.started_at_ns == 0;
         self.record.set_phase(if never { Phase::Created } else { Phase::Exited });
         self.record.error = why;
@@ -60,7 +63,6 @@ impl Owner {
         self.prepare_peers().await?;
         self.record.set_phase(Phase::Running);
         self.record.started_at_ns = Timestamp::now().0;
-        self.record.finished_at_ns = 0;
         self.record.error.clear();
         self.record.out_of_memory = false;
         self.keep()?;

@@ -61,14 +61,15 @@ pub(crate) fn cgroup(spec: &TaskSpec, request: &CreateContainerRequest) -> Cgrou
     }
 }
 
-/// An error of the runtime. A setting that it refuses is named by the option of `docker run`.
+/// An error of the runtime. A setting that it refuses is named as in Docker, or by the option of `docker run`.
 pub(crate) fn refusal(verb: &'static str, error: Error) -> ExecError {
     let Error::BadConfig { field, why } = error else { return read(verb, error) };
     let field = match field {
         "resources.swap_bytes" => "--memory-swap",
         "resources.swappiness" => "--memory-swappiness",
-        "capability_add" => "--cap-add",
-        "capability_drop" => "--cap-drop",
+        "capability_add" => "invalid CapAdd",
+        "capability_drop" => "invalid CapDrop",
+        "mounts" if why.starts_with("bind source") => "invalid mount config for type \"bind\"",
         "devices" => "--device",
         "sysctls" => "--sysctl",
         "ulimits" => "--ulimit",

@@ -34,6 +34,8 @@ pub struct Creation {
     pub image: String,
     pub network_mode: String,
     pub pid_mode: String,
+    /// Whether the body has a `MacAddress` outside its endpoints.
+    pub has_wide_mac_address: bool,
     /// One sentence about each field that has no effect. As in Docker, the container is still created.
     pub warnings: Vec<String>,
 }
@@ -87,7 +89,15 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
     let is_unknown = |field: &String| field.contains('.') || beside_config.contains(field);
     let warnings = warnings(beside_create.into_iter().filter(is_unknown), host);
     let (network_mode, pid_mode) = (host.network_mode.clone(), host.pid_mode.clone());
-    Ok(Creation { request, image: config.image, network_mode, pid_mode, warnings })
+    let has_wide_mac_address = !config.mac_address.is_empty();
+    Ok(Creation {
+        request,
+        image: config.image,
+        network_mode,
+        pid_mode,
+        has_wide_mac_address,
+        warnings,
+    })
 }
 
 fn warnings(unknown: impl Iterator<Item = String>, host: &HostConfig) -> Vec<String> {

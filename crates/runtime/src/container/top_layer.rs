@@ -11,8 +11,9 @@ use std::path::Path;
 
 use crate::rootfs::Layers;
 
-const DIRECTORIES: [&str; 3] = ["dev", "proc", "sys"];
-const EMPTY_FILES: [&str; 4] = [".dockerenv", "etc/hostname", "etc/hosts", "etc/resolv.conf"];
+const DIRECTORIES: [&str; 5] = ["dev", "dev/pts", "dev/shm", "proc", "sys"];
+const EMPTY_FILES: [&str; 5] =
+    [".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf"];
 const MTAB: &str = "etc/mtab";
 const MOUNTS: &str = "/proc/mounts";
 

@@ -45,7 +45,7 @@ fn a_refused_container_is_explained() {
         ("/containers/nope/start", String::new(), 404, "No such container: nope"),
         ("/containers/stopped/pause", String::new(), 409, "is not running"),
         ("/containers/stopped/kill", String::new(), 409, "is not running"),
-        ("/containers/web/kill?signal=NOPE", String::new(), 400, "unknown signal"),
+        ("/containers/web/kill?signal=NOPE", String::new(), 400, "invalid signal: NOPE"),
         ("/containers/web/unpause", String::new(), 409, "is not paused"),
         ("/containers/stopped/rename?name=web", String::new(), 409, "already in use"),
         ("/containers/web/wait?condition=odd", String::new(), 400, "invalid condition"),

@@ -32,6 +32,18 @@ impl Instance<'_> {
         own.chain(declared).collect()
     }
 
+    /// As [`Self::mount_points`]. Docker's list has no `Source` for the volumes of `Config.Volumes`.
+    pub(super) fn listed_mount_points(&self, volumes: &[LocalVolume]) -> Vec<MountPoint> {
+        let declared = self.notation.mounts.iter().filter(|(_, it)| it.form() == Form::Declared);
+        let declared: Vec<String> =
+            declared.filter_map(|(target, _)| clean_target(target)).collect();
+        let mut points = self.mount_points(volumes);
+        for point in points.iter_mut().filter(|it| declared.contains(&it.destination)) {
+            point.source.clear();
+        }
+        points
+    }
+
     fn mount_point(
         &self,
         mount: &Mount,

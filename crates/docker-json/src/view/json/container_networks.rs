@@ -28,9 +28,16 @@ impl Instance<'_> {
     pub(super) fn network_settings(&self, names: &NetworkNames) -> NetworkSettings {
         let networks = self.endpoints(names);
         let bridge = networks.get(BRIDGE).cloned().unwrap_or_default();
-        let netns = self.local.container.as_ref().map(|it| it.netns.clone()).unwrap_or_default();
+        let own = self
+            .local
+            .container
+            .as_ref()
+            .filter(|_| !self.notation.network_mode.starts_with("container:"));
+        let netns = own.map(|it| it.netns.clone()).unwrap_or_default();
+        // The namespace lasts as long as its container. Its id must still not find that container.
+        let sandbox_id = self.local.task.id.to_hex().chars().rev().collect();
         NetworkSettings {
-            sandbox_id: if netns.is_empty() { String::new() } else { self.local.task.id.to_hex() },
+            sandbox_id: if netns.is_empty() { String::new() } else { sandbox_id },
             sandbox_key: netns,
             ports: self.port_map(),
             default_network: Some(DefaultNetwork {

@@ -58,7 +58,8 @@ impl Instance<'_> {
             cgroup_permissions: it.permissions,
         });
         let mut security_opt = self.notation.security_options.clone();
-        if spec.privileged && !security_opt.iter().any(|it| it.starts_with("label")) {
+        let is_unconfined = spec.privileged || spec.pid == "host" || spec.ipc == "host";
+        if is_unconfined && !security_opt.iter().any(|it| it.starts_with("label")) {
             security_opt.push("label=disable".to_owned());
         }
         HostConfig {

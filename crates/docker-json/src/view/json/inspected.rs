@@ -17,6 +17,8 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
     let mut program = it.program().into_iter();
     let dir = own.map(|own| own.files_dir.as_str()).filter(|dir| !dir.is_empty());
     let file = |name| dir.map(|dir| format!("{dir}/{name}")).unwrap_or_default();
+    let mac_address =
+        it.settings.networks.first().map(|it| it.mac_address.clone()).unwrap_or_default();
     Container {
         id: task.id.to_hex(),
         created: task.meta.created_at.into(),
@@ -35,7 +37,7 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
         host_config: it.host_config(around.cgroupns_mode),
         graph_driver: GraphDriver { name: STORAGE_DRIVER, ..GraphDriver::default() },
         mounts: it.mount_points(&around.volumes),
-        config: it.config(&around.host_name),
+        config: Config { mac_address, ..it.config(&around.host_name) },
         network_settings: it.network_settings(&around.networks),
         ..Container::default()
     }

@@ -102,7 +102,7 @@ pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
         network_settings: SummaryNetworks {
             networks: it.endpoints(&around.networks).into_iter().map(brief).collect(),
         },
-        mounts: it.mount_points(&around.volumes),
+        mounts: it.listed_mount_points(&around.volumes),
     }
 }
 

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use swarm_client::LocalTask;
+use swarm_client::{ClientError, LocalTask};
 use swarm_proto::field;
 use swarm_proto::v1::FileStat;
 use swarm_proto::v1::file_change::Kind;
@@ -27,14 +27,15 @@ const STAT: &str = "x-docker-container-path-stat";
 /// `HEAD`: what a path is.
 pub(crate) async fn stat(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let (task, path) = (here(&api, &name).await?.task, path(&query)?);
-    let stat = api.client.file_stat(task.id, path).await?;
+    let stat = api.client.file_stat(task.id, path).await.map_err(in_container(&name))?;
     with_stat(reply::done()?, &stat)
 }
 
 /// `GET`: a file or directory as a tar.
 pub(crate) async fn read(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let (task, path) = (here(&api, &name).await?.task, path(&query)?);
-    let (stat, tar) = api.client.read_files(task.id, Some(path)).await?;
+    let (stat, tar) =
+        api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name))?;
     api.events.container(&task, "archive-path");
     with_stat(stream::tar(tar), &stat)
 }
@@ -56,7 +57,7 @@ pub(crate) async fn write(
     let mut tar = body::reader(body);
     let written = api.client.write_files(to, &mut tar).await;
     body::drain(tar).await;
-    written?;
+    written.map_err(in_container(&name))?;
     api.events.container(&task, "extract-to-dir");
     reply::done()
 }
@@ -95,6 +96,17 @@ pub(super) async fn here(api: &Api, wanted: &str) -> Result<LocalTask, ApiError>
             task.name()
         ))
     })
+}
+
+/// Names the container in the refusal of a missing file as the caller did. The node only knows its id.
+fn in_container(name: &str) -> impl FnOnce(ClientError) -> ApiError {
+    move |error| {
+        let error = ApiError::from(error);
+        match error.message.strip_suffix(" in the container") {
+            Some(start) => ApiError::new(error.status, format!("{start} in container {name}")),
+            None => error,
+        }
+    }
 }
 
 fn path(query: &Query) -> Result<&str, ApiError> {

@@ -1,6 +1,9 @@
 //! `POST /containers/{id}/attach`: the streams of a container's first process.
 
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
 use swarm_client::{Attaching, ContainerOutput, ContainerSender};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -31,7 +34,14 @@ pub(crate) async fn attach(
     version: Version,
     hijack: Hijack,
 ) -> Outcome {
-    let local = find_local(&api.client, &name).await?;
+    let local = match find_local(&api.client, &name).await {
+        // Docker answers in the type of the stream, and clients show this body as it is.
+        Err(error) if error.status == StatusCode::NOT_FOUND => {
+            let kind = [(CONTENT_TYPE, "application/vnd.docker.raw-stream")];
+            return Ok((error.status, kind, error.message + "\r\n").into_response());
+        }
+        found => found?,
+    };
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }

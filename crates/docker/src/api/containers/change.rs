@@ -3,11 +3,11 @@
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use swarm_client::{ContainerChange, TerminalSize};
-use swarm_types::TaskId;
+use swarm_types::{StartFailure, TaskId};
 
 use super::super::{Api, Shared};
 use super::replace::is_kill;
-use super::{find_local, of_service};
+use super::{find_local, of_service, running};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
@@ -23,7 +23,13 @@ pub(super) async fn apply(
     let changed = api.client.change_container(id, change).await.map_err(|error| {
         let is_conflict = error.is_in_the_way();
         let error = ApiError::from(error);
-        let status = if is_conflict { StatusCode::CONFLICT } else { error.status };
+        let is_bad_command =
+            event == Some("start") && StartFailure::parse(&error.message).is_some();
+        let status = match error.status {
+            _ if is_conflict => StatusCode::CONFLICT,
+            StatusCode::INTERNAL_SERVER_ERROR if is_bad_command => StatusCode::BAD_REQUEST,
+            status => status,
+        };
         ApiError { status, ..error }
     })?;
     if let Some(event) = event.filter(|_| changed) {
@@ -82,7 +88,9 @@ pub(crate) async fn rename(State(api): Shared, Path(name): Path<String>, query: 
     let renamed = change(&api, &name, ContainerChange::Rename(new.to_owned())).await;
     renamed.map_err(|error| match error.status {
         StatusCode::CONFLICT | StatusCode::BAD_REQUEST => {
-            ApiError::new(error.status, format!("Error when allocating new name: {error}"))
+            // Here Docker shows the name with its slash.
+            let why = error.message.replace(&format!("name ({new})"), &format!("name (/{new})"));
+            ApiError::new(error.status, format!("Error when allocating new name: {why}"))
         }
         _ => error,
     })
@@ -94,6 +102,7 @@ pub(crate) async fn resize(State(api): Shared, Path(name): Path<String>, query: 
         rows: query.number("h")?.ok_or_else(missing)?,
         columns: query.number("w")?.ok_or_else(missing)?,
     };
+    running(&api, &name).await?;
     change(&api, &name, ContainerChange::Resize(size)).await?;
     reply::done()
 }

@@ -9,14 +9,26 @@ use super::super::Shared;
 use crate::host::is_platform;
 use crate::http::ApiError;
 use crate::http::body::Json;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read::{self, Creation};
 use crate::schema::container_calls::Created;
 
-pub(crate) async fn create(State(api): Shared, query: Query, body: Json) -> Outcome {
-    let Creation { mut request, image, network_mode, pid_mode, mut warnings } =
+const WIDE_MAC_ADDRESS: &str = "The container-wide MacAddress field is now deprecated. It should be specified \
+    in EndpointsConfig instead.";
+
+pub(crate) async fn create(
+    State(api): Shared,
+    query: Query,
+    version: Version,
+    body: Json,
+) -> Outcome {
+    let Creation { mut request, image, network_mode, pid_mode, has_wide_mac_address, mut warnings } =
         read::plain(&body.0, query.text("name"))?;
+    if has_wide_mac_address && version.0 >= 44 {
+        warnings.push(WIDE_MAC_ADDRESS.to_owned());
+    }
     check_platform(&api.client, &image, query.text("platform")).await?;
     api.client.share_namespaces(&mut request, &network_mode, &pid_mode).await?;
     let listener = api.events.listen();

@@ -111,17 +111,29 @@ pub(crate) async fn start(
     body: Json,
 ) -> Outcome {
     let ExecStart { detach, console_size } = decode(&body.0)?;
-    let created = api.execs.with(&id, |it| {
-        let created = (it.stage == Stage::Created).then(|| it.clone());
-        if created.is_some() {
+    let mut command = api.execs.with(&id, |it| {
+        let before = it.clone();
+        if it.stage == Stage::Created {
             it.stage = Stage::Running;
         }
-        created
+        before
     })?;
-    let Some(mut command) = created else {
-        let text = format!("exec instance {id} was started already");
-        return Err(ApiError::new(StatusCode::CONFLICT, text));
-    };
+    if command.stage != Stage::Created {
+        let state =
+            if command.stage == Stage::Running { "is already running" } else { "has already run" };
+        let text = format!("Error: Exec command {id} {state}");
+        if detach {
+            return Err(ApiError::new(StatusCode::CONFLICT, text));
+        }
+        let tty = command.command.tty;
+        let connection = hijack.take(stream::content_type(tty, version));
+        spawn(&api, async move {
+            if let Ok(connection) = connection.await {
+                refuse(connection.writer, tty, text).await;
+            }
+        });
+        return hijack::no_answer().await;
+    }
     command.command.size = size(&console_size).or(command.command.size);
     command.command.stdin &= !detach;
     if detach {
@@ -141,6 +153,13 @@ pub(crate) async fn start(
         }
     });
     hijack::no_answer().await
+}
+
+/// Tells an attached client why its command does not start. As in Docker, it reads that as output.
+async fn refuse(mut writer: Writer, tty: bool, why: String) {
+    // The caller may be gone.
+    let _ = writer.write_all(&stream::frame(tty, Channel::Stdout, (why + "\r\n").as_bytes())).await;
+    let _ = writer.shutdown().await;
 }
 
 /// Starts the command, and lets the size of its terminal be changed.
@@ -198,14 +217,7 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
     let Connection { mut reader, mut writer } = connection;
     let (mut output, input) = match begin(api, &command).await {
         Ok(started) => started,
-        Err(error) => {
-            let text = error.message + "\r\n";
-            let frame = stream::frame(command.command.tty, Channel::Stderr, text.as_bytes());
-            // The caller may be gone.
-            let _ = writer.write_all(&frame).await;
-            let _ = writer.shutdown().await;
-            return;
-        }
+        Err(error) => return refuse(writer, command.command.tty, error.message).await,
     };
     let detached = async {
         let detaches = command.command.stdin && listen(&mut reader, &command, &input).await;
@@ -271,12 +283,18 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
             }
             Ok(Some(ExecOutput::Stdout(_) | ExecOutput::Stderr(_))) => {}
             Ok(Some(ExecOutput::Exit { code, why })) => {
+                // Docker has one code for all commands that do not start, also for a missing one.
+                let code = if why.is_empty() {
+                    code
+                } else {
+                    StartFailure::NotExecutable.exit_code().into()
+                };
                 api.execs.ended(&command.id, code);
                 api.events.exec(&command.container, "exec_die", &command.id, Some(code));
                 if why.is_empty() {
                     return None;
                 }
-                return Some(stream::frame(tty, Channel::Stderr, (why + "\r\n").as_bytes()));
+                return Some(stream::frame(tty, Channel::Stdout, (why + "\r\n").as_bytes()));
             }
             Ok(None) => return None,
             Err(error) => {

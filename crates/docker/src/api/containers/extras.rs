@@ -17,5 +17,6 @@ pub(super) async fn sizes(api: &Api, id: TaskId) -> (Option<i64>, Option<i64>) {
 pub(super) fn fit_to_version(container: &mut Container, version: Version) {
     if version.0 >= 52 {
         container.network_settings.default_network = None;
+        container.config.mac_address.clear();
     }
 }

@@ -32,6 +32,7 @@ const KEYS: &[&str] = &[
     "status",
     "volume",
 ];
+const HEALTH: &[&str] = &["starting", "healthy", "unhealthy", "none"];
 const STATES: &[&str] =
     &["created", "dead", "exited", "paused", "removing", "restarting", "running"];
 
@@ -46,14 +47,7 @@ pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiEr
 
 /// The containers that a query asks for, the newest first.
 pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, ApiError> {
-    let filters = query.filters(KEYS)?;
-    filters.word("status", "", STATES)?;
-    filters.word("health", "", &["starting", "healthy", "unhealthy", "none"])?;
-    if let Some(code) = filters.values("exited").find(|code| code.parse::<i32>().is_err()) {
-        return Err(ApiError::invalid(format!(
-            "invalid filter 'exited={code}': expected a number"
-        )));
-    }
+    let filters = checked_filters(query)?;
     let is_task = filters.flag("is-task")?;
     let names = filters.expressions("name")?;
     let has_name = |name: String| names.matches(&name) || names.matches(&format!("/{name}"));
@@ -90,6 +84,23 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
         views.push(view);
     }
     Ok(views)
+}
+
+fn checked_filters(query: &Query) -> Result<Filters, ApiError> {
+    let filters = query.filters(KEYS)?;
+    filters.word("status", "", STATES)?;
+    if let Some(word) = filters.values("health").find(|word| !HEALTH.contains(word)) {
+        let known = HEALTH.join(", ");
+        return Err(ApiError::invalid(format!(
+            "unrecognized filter value for health: {word}: use one of {known}"
+        )));
+    }
+    if let Some(code) = filters.values("exited").find(|code| code.parse::<i32>().is_err()) {
+        return Err(ApiError::invalid(format!(
+            "invalid filter 'exited={code}': expected a number"
+        )));
+    }
+    Ok(filters)
 }
 
 /// When the container was created that a filter names.

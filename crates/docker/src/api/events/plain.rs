@@ -66,7 +66,7 @@ fn steps(before: Option<&LocalTask>, now: &LocalTask, at: Timestamp) -> Vec<(Str
     }
     let has_started = is.started_at_ns != was.started_at_ns;
     if has_started {
-        if was.started_at_ns != 0 && was.finished_at_ns == 0 {
+        if was.finished_at_ns < was.started_at_ns {
             step("die", at);
         }
         step("start", Timestamp(is.started_at_ns));
@@ -76,7 +76,7 @@ fn steps(before: Option<&LocalTask>, now: &LocalTask, at: Timestamp) -> Vec<(Str
         (Phase::Paused, Phase::Running) if !has_started => step("unpause", at),
         _ => {}
     }
-    if is.finished_at_ns != 0 && is.finished_at_ns != was.finished_at_ns {
+    if is.finished_at_ns >= is.started_at_ns && is.finished_at_ns != was.finished_at_ns {
         if now.task.status.container.as_ref().is_some_and(|it| it.out_of_memory) {
             step("oom", Timestamp(is.finished_at_ns));
         }

@@ -121,7 +121,7 @@ fn selections(
             return Ok(Selection::All);
         }
         let found = known.iter().find(|known| **known == name);
-        let unknown = || bad(field, format!("this host has no capability {selection:?}"));
+        let unknown = || bad(field, format!("unknown capability: \"CAP_{name}\""));
         names.insert(found.ok_or_else(unknown)?);
     }
     Ok(Selection::Some(names))
