@@ -40,8 +40,8 @@ impl Client {
         })
     }
 
-    /// Fills in the containers whose namespaces a new container shares. `network` and `pid` are the modes as
-    /// the user wrote them; only `container:NAME` has an effect.
+    /// Fills in the containers whose namespaces a new container shares. `network`, `pid` and `ipc` are the
+    /// modes as the user wrote them; only `container:NAME` has an effect.
     ///
     /// # Errors
     ///
@@ -51,6 +51,7 @@ impl Client {
         request: &mut v1::CreateContainerRequest,
         network: &str,
         pid: &str,
+        ipc: &str,
     ) -> Result<(), ClientError> {
         if let Some(other) = self.container_of_mode(network).await? {
             match other.spec().networks.iter().find(|it| it.target == NetworkTarget::Host) {
@@ -62,6 +63,9 @@ impl Client {
         }
         if let Some(other) = self.container_of_mode(pid).await? {
             request.options.get_or_insert_default().pid_of = field::put_id(other.id);
+        }
+        if let Some(other) = self.container_of_mode(ipc).await? {
+            request.options.get_or_insert_default().ipc_of = field::put_id(other.id);
         }
         Ok(())
     }

@@ -26,6 +26,7 @@ pub struct Options {
     /// [`crate::write_logs`].
     pub log_writer: PathBuf,
     /// Directory for the FIFOs of further commands in containers: `<exec_dir>/<id>/<exec id>`.
+    /// The directory `shm` beside it has the `/dev/shm` of containers that others may join.
     /// Created on first use.
     pub exec_dir: PathBuf,
     /// Named volumes: `<volume_dir>/<name>/_data`; made on first use.

@@ -91,10 +91,7 @@ fn health_check(check: &HealthConfig) -> Checked {
 
 fn namespaces(spec: &ContainerSpec, request: &CreateContainerRequest) -> Checked {
     let options = request.options.clone().unwrap_or_default();
-    refuse(
-        spec.ipc == "none" || spec.ipc.starts_with("container:"),
-        format!("not supported yet: --ipc {}: use private or host", spec.ipc),
-    )?;
+    refuse(spec.ipc == "none", "not supported yet: --ipc none: use private")?;
     for (name, mode, known) in [
         ("IPC", &spec.ipc, &["", HOST, "private", "shareable"][..]),
         ("PID", &spec.pid, &["", HOST]),

@@ -29,11 +29,12 @@ type Result<T> = std::result::Result<T, ReadError>;
 /// A request to create a container.
 #[derive(Debug)]
 pub struct Creation {
-    /// Lacks the containers that the two modes name.
+    /// Lacks the containers that the three modes name.
     pub request: CreateContainerRequest,
     pub image: String,
     pub network_mode: String,
     pub pid_mode: String,
+    pub ipc_mode: String,
     /// Whether the body has a `MacAddress` outside its endpoints.
     pub has_wide_mac_address: bool,
     /// One sentence about each field that has no effect. As in Docker, the container is still created.
@@ -88,13 +89,14 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
     };
     let is_unknown = |field: &String| field.contains('.') || beside_config.contains(field);
     let warnings = warnings(beside_create.into_iter().filter(is_unknown), host);
-    let (network_mode, pid_mode) = (host.network_mode.clone(), host.pid_mode.clone());
-    let has_wide_mac_address = !config.mac_address.is_empty();
+    let HostConfig { network_mode, pid_mode, ipc_mode, .. } = create.host_config;
+    let (image, has_wide_mac_address) = (config.image, !config.mac_address.is_empty());
     Ok(Creation {
         request,
-        image: config.image,
+        image,
         network_mode,
         pid_mode,
+        ipc_mode,
         has_wide_mac_address,
         warnings,
     })
@@ -160,12 +162,17 @@ fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec> {
         oom_score_adj: host.oom_score_adj,
         privileged: host.privileged,
         devices: devices.collect(),
-        ipc: host.ipc_mode,
-        pid: if host.pid_mode.starts_with("container:") { String::new() } else { host.pid_mode },
+        ipc: own_mode(host.ipc_mode),
+        pid: own_mode(host.pid_mode),
         userns_mode: host.userns_mode,
         shm_size_bytes: if host.shm_size == SHM_SIZE_BYTES { 0 } else { host.shm_size },
         ..image_defaults(config)
     })
+}
+
+/// Empty for `container:NAME`, which the request has as an id in its options.
+fn own_mode(mode: String) -> String {
+    if mode.starts_with("container:") { String::new() } else { mode }
 }
 
 fn options(host: &HostConfig) -> HostOptions {
@@ -177,12 +184,12 @@ fn options(host: &HostConfig) -> HostOptions {
         cgroup: Some(cgroup(host)),
         uts: host.uts_mode.clone(),
         cgroupns: host.cgroupns_mode.clone(),
-        pid_of: Vec::new(),
         runtime: host.runtime.clone(),
         masked_paths: paths(&host.masked_paths, &MASKED_PATHS),
         read_only_paths: paths(&host.readonly_paths, &READ_ONLY_PATHS),
         device_rules: host.device_cgroup_rules.clone(),
         annotations: host.annotations.clone(),
+        ..HostOptions::default()
     }
 }
 

@@ -80,6 +80,10 @@ pub struct ContainerConfig {
     pub annotations: BTreeMap<String, String>,
     /// Shares the host's shared memory, semaphores and message queues.
     pub host_ipc: bool,
+    /// Lets other containers share these with it.
+    pub shareable_ipc: bool,
+    /// Shares these with this container, which must allow that, and run at each start.
+    pub ipc_of: Option<String>,
     /// Runs [`crate::Options::init`] as process 1. It reaps the orphaned processes of the command.
     pub init: bool,
     /// Allocates a terminal.

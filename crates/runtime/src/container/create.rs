@@ -128,7 +128,7 @@ impl Runtime {
         let process = image.config();
         let wanted = if config.user.is_empty() { &process.user } else { &config.user };
         let identity = user::resolve(wanted, &config.groups, rootfs)?;
-        let spec = spec::build(&Parts {
+        let mut spec = spec::build(&Parts {
             config,
             image: process,
             identity: &identity,
@@ -146,6 +146,7 @@ impl Runtime {
             mount_points: plan.mount_points.clone(),
             sockets: plan.sockets.clone(),
             pid_of: config.pid_of.clone(),
+            ipc: self.plan_ipc(config, &mut spec),
         };
         let any = |type_url: &str, value| prost_types::Any { type_url: type_url.into(), value };
         let encoded =

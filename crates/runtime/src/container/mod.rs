@@ -3,7 +3,7 @@
 //! - [`create`]: creates the root file system and the record.
 //! - [`run`]: starts the process, sends signals, waits for its end and cleans up.
 //! - [`again`]: lets a container start once more, and pauses it.
-//! - [`pid_namespace`]: lets it share the process ids of another container.
+//! - [`shared_namespaces`]: lets it share the process ids or shared memory of another container.
 //! - [`update`]: changes its limits.
 //! - [`remove`]: removes the container.
 //! - [`shim`]: ends shims without a container.
@@ -29,11 +29,11 @@ mod files;
 mod list;
 mod mount_points;
 mod mount_targets;
-mod pid_namespace;
 mod prepare_mounts;
 mod remove;
 mod restart;
 mod run;
+mod shared_namespaces;
 mod shim;
 mod size;
 mod spec;
@@ -124,6 +124,8 @@ struct RecordExtension {
     /// The container whose process ids it shares.
     #[serde(default)]
     pid_of: Option<String>,
+    #[serde(default)]
+    ipc: shared_namespaces::Ipc,
 }
 
 /// A volume that a container uses, running or not.

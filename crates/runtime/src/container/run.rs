@@ -242,9 +242,7 @@ impl Runtime {
     ) -> Result<bool, Error> {
         let id = record.id.as_str();
         crate::apparmor::load_if_missing().await;
-        if let Some(other) = &extension.pid_of {
-            self.join_pid_namespace(record, other).await?;
-        }
+        self.share_namespaces(record, extension).await?;
         let rootfs = self.mounts(id).await?.ok_or_else(|| Error::NotFound { id: id.into() })?;
         if let Some(layers) = Layers::of(&rootfs) {
             top_layer::write(&layers).map_err(Error::io("prepare the root file system"))?;
@@ -301,10 +299,8 @@ impl Runtime {
     /// Deletes an ended process and its shim.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), Error> {
         let request = DeleteTaskRequest { container_id: id.into() };
-        rpc("delete task", PROCESS_TIMEOUT, self.link.tasks().delete(request))
-            .await
-            .or_absent()
-            .map(drop)
+        rpc("delete task", PROCESS_TIMEOUT, self.link.tasks().delete(request)).await.or_absent()?;
+        self.unmount_shm(id).await
     }
 }
 

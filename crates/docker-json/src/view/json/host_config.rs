@@ -51,7 +51,6 @@ impl Instance<'_> {
             Some(own) => Some(own.paths.clone()),
             None => (!spec.privileged).then(|| default.iter().map(ToString::to_string).collect()),
         };
-        let pid_of = field::id(&options.pid_of, "pid_of").ok();
         let devices = spec.devices.into_iter().map(|it| DeviceMapping {
             path_on_host: it.source,
             path_in_container: it.target,
@@ -66,9 +65,9 @@ impl Instance<'_> {
             cap_add: spec.capability_add,
             cap_drop: spec.capability_drop,
             group_add: spec.groups,
-            ipc_mode: or(&spec.ipc, "private"),
+            ipc_mode: shared_mode(&options.ipc_of).unwrap_or_else(|| or(&spec.ipc, "private")),
             oom_score_adj: spec.oom_score_adj,
-            pid_mode: pid_of.map_or(spec.pid, |id: TaskId| format!("container:{}", id.to_hex())),
+            pid_mode: shared_mode(&options.pid_of).unwrap_or(spec.pid),
             privileged: spec.privileged,
             readonly_rootfs: spec.read_only,
             security_opt,
@@ -124,6 +123,11 @@ impl Instance<'_> {
             ..HostConfig::default()
         }
     }
+}
+
+/// The mode of a namespace that belongs to the container `owner`; `None` if that is empty.
+fn shared_mode(owner: &[u8]) -> Option<String> {
+    field::id(owner, "container").ok().map(|id: TaskId| format!("container:{}", id.to_hex()))
 }
 
 fn or(own: &str, default: &str) -> String {

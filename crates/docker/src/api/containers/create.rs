@@ -24,13 +24,20 @@ pub(crate) async fn create(
     version: Version,
     body: Json,
 ) -> Outcome {
-    let Creation { mut request, image, network_mode, pid_mode, has_wide_mac_address, mut warnings } =
-        read::plain(&body.0, query.text("name"))?;
+    let Creation {
+        mut request,
+        image,
+        network_mode,
+        pid_mode,
+        ipc_mode,
+        has_wide_mac_address,
+        mut warnings,
+    } = read::plain(&body.0, query.text("name"))?;
     if has_wide_mac_address && version.0 >= 44 {
         warnings.push(WIDE_MAC_ADDRESS.to_owned());
     }
     check_platform(&api.client, &image, query.text("platform")).await?;
-    api.client.share_namespaces(&mut request, &network_mode, &pid_mode).await?;
+    api.client.share_namespaces(&mut request, &network_mode, &pid_mode, &ipc_mode).await?;
     let listener = api.events.listen();
     let (id, of_node) = api.client.create_container(request).await?;
     warnings.extend(of_node);

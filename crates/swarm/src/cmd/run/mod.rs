@@ -114,9 +114,9 @@ async fn create(
         out.note(format_args!("Unable to find image '{image}' locally"));
         pull(image, client, out).await?;
     }
-    let [network, pid] =
-        [&options.network, &options.pid].map(|it| it.as_deref().unwrap_or_default());
-    client.share_namespaces(&mut request, network, pid).await?;
+    let [network, pid, ipc] =
+        [&options.network, &options.pid, &options.ipc].map(|it| it.as_deref().unwrap_or_default());
+    client.share_namespaces(&mut request, network, pid, ipc).await?;
     let (id, warnings) = client.create_container(request).await.context("create container")?;
     for warning in warnings {
         out.warn(warning);

@@ -133,7 +133,7 @@ pub(super) struct ContainerOptions {
     /// PID namespace: host or container:NAME shares the processes of this host or of that container
     #[arg(long, value_name = "MODE")]
     pub(super) pid: Option<String>,
-    /// Shared memory: host for that of this host
+    /// Shared memory: host, shareable, or container:NAME for that of a shareable container
     #[arg(long, value_name = "MODE")]
     pub(super) ipc: Option<String>,
     /// Kernel parameter

@@ -105,7 +105,7 @@ impl ContainerOptions {
             ulimits: self.ulimit.clone(),
             privileged: self.privileged,
             devices: self.device.clone(),
-            ipc: self.ipc.clone().unwrap_or_default(),
+            ipc: self.ipc.clone().filter(|it| !it.starts_with("container:")).unwrap_or_default(),
             pid: self.pid.clone().filter(|it| !it.starts_with("container:")).unwrap_or_default(),
             shm_size_bytes: self.shm_size.unwrap_or_default(),
             ..ContainerSpec::default()
