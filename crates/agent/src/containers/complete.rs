@@ -14,7 +14,7 @@ use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::text::grammar::port_key;
 use swarm_types::{Task, TaskId, container_api};
 
-use super::{ContainerError, Containers, validate};
+use super::{ContainerError, Containers, links, validate};
 
 impl Containers {
     /// Completes and checks a request. Returns warnings for the user.
@@ -38,6 +38,7 @@ impl Containers {
         for target in request.volumes.clone() {
             add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
         }
+        links::record_ids(request, &self.0.parts.peers.borrow());
         let host = CgroupSupport::read();
         let warnings = validate::discard_unsupported(request, &host);
         validate::container(&task, request, &host).map_err(ContainerError::Invalid)?;
@@ -66,7 +67,15 @@ impl Containers {
         let (other, _) = lookup::find(all, matches).map_err(missing)?;
         let Some(theirs) = other.spec().container() else { return Ok(()) };
         for mount in theirs.mounts.iter().filter(|it| it.kind != MountKind::Tmpfs) {
-            add_mount(request, spec, shared_mount(mount, other.id, read_only), Form::Inherited);
+            let mount = shared_mount(mount, other.id, read_only);
+            if mount.kind == MountKind::Volume {
+                request
+                    .options
+                    .get_or_insert_default()
+                    .inherited_volumes
+                    .push(mount.source.clone());
+            }
+            add_mount(request, spec, mount, Form::Inherited);
         }
         // Without the label, an inherited socket of the API would have an admin's rights.
         if let Some(role) = theirs.labels.get(container_api::LABEL) {

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use swarm_proto::v1::CreateContainerRequest;
 use swarm_types::TaskId;
 use swarm_types::text::grammar::port_key;
 
 use super::ContainerError;
 use super::connect::BRIDGE;
 use super::owner::Owner;
-use super::peers::{self, Peer};
+use super::peers::{self, Peer, Peers};
 
 /// A link on `bridge` to a container that exists.
 pub(super) struct Linked {
@@ -26,6 +27,14 @@ pub(super) fn split(link: &str) -> (&str, &str) {
     link.split_once(':').unwrap_or((link, link))
 }
 
+/// Ties each link on `bridge` to its container, which may get another name later.
+pub(super) fn record_ids(request: &mut CreateContainerRequest, all: &Peers) {
+    let links = request.networks.iter().filter(|it| it.network == BRIDGE).flat_map(|it| &it.links);
+    let entry = |name: &str| Some((name.to_owned(), peers::find(all, name)?.0.to_hex()));
+    let ids = links.filter_map(|link| entry(split(link).0)).collect();
+    request.options.get_or_insert_default().linked_ids = ids;
+}
+
 impl Owner {
     pub(super) fn bridge_links(&self) -> &[String] {
         let mut networks = self.record.request.iter().flat_map(|request| &request.networks);
@@ -35,9 +44,13 @@ impl Owner {
     /// The links on `bridge`, without those to containers that were removed.
     pub(super) fn linked(&self) -> Vec<Linked> {
         let all = self.parts.peers.borrow();
+        let options = self.record.request.as_ref().and_then(|it| it.options.as_ref());
         let linked = self.bridge_links().iter().filter_map(|link| {
             let (container, alias) = split(link);
-            let (id, peer) = peers::find(&all, container)?;
+            let (id, peer) = match options.and_then(|it| it.linked_ids.get(container)) {
+                Some(recorded) => all.iter().find(|(id, _)| id.to_hex() == *recorded)?,
+                None => peers::find(&all, container)?,
+            };
             Some(Linked { alias: alias.to_owned(), id: *id, peer: peer.clone() })
         });
         linked.collect()
@@ -91,16 +104,17 @@ impl Owner {
 
     /// Refuses a start while a linked container has no address on `bridge`. The texts are Docker's.
     pub(super) fn check_links(&self) -> Result<(), ContainerError> {
-        let (all, own) = (self.parts.peers.borrow(), self.task.name());
-        for (container, alias) in self.bridge_links().iter().map(|link| split(link)) {
-            let why = match peers::find(&all, container).map(|(_, peer)| peer) {
-                Some(peer) if peer.pid != 0 && peer.on_bridge.is_some() => continue,
-                Some(peer) if peer.pid != 0 => format!(
-                    "Cannot link to /{container}, as it does not belong to the default network"
-                ),
-                _ => format!(
-                    "Cannot link to a non running container: /{container} AS /{own}/{alias}"
-                ),
+        let own = self.task.name();
+        let mut linked = self.linked().into_iter();
+        if let Some(Linked { alias, peer, .. }) =
+            linked.find(|it| it.peer.pid == 0 || it.peer.on_bridge.is_none())
+        {
+            let name = peer.name();
+            let why = match peer.pid {
+                0 => format!("Cannot link to a non running container: /{name} AS /{own}/{alias}"),
+                _ => {
+                    format!("Cannot link to /{name}, as it does not belong to the default network")
+                }
             };
             return Err(ContainerError::State(why));
         }

@@ -33,6 +33,7 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateC
     config.shim = Some(options.runtime).filter(|name| !RUNC.contains(&name.as_str()));
     config.masked_paths = options.masked_paths.map(|it| it.paths);
     config.read_only_paths = options.read_only_paths.map(|it| it.paths);
+    config.required_volumes = options.inherited_volumes;
     config.device_rules = options.device_rules;
     config.annotations = options.annotations;
 }

@@ -62,6 +62,8 @@ pub struct ContainerConfig {
     pub privileged: bool,
     /// Devices of the host that it may use.
     pub devices: Vec<Device>,
+    /// Volumes of its mounts that must exist. The others are created if they are missing.
+    pub required_volumes: Vec<String>,
     /// Shares the host's process ids.
     pub host_pid: bool,
     /// Shares the process ids of this container, which must run at each start.

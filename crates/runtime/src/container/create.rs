@@ -78,7 +78,7 @@ impl Runtime {
         rootfs: &[Mount],
     ) -> Result<(Container, Option<Held>), Error> {
         let record = self.record_of(config, image, plan, rootfs)?;
-        let held = self.prepare_mounts(&config.id, plan, rootfs).await?;
+        let held = self.prepare_mounts(config, plan, rootfs).await?;
         self.prepare_logs(config, image)?;
         Ok((record, held))
     }

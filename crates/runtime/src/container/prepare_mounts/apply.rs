@@ -34,7 +34,7 @@ impl Runtime {
     /// are locked.
     pub(in crate::container) async fn prepare_mounts(
         &self,
-        id: &str,
+        config: &ContainerConfig,
         plan: &Plan,
         rootfs: &[RootFs],
     ) -> Result<Option<Held>, Error> {
@@ -59,10 +59,15 @@ impl Runtime {
         if volumes.is_empty() {
             return Ok(None);
         }
-        let held = self.hold_volumes(turns(id, &plan.stored_volumes())).await?;
+        let held = self.hold_volumes(turns(&config.id, &plan.stored_volumes())).await?;
         let (rootfs, reserve) = (rootfs.to_vec(), self.options.disk_reserve);
         let (forbidden, events) = (plan.forbidden.clone(), self.events.clone());
+        let required = config.required_volumes.clone();
         let work = move |dir: &Path| {
+            if let Some(name) = required.into_iter().find(|name| !dir.join(name).exists()) {
+                let why = "it was removed with the container that it comes from".to_owned();
+                return Err(Error::BadVolume { name, why });
+            }
             for volume in &volumes {
                 crate::volumes::create(dir, volume, &events)?;
                 mount(dir, &volume.name)?;
