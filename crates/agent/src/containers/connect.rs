@@ -202,6 +202,7 @@ impl Owner {
         }
         networks.retain(|it| it.network != wanted.network);
         networks.push(wanted);
+        super::validate::gateway(&networks).map_err(ContainerError::Invalid)?;
         self.set_networks(networks, Vec::new()).await
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_proto::v1::{CgroupSettings, CreateContainerRequest, RestartMode};
+use swarm_proto::v1::{CgroupSettings, ContainerNetwork, CreateContainerRequest, RestartMode};
 use swarm_runtime::{CgroupSupport, Signal};
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::mount::clean_target;
@@ -36,6 +36,7 @@ pub(super) fn container(
     process(spec)?;
     spec.healthcheck.iter().try_for_each(health_check)?;
     namespaces(spec, request)?;
+    gateway(&request.networks)?;
     let mut targets = BTreeSet::new();
     for target in spec.mounts.iter().filter_map(|mount| clean_target(&mount.target)) {
         refuse(!targets.insert(target.clone()), format!("Duplicate mount point: {target}"))?;
@@ -54,6 +55,14 @@ pub(super) fn container(
     )?;
     limits(&task.resources, request, host)?;
     api_label(task)
+}
+
+/// A priority holds on a single network. The node does not choose among several by it.
+pub(super) fn gateway(networks: &[ContainerNetwork]) -> Checked {
+    refuse(
+        networks.len() > 1 && networks.iter().any(|it| it.gateway_priority != 0),
+        "not supported yet: GwPriority on a container with several networks: leave out gw-priority",
+    )
 }
 
 fn process(spec: &ContainerSpec) -> Checked {

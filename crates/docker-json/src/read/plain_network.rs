@@ -68,7 +68,6 @@ pub fn endpoint(network: String, settings: EndpointSettings) -> Result<Container
             " (leave out --link-local-ip)",
         ),
         (!settings.driver_opts.is_empty(), "DriverOpts", ""),
-        (settings.gw_priority != 0, "GwPriority", ""),
     ];
     if let Some((_, key, hint)) = unsupported.into_iter().find(|(is_asked, ..)| *is_asked) {
         return Err(ReadError::Unsupported { field: format!("{key} of network {network}"), hint });
@@ -78,6 +77,7 @@ pub fn endpoint(network: String, settings: EndpointSettings) -> Result<Container
         aliases: settings.aliases,
         address: ipam.ipv4_address,
         mac_address: settings.mac_address,
+        gateway_priority: settings.gw_priority.unwrap_or_default(),
         links: settings.links.iter().map(|it| link(it)).collect(),
     })
 }

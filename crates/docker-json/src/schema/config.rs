@@ -86,8 +86,9 @@ pub struct EndpointSettings {
     pub mac_address: String,
     #[serde(serialize_with = "or_null")]
     pub driver_opts: BTreeMap<String, String>,
+    /// `None` before version 1.48 of the API.
     #[serde(skip_serializing_if = "is_zero")]
-    pub gw_priority: i64,
+    pub gw_priority: Option<i64>,
     #[serde(rename = "NetworkID")]
     pub network_id: String,
     #[serde(rename = "EndpointID")]

@@ -71,6 +71,7 @@ impl Instance<'_> {
                 .unwrap_or_else(|| attachment.network.to_string());
             let of_task = || EndpointSettings {
                 aliases: attachment.aliases.clone(),
+                gw_priority: Some(0),
                 ..EndpointSettings::default()
             };
             let endpoint = endpoints.entry(name).or_insert_with(of_task);
@@ -111,6 +112,7 @@ impl Instance<'_> {
             links: if wanted.network == BRIDGE { Vec::new() } else { wanted.links.clone() },
             aliases: wanted.aliases.clone(),
             mac_address: wanted.mac_address.clone(),
+            gw_priority: Some(wanted.gateway_priority),
             ..EndpointSettings::default()
         };
         if container_state(self.local) == "created" {

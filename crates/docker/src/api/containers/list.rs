@@ -9,6 +9,7 @@ use swarm_types::{Task, Timestamp};
 
 use super::super::{Api, Shared, images};
 use crate::http::ApiError;
+use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::schema::{MountPoint, Summary, encode};
@@ -36,13 +37,21 @@ const HEALTH: &[&str] = &["starting", "healthy", "unhealthy", "none"];
 const STATES: &[&str] =
     &["created", "dead", "exited", "paused", "removing", "restarting", "running"];
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
-    reply::json(&summaries(&api, &query).await?)
+pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> Outcome {
+    let mut all = summaries(&api, &query).await?;
+    for summary in &mut all {
+        super::extras::fit_endpoints(&mut summary.network_settings.networks, version);
+    }
+    reply::json(&all)
 }
 
-/// As [`summaries`], encoded.
+/// As [`summaries`], encoded with the fields that all versions of the API have.
 pub(crate) async fn select(api: &Api, query: &Query) -> Result<Vec<Value>, ApiError> {
-    Ok(summaries(api, query).await?.iter().map(encode).collect())
+    let mut all = summaries(api, query).await?;
+    for endpoint in all.iter_mut().flat_map(|it| it.network_settings.networks.values_mut()) {
+        endpoint.gw_priority = None;
+    }
+    Ok(all.iter().map(encode).collect())
 }
 
 /// The containers that a query asks for, the newest first.
