@@ -23,13 +23,7 @@ pub(super) async fn apply(
     let changed = api.client.change_container(id, change).await.map_err(|error| {
         let is_conflict = error.is_in_the_way();
         let error = ApiError::from(error);
-        let is_bad_command =
-            event == Some("start") && StartFailure::parse(&error.message).is_some();
-        let status = match error.status {
-            _ if is_conflict => StatusCode::CONFLICT,
-            StatusCode::INTERNAL_SERVER_ERROR if is_bad_command => StatusCode::BAD_REQUEST,
-            status => status,
-        };
+        let status = if is_conflict { StatusCode::CONFLICT } else { error.status };
         ApiError { status, ..error }
     })?;
     if let Some(event) = event.filter(|_| changed) {
@@ -65,7 +59,12 @@ pub(crate) async fn change(api: &Api, name: &str, change: ContainerChange) -> Ou
 }
 
 pub(crate) async fn start(State(api): Shared, Path(name): Path<String>) -> Outcome {
-    change(&api, &name, ContainerChange::Start).await
+    change(&api, &name, ContainerChange::Start).await.map_err(|error| {
+        // A command that cannot be executed is the caller's mistake.
+        let is_command = error.status == StatusCode::INTERNAL_SERVER_ERROR
+            && StartFailure::parse(&error.message).is_some();
+        if is_command { ApiError::invalid(error.message) } else { error }
+    })
 }
 
 pub(crate) async fn pause(State(api): Shared, Path(name): Path<String>) -> Outcome {
