@@ -40,8 +40,8 @@ impl Client {
         })
     }
 
-    /// Fills in the containers whose namespaces a new container shares. `network`, `pid` and `ipc` are the
-    /// modes as the user wrote them; only `container:NAME` has an effect.
+    /// Fills in the containers whose namespaces or volumes a new container shares. `network`, `pid` and
+    /// `ipc` are the modes as the user wrote them; only `container:NAME` has an effect.
     ///
     /// # Errors
     ///
@@ -66,6 +66,15 @@ impl Client {
         }
         if let Some(other) = self.container_of_mode(ipc).await? {
             request.options.get_or_insert_default().ipc_of = field::put_id(other.id);
+        }
+        if !request.volumes_from.is_empty() {
+            let all = self.local_containers().await?;
+            let names = request.volumes_from.iter().filter_map(|it| it.split(':').next());
+            let sources = names.filter_map(|name| pick_container(&all, name).ok());
+            let tasks =
+                sources.filter(|it| it.task.service().is_some()).map(|it| (&it.task).into());
+            let tasks: Vec<v1::Task> = tasks.collect();
+            request.options.get_or_insert_default().source_tasks = tasks;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! So a tag that moves later, or a source container that is removed, does not change this container.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{CreateContainerRequest, MountNotation};
@@ -31,9 +31,11 @@ impl Containers {
         let image = image.ok_or_else(|| ContainerError::NoImage(spec.image.clone()))?;
         request.image_id = image.digest;
         inherit(request, spec, &image.config);
+        let tasks = std::mem::take(&mut request.options.get_or_insert_default().source_tasks);
+        let tasks = tasks.into_iter().map(Task::try_from).collect::<Result<Vec<_>, _>>()?;
         // As in Docker, the last one wins a path.
         for source in request.volumes_from.clone().iter().rev() {
-            self.add_mounts_from(source, request, spec)?;
+            self.add_mounts_from(source, &tasks, request, spec).await?;
         }
         for target in request.volumes.clone() {
             add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
@@ -47,9 +49,10 @@ impl Containers {
     }
 
     /// Adds the volumes and binds of `NAME[:ro|:rw]`.
-    fn add_mounts_from(
+    async fn add_mounts_from(
         &self,
         source: &str,
+        tasks: &[Task],
         request: &mut CreateContainerRequest,
         spec: &mut ContainerSpec,
     ) -> Result<(), ContainerError> {
@@ -60,13 +63,13 @@ impl Containers {
                 return Err(ContainerError::Invalid(format!("invalid mode: {mode}")));
             }
         };
-        let all = self.list().into_iter().filter_map(|it| Task::try_from(it.task?).ok());
-        let matches = |it: &Task| Match::of(name, &it.id.to_hex(), it.name() == name);
-        // `docker run` would take NOT_FOUND for a missing image.
-        let missing = |_| ContainerError::Invalid(format!("No such container: {name}"));
-        let (other, _) = lookup::find(all, matches).map_err(missing)?;
+        let other = self.source(name, tasks)?;
         let Some(theirs) = other.spec().container() else { return Ok(()) };
-        for mount in theirs.mounts.iter().filter(|it| it.kind != MountKind::Tmpfs) {
+        let mounts = match other.service() {
+            Some(_) => self.mounts_of_task(&other, theirs).await?,
+            None => theirs.mounts.clone(),
+        };
+        for mount in mounts.iter().filter(|it| it.kind != MountKind::Tmpfs) {
             let mount = shared_mount(mount, other.id, read_only);
             if mount.kind == MountKind::Volume {
                 request
@@ -82,6 +85,50 @@ impl Containers {
             spec.labels.entry(container_api::LABEL.to_owned()).or_insert_with(|| role.clone());
         }
         Ok(())
+    }
+
+    /// The plain container, or the one of `tasks`, with this name or start of an id.
+    fn source(&self, name: &str, tasks: &[Task]) -> Result<Task, ContainerError> {
+        let plain = self.list().into_iter().filter_map(|it| Task::try_from(it.task?).ok());
+        let all: BTreeMap<TaskId, Task> =
+            plain.chain(tasks.iter().cloned()).map(|it| (it.id, it)).collect();
+        let matches = |it: &Task| Match::of(name, &it.id.to_hex(), it.name() == name);
+        // `docker run` would take NOT_FOUND for a missing image.
+        let missing = |_| ContainerError::Invalid(format!("No such container: {name}"));
+        Ok(lookup::find(all.into_values(), matches).map_err(missing)?.0)
+    }
+
+    /// The mounts of a task's container. Its spec lacks the volumes of its image, and the names that the
+    /// managers have chosen.
+    async fn mounts_of_task(
+        &self,
+        task: &Task,
+        spec: &ContainerSpec,
+    ) -> Result<Vec<Mount>, ContainerError> {
+        let image = self.0.parts.executor.runtime.find_image(&spec.image).await?;
+        let declared = image
+            .into_iter()
+            .flat_map(|it| it.config.volumes)
+            .filter(|path| clean_target(path).is_some());
+        let mut mounts = spec.mounts.clone();
+        for target in declared {
+            if mounts.iter().all(|it| clean_target(&it.target) != clean_target(&target)) {
+                mounts.push(Mount { target, ..Mount::default() });
+            }
+        }
+        for mount in &mut mounts {
+            if let Some(tracked) = task.volumes.iter().find(|it| it.mount.target == mount.target) {
+                mount.source.clone_from(&tracked.mount.name);
+            }
+            if mount.source.contains("{{") || mount.target.contains("{{") {
+                return Err(ContainerError::Invalid(format!(
+                    "not supported yet: VolumesFrom {}, whose mount at {} has a template: mount it with -v",
+                    task.name(),
+                    mount.target
+                )));
+            }
+        }
+        Ok(mounts)
     }
 }
 
