@@ -143,7 +143,7 @@ pub struct Exec {
 pub struct ExecSender(mpsc::Sender<v1::ExecRequest>);
 
 /// Resource usage of a task.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct TaskStats {
     /// The task.
     pub task: TaskId,
@@ -152,7 +152,7 @@ pub struct TaskStats {
 }
 
 /// Resource usage of all requested tasks at one time.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct StatsSample {
     /// The running tasks.
     pub tasks: Vec<TaskStats>,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_proto::{field, v1};
-use swarm_runtime::{Error, Runtime, Stats, Status as Life};
+use swarm_runtime::{Counters, Error, Runtime, Stats, Status as Life, Traffic};
 use swarm_types::TaskId;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -37,8 +37,16 @@ async fn sample(runtime: &Runtime, wanted: &[TaskId]) -> Result<v1::StatsRespons
     }
     let mut sampled = Vec::new();
     for task in wanted {
-        match runtime.stats(task.as_str()).await {
-            Ok(stats) => sampled.push(to_proto(*task, &stats)),
+        let read = if wanted.len() == 1 {
+            let read = runtime.stats_with_counters(task.as_str()).await;
+            read.map(|(stats, counters)| (stats, Some(counters_to_proto(counters))))
+        } else {
+            runtime.stats(task.as_str()).await.map(|stats| (stats, None))
+        };
+        match read {
+            Ok((stats, counters)) => {
+                sampled.push(v1::TaskStats { counters, ..to_proto(*task, &stats) });
+            }
             Err(Error::NotFound { .. } | Error::NoProcess { .. }) => {}
             Err(failure) => return Err(failure),
         }
@@ -70,5 +78,40 @@ fn to_proto(task: TaskId, stats: &Stats) -> v1::TaskStats {
         block_written_bytes: stats.block_written_bytes,
         online_cpus: stats.online_cpus,
         system_cpu_ns: stats.system_cpu_ns,
+        counters: None,
+    }
+}
+
+fn counters_to_proto(counters: Counters) -> v1::TaskCounters {
+    let traffic = |Traffic { bytes, packets, errors, dropped }| {
+        Some(v1::TrafficCounters { bytes, packets, errors, dropped })
+    };
+    let block = counters.block.into_iter().map(|it| v1::BlockCounter {
+        list: it.list.to_owned(),
+        major: it.major,
+        minor: it.minor,
+        operation: it.operation,
+        value: it.value,
+    });
+    let interfaces = counters.interfaces.into_iter().map(|it| v1::InterfaceCounters {
+        name: it.name,
+        received: traffic(it.received),
+        sent: traffic(it.sent),
+    });
+    v1::TaskCounters {
+        is_cgroup_v1: counters.is_cgroup_v1,
+        cpu_user_ns: counters.cpu_user_ns,
+        cpu_kernel_ns: counters.cpu_kernel_ns,
+        per_cpu_ns: counters.per_cpu_ns,
+        periods: counters.periods,
+        throttled_periods: counters.throttled_periods,
+        throttled_ns: counters.throttled_ns,
+        memory_total_bytes: counters.memory_total_bytes,
+        memory_peak_bytes: counters.memory_peak_bytes,
+        memory_failures: counters.memory_failures,
+        memory: counters.memory,
+        pids_limit: counters.pids_limit,
+        block: block.collect(),
+        interfaces: interfaces.collect(),
     }
 }

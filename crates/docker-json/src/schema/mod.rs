@@ -23,6 +23,7 @@ pub mod node;
 pub mod node_info;
 pub mod payload;
 pub mod volume;
+pub mod stats;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use swarm_disk::mountinfo;
 
+use super::counters::{Controller, Counters};
+
 /// Where the hierarchies are mounted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Hierarchies {
@@ -98,6 +100,15 @@ impl Hierarchies {
         Ok(usage)
     }
 
+    /// Reads the single counters of `cgroup`, without those of interfaces.
+    pub(super) fn counters(&self, cgroup: &Path) -> io::Result<Counters> {
+        let inside = cgroup.strip_prefix("/").unwrap_or(cgroup);
+        Counters::read(|controller| match self.legacy.get(controller) {
+            Some(root) => Some(Controller::Legacy(root.join(inside))),
+            None => self.unified.as_ref().map(|root| Controller::Unified(root.join(inside))),
+        })
+    }
+
     /// The number of processes of `cgroup` that the kernel killed for lack of memory.
     ///
     /// # Errors
@@ -122,19 +133,19 @@ fn needed(dir: &Path, file: &str) -> io::Result<String> {
 }
 
 /// Empty when there is no such file.
-fn text(dir: &Path, file: &str) -> io::Result<String> {
+pub(super) fn text(dir: &Path, file: &str) -> io::Result<String> {
     match needed(dir, file) {
         Err(absent) if absent.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         text => text,
     }
 }
 
-fn number(text: &str) -> u64 {
+pub(super) fn number(text: &str) -> u64 {
     text.trim().parse().unwrap_or(0)
 }
 
 /// A field of lines `NAME VALUE`.
-fn field(text: &str, name: &str) -> u64 {
+pub(super) fn field(text: &str, name: &str) -> u64 {
     let value = |line: &str| line.split_once(' ').filter(|(key, _)| *key == name)?.1.parse().ok();
     text.lines().find_map(value).unwrap_or(0)
 }
@@ -146,7 +157,7 @@ fn resident(used: &str, inactive_file: u64) -> u64 {
 }
 
 /// `max`, or a number so large that it means the same.
-fn limit(text: &str) -> Option<u64> {
+pub(super) fn limit(text: &str) -> Option<u64> {
     let limit: u64 = text.trim().parse().ok()?;
     (limit < 1 << 62).then_some(limit)
 }
@@ -158,8 +169,8 @@ fn legacy_block(text: &str) -> Block {
         let mut words = line.split_whitespace().skip(1);
         let (kind, bytes) = (words.next(), words.next().map_or(0, number));
         match kind {
-            Some("Read") => block.read += bytes,
-            Some("Write") => block.written += bytes,
+            Some("Read") => block.read = block.read.saturating_add(bytes),
+            Some("Write") => block.written = block.written.saturating_add(bytes),
             _ => {}
         }
     }
@@ -169,7 +180,8 @@ fn legacy_block(text: &str) -> Block {
 /// Lines `MAJOR:MINOR rbytes=BYTES wbytes=BYTES ...`.
 fn unified_block(text: &str) -> Block {
     let sum = |key: &str| {
-        text.split_whitespace().filter_map(|word| word.strip_prefix(key)).map(number).sum()
+        let values = text.split_whitespace().filter_map(|word| word.strip_prefix(key));
+        values.map(number).fold(0, u64::saturating_add)
     };
     Block { read: sum("rbytes="), written: sum("wbytes=") }
 }

@@ -3,15 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
-/// Ticks of `/proc/stat` in a second, the same on every processor we run on.
-const TICKS: u64 = 100;
+use super::cgroup::number;
+use super::counters::{InterfaceCounters, Traffic};
 
-/// Bytes over all interfaces but the loop.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Traffic {
-    pub(super) received: u64,
-    pub(super) sent: u64,
-}
+/// Ticks of `/proc/stat` in a second, the same on every processor we run on.
+pub(super) const TICKS: u64 = 100;
 
 /// CPU time of all processors in nanoseconds, and how many there are, from `/proc/stat`.
 pub(super) fn processors(stat: &str) -> (u64, u32) {
@@ -26,16 +22,20 @@ pub(super) fn processors(stat: &str) -> (u64, u32) {
     (time, u32::try_from(stat.lines().filter(one).count()).unwrap_or(u32::MAX))
 }
 
-/// From `/proc/PID/net/dev`.
-pub(super) fn traffic(dev: &str) -> Traffic {
-    let mut traffic = Traffic::default();
-    let interfaces = dev.lines().filter_map(|line| line.split_once(':'));
-    for (_, counters) in interfaces.filter(|(name, _)| name.trim() != "lo") {
-        let counter = |at| counters.split_whitespace().nth(at)?.parse::<u64>().ok();
-        traffic.received += counter(0).unwrap_or(0);
-        traffic.sent += counter(8).unwrap_or(0);
-    }
-    traffic
+/// All interfaces but the loop, from `/proc/PID/net/dev`.
+pub(super) fn interfaces(dev: &str) -> Vec<InterfaceCounters> {
+    let interface = |(name, columns): (&str, &str)| {
+        let column = |at: usize| columns.split_whitespace().nth(at).map_or(0, number);
+        let traffic = |first: usize| Traffic {
+            bytes: column(first),
+            packets: column(first + 1),
+            errors: column(first + 2),
+            dropped: column(first + 3),
+        };
+        InterfaceCounters { name: name.trim().to_owned(), received: traffic(0), sent: traffic(8) }
+    };
+    let all = dev.lines().filter_map(|line| line.split_once(':')).map(interface);
+    all.filter(|it| it.name != "lo").collect()
 }
 
 /// Identifies the network namespace of a process.
@@ -51,14 +51,17 @@ mod tests {
 Inter-|   Receive                                                |  Transmit
  face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop
     lo:     500       5    0    0    0     0          0         0      500       5    0    0
-  eth0:    1116      14    0    0    0     0          0         0      746       9    0    0
+  eth0:    1116      14    2    3    0     0          0         0      746       9    0    0
   eth1:10 1 0 0 0 0 0 0 7 1 0 0
 ";
 
     #[test]
     fn traffic_is_that_of_all_links_but_the_loop() {
-        assert_eq!(traffic(DEV), Traffic { received: 1126, sent: 753 });
-        assert_eq!(traffic(""), Traffic::default());
+        let found = interfaces(DEV);
+
+        let sent: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.sent.bytes)).collect();
+        assert_eq!(sent, [("eth0", 746), ("eth1", 7)]);
+        assert_eq!(found[0].received, Traffic { bytes: 1116, packets: 14, errors: 2, dropped: 3 });
     }
 
     #[test]

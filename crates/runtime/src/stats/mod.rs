@@ -4,6 +4,7 @@
 //! the totals of the host. The files are parsed by pure functions.
 
 mod cgroup;
+mod counters;
 mod host;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use crate::container::Status;
 use crate::{Error, Runtime};
 use cgroup::{Hierarchies, Usage};
 use futures::future::BoxFuture;
+
+pub use counters::{BlockCounter, Counters, InterfaceCounters, Traffic};
 
 /// Use of one container's cgroup and interfaces. Counters grow from the container's start.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,20 +49,45 @@ pub struct Stats {
 }
 
 impl Runtime {
-    /// Use of a running container.
+    /// Use of a running or paused container.
     ///
     /// # Errors
     ///
     /// [`Error::NotFound`] when there is no such container, [`Error::NoProcess`] when it does
     /// not run.
     pub fn stats<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Stats, Error>> {
+        self.read_running(id, HostTotals::stats)
+    }
+
+    /// As [`Self::stats`], with the single counters.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::stats`].
+    pub fn stats_with_counters<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<(Stats, Counters), Error>> {
+        self.read_running(id, |host, cgroup, pid| {
+            let interfaces = host.interfaces(pid)?;
+            let counters = Counters { interfaces, ..host.hierarchies.counters(cgroup)? };
+            Ok((host.stats(cgroup, pid)?, counters))
+        })
+    }
+
+    /// Calls `read` with the cgroup and the first process of a running container.
+    fn read_running<'a, T: Send + 'static>(
+        &'a self,
+        id: &'a str,
+        read: fn(&HostTotals, &Path, u32) -> io::Result<T>,
+    ) -> BoxFuture<'a, Result<T, Error>> {
         Box::pin(async move {
-            let Status::Running { pid } = self.status(id).await? else {
+            let (Status::Running { pid } | Status::Paused { pid }) = self.status(id).await? else {
                 return Err(Error::NoProcess { id: id.into() });
             };
             let cgroup = self.cgroup(id);
             let read =
-                tokio::task::spawn_blocking(move || HostTotals::read()?.stats(&cgroup, pid)).await;
+                tokio::task::spawn_blocking(move || read(&HostTotals::read()?, &cgroup, pid)).await;
             let read = read.map_err(std::io::Error::other).and_then(|read| read);
             match read.map_err(Error::io("read statistics")) {
                 // It may have ended meanwhile.
@@ -137,13 +165,20 @@ impl HostTotals {
         })
     }
 
+    /// Empty for a process on the host's network.
+    fn interfaces(&self, pid: u32) -> io::Result<Vec<InterfaceCounters>> {
+        if host::network(&pid.to_string())? == self.network {
+            return Ok(Vec::new());
+        }
+        Ok(host::interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev"))?))
+    }
+
     fn stats(&self, cgroup: &Path, pid: u32) -> io::Result<Stats> {
         let Usage { cpu_ns, memory_bytes, memory_limit_bytes, pids, block } =
             self.hierarchies.usage(cgroup)?;
-        let network = if host::network(&pid.to_string())? == self.network {
-            host::Traffic::default()
-        } else {
-            host::traffic(&fs::read_to_string(format!("/proc/{pid}/net/dev"))?)
+        let interfaces = self.interfaces(pid)?;
+        let sum = |bytes: fn(&InterfaceCounters) -> u64| {
+            interfaces.iter().map(bytes).fold(0, u64::saturating_add)
         };
         let memory = self.memory_bytes;
         Ok(Stats {
@@ -154,8 +189,8 @@ impl HostTotals {
             memory_bytes,
             memory_limit_bytes: memory_limit_bytes.map_or(memory, |limit| limit.min(memory)),
             pids,
-            network_received_bytes: network.received,
-            network_sent_bytes: network.sent,
+            network_received_bytes: sum(|it| it.received.bytes),
+            network_sent_bytes: sum(|it| it.sent.bytes),
             block_read_bytes: block.read,
             block_written_bytes: block.written,
             oom_kills: self.hierarchies.killed_for_memory(cgroup)?,

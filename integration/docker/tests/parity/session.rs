@@ -29,6 +29,8 @@ const VERBS: &str = "create df get init join json leave load prune search unlock
 
 /// In place of fields: all of them, with 0 for each number. For measurements.
 const SHAPE: &str = "shape";
+/// These lists have no fixed shape: they have entries only if the page cache lacked a file of the container.
+const BLOCK_LISTS: [&str; 2] = ["io_service_bytes_recursive", "io_serviced_recursive"];
 
 /// The masked result of a call.
 #[derive(Debug)]
@@ -75,7 +77,8 @@ fn pick(value: &Value, paths: &str) -> Value {
     match value {
         Value::Number(_) if paths == SHAPE => 0.into(),
         Value::Object(fields) if paths == SHAPE => {
-            fields.iter().map(|(key, value)| (key, pick(value, paths))).collect()
+            let fields = fields.iter().filter(|(key, _)| !BLOCK_LISTS.contains(&key.as_str()));
+            fields.map(|(key, value)| (key, pick(value, paths))).collect()
         }
         Value::Array(items) => items.iter().map(|item| pick(item, paths)).collect(),
         _ if paths == SHAPE => value.clone(),

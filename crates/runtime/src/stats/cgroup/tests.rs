@@ -27,6 +27,10 @@ impl Captured {
         self
     }
 
+    fn counters(&self) -> Counters {
+        Hierarchies::read(&self.mounts).counters(Path::new("/swarm/task")).unwrap()
+    }
+
     fn usage(&self) -> Usage {
         Hierarchies::read(&self.mounts).usage(Path::new("/swarm/task")).unwrap()
     }
@@ -126,4 +130,25 @@ fn processes_that_were_killed_for_memory_are_counted() {
         .with("memory", "cgroup", ",memory", &[("memory.oom_control", control)])
         .with("unified", "cgroup2", "", &[]);
     assert_eq!(counted(both), 2);
+}
+
+#[test]
+fn single_counters_are_read_from_both_versions() {
+    let files: &[(&str, &str)] = &[
+        ("cpu.stat", CPU_V2),
+        ("memory.stat", MEMORY_V2),
+        ("pids.max", "9\n"),
+        ("io.stat", "254:16 rbytes=1 wbytes=2 rios=1 wios=1\n"),
+    ];
+
+    let unified = Captured::new().with("", "cgroup2", "", files).counters();
+    let old = legacy(Captured::new()).counters();
+
+    assert!(old.is_cgroup_v1 && !unified.is_cgroup_v1);
+    assert_eq!((old.memory_total_bytes, old.memory["rss"]), (25_000_000, 3_403_776));
+    assert_eq!((old.block.len(), old.block[5].minor, old.pids_limit), (6, 16, None));
+    assert_eq!((unified.cpu_kernel_ns, unified.throttled_periods), (234_567_000, 1));
+    assert_eq!((unified.memory["anon"], unified.pids_limit), (3_403_776, Some(9)));
+    let block: Vec<_> = unified.block.iter().map(|it| (it.operation.as_str(), it.value)).collect();
+    assert_eq!(block, [("read", 1), ("write", 2)]);
 }
