@@ -62,9 +62,8 @@ fn versioned(path: &str) -> Option<(&str, &str)> {
 fn parse(text: &str) -> Result<Version, ApiError> {
     let number = text.strip_prefix("1.").and_then(|minor| minor.parse().ok()).map(Version);
     match number {
-        // Clients that do not negotiate may be newer. They read the answers of the newest version here.
-        Some(version) if version >= MIN_API_VERSION => Ok(version.min(MAX_API_VERSION)),
-        Some(_) => Err(ApiError::invalid(format!(
+        Some(version) if (MIN_API_VERSION..=MAX_API_VERSION).contains(&version) => Ok(version),
+        Some(version) if version < MIN_API_VERSION => Err(ApiError::invalid(format!(
             "client version {text} is too old. Minimum supported API version is \
              {MIN_API_VERSION}, please upgrade your client to a newer version"
         ))),
@@ -74,10 +73,10 @@ fn parse(text: &str) -> Result<Version, ApiError> {
     }
 }
 
-/// Names of images contain slashes, and a route's name is one segment: encodes those within.
+/// Names of images and plugins contain slashes, and a route's name is one segment: encodes those within.
 fn one_segment(path: &str) -> String {
     const ACTIONS: [&str; 6] = ["json", "history", "get", "push", "tag", "attestations"];
-    for prefix in ["/images/", "/distribution/"] {
+    for prefix in ["/images/", "/distribution/", "/plugins/"] {
         let Some(rest) = path.strip_prefix(prefix) else { continue };
         let (name, action) = match rest.rsplit_once('/') {
             Some((name, action)) if ACTIONS.contains(&action) => (name, format!("/{action}")),
@@ -102,7 +101,8 @@ mod tests {
         assert_eq!(routed("/v1.41/services?status=true"), Ok((41, "/services?status=true".into())));
         assert_eq!(routed("/info"), Ok((51, "/info".into())));
         assert_eq!(routed("/volumes/v1.2"), Ok((51, "/volumes/v1.2".into())));
-        assert_eq!(routed("/v1.99/info"), Ok((52, "/info".into())));
+        assert_eq!(routed("/v1.52/info"), Ok((52, "/info".into())));
+        assert_eq!(routed("/v1.53/info"), Err(400));
         for refused in ["/v1.23/info", "/v2.0/info", "/v1.x.y/"] {
             assert!(matches!(routed(refused), Err(400) | Ok((51, _))), "{refused}");
         }
