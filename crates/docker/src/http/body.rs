@@ -37,22 +37,36 @@ impl<S: Send + Sync> FromRequest<S> for Json {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let kind = request.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
-        let kind = kind.unwrap_or_default().split(';').next().unwrap_or_default().trim();
-        let is_json = kind.eq_ignore_ascii_case("application/json");
-        let kind = kind.to_owned();
-        let bytes = read(request.into_body()).await?;
-        if bytes.iter().all(u8::is_ascii_whitespace) {
-            return Ok(Self::default());
-        }
-        if !is_json {
-            let text =
-                format!("unsupported Content-Type header ({kind}): must be 'application/json'");
-            return Err(ApiError::invalid(text));
-        }
-        let value = serde_json::from_slice(&bytes);
-        value.map(Self).map_err(|error| ApiError::invalid(format!("invalid JSON: {error}")))
+        Ok(Self(json(request).await?.unwrap_or_default()))
     }
+}
+
+/// A JSON body that must not be empty.
+pub(crate) struct Required(pub(crate) Value);
+
+impl<S: Send + Sync> FromRequest<S> for Required {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        let empty = || ApiError::invalid("invalid JSON: got EOF while reading request body");
+        json(request).await?.map(Self).ok_or_else(empty)
+    }
+}
+
+/// `None` for an empty body.
+async fn json(request: Request) -> Result<Option<Value>, ApiError> {
+    let kind = request.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+    let kind = kind.unwrap_or_default().split(';').next().unwrap_or_default().trim().to_owned();
+    let bytes = read(request.into_body()).await?;
+    if bytes.iter().all(u8::is_ascii_whitespace) {
+        return Ok(None);
+    }
+    if !kind.eq_ignore_ascii_case("application/json") {
+        let text = format!("unsupported Content-Type header ({kind}): must be 'application/json'");
+        return Err(ApiError::invalid(text));
+    }
+    let value = serde_json::from_slice(&bytes);
+    value.map(Some).map_err(|error| ApiError::invalid(format!("invalid JSON: {error}")))
 }
 
 /// A body that is read and dropped, for requests that are refused. A client that is still writing

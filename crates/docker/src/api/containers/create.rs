@@ -8,7 +8,7 @@ use swarm_client::Client;
 use super::super::Shared;
 use crate::host::is_platform;
 use crate::http::ApiError;
-use crate::http::body::Json;
+use crate::http::body::Required;
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
@@ -22,7 +22,7 @@ pub(crate) async fn create(
     State(api): Shared,
     query: Query,
     version: Version,
-    body: Json,
+    body: Required,
 ) -> Outcome {
     let Creation {
         mut request,
