@@ -2,7 +2,9 @@
 
 use std::fmt::Display;
 use std::fs;
+use std::path::Path;
 
+use sha2::{Digest, Sha256};
 use swarm_types::host::{go_architecture, total_memory};
 use swarm_types::{TaskId, apparmor};
 
@@ -70,6 +72,19 @@ pub(crate) fn name() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
+/// Identifies the daemon with this state directory, in a cluster or not. The id is a digest, because the
+/// machine id must not leave its host. On a host without a machine id, it changes with the host name.
+pub(crate) fn engine_id(state_dir: &Path) -> String {
+    let machine = fs::read_to_string("/etc/machine-id").ok().filter(|id| !id.trim().is_empty());
+    let source = format!("swarm engine {} {}", machine.unwrap_or_else(name), state_dir.display());
+    let digest: [u8; 32] = Sha256::digest(source).into();
+    let [first, second, third, fourth, last] =
+        [0_usize..4, 4..6, 6..8, 8..10, 10..16].map(|part| {
+            digest[part].iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte))
+        });
+    format!("{first:08x}-{second:04x}-{third:04x}-{fourth:04x}-{last:012x}")
+}
+
 /// The platform of the images that this host pulls, such as `linux/amd64`.
 pub(crate) fn platform() -> String {
     format!("linux/{}", go_architecture(std::env::consts::ARCH))
@@ -113,6 +128,13 @@ mod tests {
         for other in ["amd64", "linux/amd64", "windows/arm64", "linux/arm64/v9", "linux/arm/v7"] {
             assert!(!is_platform("linux/arm64", other), "{other}");
         }
+    }
+
+    #[test]
+    fn each_state_directory_has_its_own_lasting_id() {
+        let [one, again, other] = ["/a", "/a", "/b"].map(|dir| engine_id(Path::new(dir)));
+
+        assert!(one == again && one != other && one.len() == 36, "{one} {other}");
     }
 
     #[test]

@@ -18,4 +18,4 @@ use swarm_docker_json::{read, schema, view};
 
 pub use http::ApiError;
 pub use routes::{Endpoint, Support, endpoints};
-pub use server::{Node, Server};
+pub use server::{Installation, Node, Server};

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Debug;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::header::ALLOW;
 use axum::http::{HeaderValue, Method, Request};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
@@ -30,6 +32,19 @@ pub trait Node: Debug + Send + Sync + 'static {
     fn client(&self, principal: Principal) -> Client;
     /// Whether `principal` is an admin at this moment.
     fn is_admin(&self, principal: &Principal) -> bool;
+    /// Where the daemon keeps its objects.
+    fn installation(&self) -> Installation;
+}
+
+/// Where a daemon keeps its objects, for `/info`.
+#[derive(Clone, Debug)]
+pub struct Installation {
+    /// The daemon's state directory.
+    pub state_dir: PathBuf,
+    /// containerd's socket.
+    pub containerd: PathBuf,
+    /// containerd's namespace that holds the node's containers.
+    pub namespace: String,
 }
 
 /// Docker's API of one node. Cheap to clone.
@@ -108,6 +123,8 @@ async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, 
         }
     };
     let headers = response.headers_mut();
+    // Docker answers a wrong method as it answers an unknown path.
+    headers.remove(ALLOW);
     if let Ok(server) = HeaderValue::try_from(format!("Docker/{ENGINE} (linux)")) {
         headers.insert("server", server);
     }

@@ -12,6 +12,7 @@ mod decode;
 mod encode;
 pub mod exec;
 mod host_config;
+pub mod info;
 mod meta;
 pub mod mount;
 pub mod nanos;
@@ -24,6 +25,7 @@ pub mod node_info;
 pub mod payload;
 pub mod volume;
 pub mod stats;
+pub mod system;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,

@@ -1,7 +1,7 @@
 //! `GET /system/df`
 
 use axum::extract::State;
-use serde_json::{Value, json as object};
+use serde::Serialize;
 use swarm_client::LocalVolume;
 
 use super::images::list::{SharedLayers, distinct, summary};
@@ -10,85 +10,77 @@ use crate::http::ApiError;
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
+use crate::schema::encode;
+use crate::schema::system::{DiskUsage, MeasuredVolume, Usage, UsageData, UsageLists};
 use crate::view::json;
 
-/// Each type as the query names it, with its key before version 1.52 and its key since.
-const TYPES: [(&str, &str, &str); 4] = [
-    ("image", "Images", "ImageUsage"),
-    ("container", "Containers", "ContainerUsage"),
-    ("volume", "Volumes", "VolumeUsage"),
-    ("build-cache", "BuildCache", "BuildCacheUsage"),
-];
-
-/// The objects of one type.
-#[derive(Default)]
-struct Usage {
-    items: Vec<Value>,
-    active: usize,
-    bytes: u64,
-    /// The bytes of the objects that are not in use.
-    reclaimable: u64,
-}
-
-impl Usage {
-    fn add(&mut self, item: Value, bytes: u64, is_active: bool) {
-        self.items.push(item);
-        self.bytes = self.bytes.saturating_add(bytes);
-        match is_active {
-            true => self.active += 1,
-            false => self.reclaimable = self.reclaimable.saturating_add(bytes),
-        }
-    }
-}
+const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
 
 /// Sizes of what the node holds, of the given types or of all.
 pub(crate) async fn disk_usage(State(api): Shared, query: Query, version: Version) -> Outcome {
-    let wanted: Vec<&str> = query.all("type").collect();
-    if let Some(unknown) = wanted.iter().find(|it| TYPES.iter().all(|(kind, ..)| kind != *it)) {
+    let wanted: Vec<&str> = query.all("type").filter(|_| version.0 >= 42).collect();
+    if let Some(unknown) = wanted.iter().find(|it| !TYPES.contains(it)) {
         return Err(ApiError::invalid(format!("unknown object type: {unknown}")));
     }
-    let is_verbose = version.0 >= 52 && query.flag("verbose");
-    let mut answer = match version.0 >= 52 {
-        true => object!({}),
-        false => {
-            object!({ "LayersSize": 0, "Images": null, "Containers": null, "Volumes": null, "BuildCache": null })
-        }
-    };
-    for (kind, old_key, key) in TYPES {
-        let usage = match kind {
-            _ if !wanted.is_empty() && !wanted.contains(&kind) => continue,
-            "image" => images(&api, version).await?,
-            "container" => containers(&api).await?,
-            "volume" => volumes(&api.client.measured_volumes().await?),
-            _ => Usage::default(),
-        };
-        if version.0 >= 52 {
-            answer[key] = object!({
-                "ActiveCount": usage.active,
-                "TotalCount": usage.items.len(),
-                "TotalSize": usage.bytes,
-                "Reclaimable": usage.reclaimable,
-            });
-        }
-        if is_verbose {
-            answer[key]["Items"] = usage.items.into();
-            continue;
-        }
-        if kind == "image" {
-            answer["LayersSize"] = usage.bytes.into();
-        }
-        answer[old_key] = usage.items.into();
+    let wants = |kind: &str| wanted.is_empty() || wanted.contains(&kind);
+    let mut all = DiskUsage::default();
+    if wants("image") {
+        all.image_usage = Some(images(&api, version).await?);
     }
-    reply::json(&answer)
+    if wants("container") {
+        all.container_usage = Some(containers(&api).await?);
+    }
+    if wants("volume") {
+        all.volume_usage = Some(volumes(&api.client.measured_volumes().await?));
+    }
+    if wants("build-cache") {
+        all.build_cache_usage = Some(Usage::default());
+    }
+    reply::json(&for_version(all, version, query.flag("verbose")))
+}
+
+/// Since API 1.52, each type has its totals. They contain the items only for a verbose caller.
+fn for_version(mut all: DiskUsage, version: Version, is_verbose: bool) -> DiskUsage {
+    if version.0 >= 52 && is_verbose {
+        return all;
+    }
+    let items = |usage: &mut Option<Usage>| usage.as_mut().map(|it| std::mem::take(&mut it.items));
+    let lists = Some(UsageLists {
+        layers_size: all.image_usage.as_ref().map_or(0, |it| it.total_size),
+        images: items(&mut all.image_usage),
+        containers: items(&mut all.container_usage),
+        volumes: items(&mut all.volume_usage),
+        build_cache: items(&mut all.build_cache_usage),
+    });
+    let totals = if version.0 >= 52 { all } else { DiskUsage::default() };
+    DiskUsage { lists, ..totals }
+}
+
+fn add(usage: &mut Usage, item: &impl Serialize, bytes: u64, is_active: bool) {
+    usage.items.push(encode(item));
+    usage.total_count += 1;
+    usage.total_size = usage.total_size.saturating_add(bytes);
+    match is_active {
+        true => usage.active_count += 1,
+        false => usage.reclaimable = usage.reclaimable.saturating_add(bytes),
+    }
 }
 
 async fn images(api: &Api, version: Version) -> Result<Usage, ApiError> {
     let images = api.client.images_with_containers().await?;
     let shared = SharedLayers::of(&images);
-    let mut usage = Usage { bytes: shared.bytes(), ..Usage::default() };
+    let mut usage = Usage { total_size: shared.bytes(), ..Usage::default() };
     for image in distinct(&images) {
         let own = image.size_bytes.saturating_sub(shared.bytes_of(image));
-        usage.add(summary(image, &images, Some(&shared), version), own, image.containers > 0);
+        let mut item = encode(&summary(image, &images, Some(&shared), version));
+        // Unlike in its list of images, Docker writes `null` here if there are no names.
+        for key in ["RepoTags", "RepoDigests"] {
+            let names = item.get_mut(key).filter(|it| it.as_array().is_some_and(Vec::is_empty));
+            if let Some(names) = names {
+                names.take();
+            }
+        }
+        add(&mut usage, &item, own, image.containers > 0);
     }
     Ok(usage)
 }
@@ -98,7 +90,7 @@ async fn containers(api: &Api) -> Result<Usage, ApiError> {
     for item in super::containers::list::select(api, &Query::parse("all=1&size=1")).await? {
         let bytes = item["SizeRw"].as_u64().unwrap_or_default();
         let is_active = matches!(item["State"].as_str(), Some("running" | "paused" | "restarting"));
-        usage.add(item, bytes, is_active);
+        add(&mut usage, &item, bytes, is_active);
     }
     Ok(usage)
 }
@@ -106,11 +98,43 @@ async fn containers(api: &Api) -> Result<Usage, ApiError> {
 fn volumes(volumes: &[LocalVolume]) -> Usage {
     let mut usage = Usage::default();
     for volume in volumes {
-        let mut view = json::volume(volume);
-        // -1 means that the size is not known.
-        let size = volume.content_bytes.map_or(Value::from(-1), Value::from);
-        view["UsageData"] = object!({ "Size": size, "RefCount": volume.containers });
-        usage.add(view, volume.content_bytes.unwrap_or_default(), volume.containers > 0);
+        let size = volume.content_bytes.map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX));
+        let usage_data = UsageData { ref_count: volume.containers.into(), size };
+        let item = MeasuredVolume { volume: json::volume(volume), usage_data };
+        add(&mut usage, &item, volume.content_bytes.unwrap_or_default(), volume.containers > 0);
     }
     usage
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use swarm_template::VisibleJson;
+
+    use super::*;
+
+    fn answer(version: u16, is_verbose: bool) -> serde_json::Value {
+        let mut usage = Usage::default();
+        add(&mut usage, &"a", u64::MAX, true);
+        add(&mut usage, &"b", 2, false);
+        let all = DiskUsage { volume_usage: Some(usage), ..DiskUsage::default() };
+        let all = encode(&for_version(all, Version(version), is_verbose));
+        serde_json::to_value(VisibleJson(&all)).unwrap()
+    }
+
+    #[test]
+    fn totals_come_with_api_1_52_and_saturate() {
+        let (old, brief, verbose) = (answer(51, true), answer(52, false), answer(52, true));
+
+        assert_eq!((&old["Volumes"], old.get("VolumeUsage")), (&json!(["a", "b"]), None));
+        assert_eq!(brief["Volumes"], old["Volumes"]);
+        assert_eq!(
+            brief["VolumeUsage"],
+            json!({ "ActiveCount": 1, "Reclaimable": 2, "TotalCount": 2, "TotalSize": u64::MAX })
+        );
+        assert_eq!(
+            (&verbose["VolumeUsage"]["Items"], verbose.get("Volumes")),
+            (&old["Volumes"], None)
+        );
+    }
 }

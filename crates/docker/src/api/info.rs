@@ -1,114 +1,126 @@
 //! `/info`
 
+use std::fs;
+
 use axum::extract::State;
-use serde_json::{Value, json as object};
-use swarm_client::{Consistency, Info, LocalState};
+use swarm_client::{Consistency, LocalState};
 use swarm_types::{NodeId, Timestamp};
 
 use super::{Api, Shared};
-use crate::host::HostInfo;
+use crate::host::{self, HostInfo};
 use crate::http::path::{ENGINE, Version};
 use crate::http::reply::{self, Outcome};
+use crate::schema::info::{
+    Commit, Containerd, Firewall, Index, Info, Namespaces, Peer, Plugins, RegistryConfig, Runtime,
+    Swarm,
+};
 use crate::view::json;
 
 pub(crate) async fn info(State(api): Shared, version: Version) -> Outcome {
-    let (info, images, containers) =
+    let (node, images, (running, paused, stopped)) =
         tokio::join!(api.client.info(), api.client.images(), containers(&api));
-    let (info, (running, paused, stopped)) = (info?, containers);
-    // Show the rest also when containerd does not answer.
-    let images = super::images::list::distinct(&images.unwrap_or_default()).len();
-    let mut body = object!({
-        "ID": info.node.map(|id| id.to_string()).unwrap_or_default(),
-        "Containers": running + paused + stopped,
-        "ContainersRunning": running,
-        "ContainersPaused": paused,
-        "ContainersStopped": stopped,
-        "Images": images,
-        "SystemTime": json::time(Timestamp::now()),
-        "ServerVersion": ENGINE,
-        "ContainerdCommit": { "ID": info.containerd_version },
-        "RuncCommit": { "ID": "" },
-        "InitCommit": { "ID": "" },
-        "Swarm": swarm(&api, &info).await,
-        "Warnings": Value::Null,
-    });
-    if version.0 >= 49 {
-        body["FirewallBackend"] = object!({ "Driver": "nftables" });
-    }
-    for part in [host(&HostInfo::read()), engine(), kernel()] {
-        if let (Some(body), Value::Object(part)) = (body.as_object_mut(), part) {
-            body.extend(part);
-        }
-    }
-    reply::json(&body)
-}
-
-fn host(host: &HostInfo) -> Value {
-    object!({
-        "Name": host.name,
-        "KernelVersion": host.kernel,
-        "OperatingSystem": host.system,
-        "OSVersion": host.system_version,
-        "OSType": "linux",
-        "Architecture": host.architecture(),
-        "NCPU": host.processors,
-        "MemTotal": host.memory_bytes,
-        "CgroupVersion": cgroup_version(),
-        "HttpProxy": "",
-        "HttpsProxy": "",
-        "NoProxy": "",
+    let (node, installation) = (node?, api.node.installation());
+    let commit =
+        |id: &str| Commit { id: id.to_owned(), expected: (version.0 < 49).then(|| id.to_owned()) };
+    let containerd = Containerd {
+        address: installation.containerd.display().to_string(),
+        namespaces: Namespaces { containers: installation.namespace, plugins: String::new() },
+    };
+    reply::json(&Info {
+        id: host::engine_id(&installation.state_dir),
+        containers: running + paused + stopped,
+        containers_running: running,
+        containers_paused: paused,
+        containers_stopped: stopped,
+        // Show the rest also when containerd does not answer.
+        images: super::images::list::distinct(&images.unwrap_or_default()).len(),
+        docker_root_dir: installation.state_dir.display().to_string(),
+        swarm: swarm(&api, &node).await,
+        containerd_commit: commit(&node.containerd_version),
+        runc_commit: commit(""),
+        init_commit: commit(""),
+        containerd: (version.0 >= 46).then_some(containerd),
+        ..of_host(version)
     })
 }
 
-fn engine() -> Value {
-    object!({
-        "Driver": "overlayfs",
-        "DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]],
-        "Plugins": {
-            "Volume": ["local"],
-            "Network": ["bridge", "host", "null", "overlay"],
-            "Authorization": Value::Null,
-            "Log": ["gelf", "journald", "json-file", "local", "none", "syslog"],
+/// [`engine`], and the facts of the host.
+fn of_host(version: Version) -> Info {
+    let host = HostInfo::read();
+    let exists = |file: &str| fs::exists(format!("/sys/fs/cgroup/{file}")).unwrap_or_default();
+    let is_unified = exists("cgroup.controllers");
+    let bridges_call = |tables: &str| {
+        let setting = fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{tables}"));
+        (version.0 < 50).then_some(setting.is_ok_and(|it| it.trim() == "1"))
+    };
+    let apparmor = host::has_apparmor_profile().then_some("name=apparmor");
+    Info {
+        kernel_memory_tcp: version.0 < 52 && exists("memory/memory.kmem.tcp.limit_in_bytes"),
+        bridge_nf_iptables: bridges_call("iptables"),
+        bridge_nf_ip6tables: bridges_call("ip6tables"),
+        n_fd: fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
+        oom_kill_disable: !is_unified,
+        system_time: Timestamp::now().into(),
+        cgroup_version: if is_unified { "2" } else { "1" },
+        architecture: host.architecture(),
+        kernel_version: host.kernel,
+        operating_system: host.system,
+        os_version: host.system_version,
+        ncpu: host.processors,
+        mem_total: host.memory_bytes,
+        name: host.name,
+        security_options: apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect(),
+        ..engine(version)
+    }
+}
+
+/// What is the same on every host that the daemon supports.
+fn engine(version: Version) -> Info {
+    Info {
+        driver: "overlayfs",
+        driver_status: vec![vec!["driver-type", "io.containerd.snapshotter.v1"]],
+        plugins: Plugins {
+            volume: vec!["local"],
+            network: vec!["bridge", "host", "null", "overlay"],
+            authorization: (),
+            log: vec!["gelf", "journald", "json-file", "local", "syslog"],
         },
-        "LoggingDriver": "json-file",
-        "CgroupDriver": "cgroupfs",
-        "IndexServerAddress": "https://index.docker.io/v1/",
-        "RegistryConfig": { "InsecureRegistryCIDRs": [], "IndexConfigs": {}, "Mirrors": [] },
-        "GenericResources": Value::Null,
-        "DockerRootDir": "",
-        "Labels": [],
-        "ExperimentalBuild": false,
-        "Runtimes": { "runc": { "path": "runc" } },
-        "DefaultRuntime": "runc",
-        "LiveRestoreEnabled": true,
-        "Isolation": "",
-        "InitBinary": "",
-        "SecurityOptions": security_options(),
-    })
+        memory_limit: true,
+        swap_limit: true,
+        cpu_cfs_period: true,
+        cpu_cfs_quota: true,
+        cpu_shares: true,
+        cpu_set: true,
+        pids_limit: true,
+        ipv4_forwarding: true,
+        logging_driver: "json-file",
+        cgroup_driver: "cgroupfs",
+        os_type: "linux",
+        index_server_address: "https://index.docker.io/v1/",
+        registry_config: registries(version),
+        server_version: ENGINE,
+        runtimes: [("runc", Runtime { path: "runc" })].into(),
+        default_runtime: "runc",
+        live_restore_enabled: true,
+        // The name of the init in a container.
+        init_binary: "docker-init",
+        firewall_backend: (version.0 >= 49).then_some(Firewall { driver: "nftables" }),
+        ..Info::default()
+    }
 }
 
-fn security_options() -> Vec<&'static str> {
-    let apparmor = crate::host::has_apparmor_profile().then_some("name=apparmor");
-    apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect()
-}
-
-/// Features of every kernel that the daemon supports.
-fn kernel() -> Value {
-    object!({
-        "MemoryLimit": true,
-        "SwapLimit": true,
-        "CpuCfsPeriod": true,
-        "CpuCfsQuota": true,
-        "CPUShares": true,
-        "CPUSet": true,
-        "PidsLimit": true,
-        "IPv4Forwarding": true,
-        "Debug": false,
-        "NFd": 0,
-        "OomKillDisable": false,
-        "NGoroutines": 0,
-        "NEventsListener": 0,
-    })
+/// How the daemon treats registries that have no settings of their own.
+fn registries(version: Version) -> RegistryConfig {
+    let hub = Index { name: "docker.io", mirrors: Vec::new(), secure: true, official: true };
+    let ipv6 = (version.0 >= 47).then_some("::1/128");
+    let until_48 = (version.0 < 49).then_some(());
+    RegistryConfig {
+        nondistributable_cidrs: until_48,
+        nondistributable_hostnames: until_48,
+        insecure_registry_cidrs: ipv6.into_iter().chain(["127.0.0.0/8"]).collect(),
+        index_configs: [(hub.name, hub)].into(),
+        mirrors: (),
+    }
 }
 
 /// Containers of this node that run, that are paused, and all others.
@@ -119,40 +131,48 @@ async fn containers(api: &Api) -> (usize, usize, usize) {
     (running, paused, tasks.len() - running - paused)
 }
 
-fn cgroup_version() -> &'static str {
-    let unified = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-    if unified { "2" } else { "1" }
-}
-
-/// Docker's `Swarm` section.
-async fn swarm(api: &Api, info: &Info) -> Value {
-    let mut remote = Vec::new();
-    let mut cluster = Value::Null;
+async fn swarm(api: &Api, info: &swarm_client::Info) -> Swarm {
+    let mut swarm = Swarm {
+        node_id: info.node.map(|id| id.to_string()).unwrap_or_default(),
+        node_addr: info.host(),
+        local_node_state: info.state.to_string(),
+        control_available: info.is_manager && info.state == LocalState::Active,
+        error: info.error.clone(),
+        ..Swarm::default()
+    };
     if info.is_manager && info.state != LocalState::Locked {
         let settings = api.client.cluster_as(Consistency::Stale);
         // A manager that was just promoted does not have them yet.
         if let Ok((managers, settings)) = tokio::try_join!(api.client.managers(), settings) {
-            let one = |(node, addr): (&NodeId, &String)| object!({ "NodeID": node.as_str(), "Addr": addr });
-            remote = managers.addrs.iter().map(one).collect();
-            cluster = json::cluster(&settings, None);
+            let peer = |(node, addr): (&NodeId, &String)| Peer {
+                node_id: node.to_string(),
+                addr: addr.clone(),
+            };
+            swarm.remote_managers = managers.addrs.iter().map(peer).collect();
+            (swarm.nodes, swarm.managers) = (info.nodes, info.managers);
+            swarm.cluster = json::cluster(&settings, None);
         }
     }
-    if remote.is_empty() {
-        let one = |addr: &String| object!({ "NodeID": "", "Addr": addr });
-        remote = info.manager_addresses.iter().map(one).collect();
-    }
-    let mut swarm = object!({
-        "NodeID": info.node.map(|id| id.to_string()).unwrap_or_default(),
-        "NodeAddr": info.host(),
-        "LocalNodeState": info.state.to_string(),
-        "ControlAvailable": info.is_manager && info.state == LocalState::Active,
-        "Error": info.error,
-        "RemoteManagers": if remote.is_empty() { Value::Null } else { remote.into() },
-    });
-    if !cluster.is_null() {
-        swarm["Nodes"] = info.nodes.into();
-        swarm["Managers"] = info.managers.into();
-        swarm["Cluster"] = cluster;
+    if swarm.remote_managers.is_empty() {
+        let peer = |addr: &String| Peer { node_id: String::new(), addr: addr.clone() };
+        swarm.remote_managers = info.manager_addresses.iter().map(peer).collect();
     }
     swarm
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::encode;
+
+    #[test]
+    fn fields_come_and_go_with_the_version() {
+        let has = |version, path| encode(&of_host(Version(version))).pointer(path).is_some();
+
+        for path in ["/BridgeNfIp6tables", "/RegistryConfig/AllowNondistributableArtifactsCIDRs"] {
+            assert!(has(45, path) && !has(52, path), "{path}");
+        }
+        assert!(!has(45, "/FirewallBackend") && has(52, "/FirewallBackend"));
+        assert!(has(52, "/NFd") && has(52, "/NEventsListener") && !has(52, "/KernelMemoryTCP"));
+    }
 }

@@ -13,19 +13,22 @@ use super::services::registry_auth;
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::reply::{self, Outcome};
+use crate::schema::decode;
+use crate::schema::system::{Credentials, LoggedIn};
 
 /// `docker login`: the client keeps the credentials when the registry takes them.
 pub(crate) async fn login(State(api): Shared, body: Json) -> Outcome {
-    let address = body.object()?.text("serveraddress")?;
-    let auth = Sensitive::new(URL_SAFE.encode(body.0.to_string()).into_bytes());
-    let registry = host(&address);
+    let credentials: Credentials = decode(&body.0)?;
+    let document = serde_json::to_vec(&credentials).unwrap_or_default();
+    let auth = Sensitive::new(URL_SAFE.encode(document).into_bytes());
+    let registry = host(&credentials.serveraddress);
     api.client.login(registry, &auth).await.map_err(|error| {
         let error = ApiError::from(error);
         let is_denied = error.status == StatusCode::FORBIDDEN;
         let status = if is_denied { StatusCode::UNAUTHORIZED } else { error.status };
         ApiError::new(status, format!("login to {registry}: {}", error.message))
     })?;
-    reply::json(&object!({ "Status": "Login Succeeded", "IdentityToken": "" }))
+    reply::json(&LoggedIn { identity_token: "", status: "Login Succeeded" })
 }
 
 /// The registry of a server address, which clients give as a URL or as `HOST:PORT`.

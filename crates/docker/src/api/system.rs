@@ -1,15 +1,20 @@
 //! `/_ping`, `/version`, `/plugins` and `/build/prune`
 
-use axum::extract::State;
+use std::collections::BTreeMap;
+
+use axum::extract::{Path, State};
 use axum::http::{HeaderValue, Method};
 use axum::response::Response;
-use serde_json::{Value, json as object};
 use swarm_client::LocalState;
 
 use super::Shared;
 use crate::host::HostInfo;
+use crate::http::ApiError;
 use crate::http::path::{ENGINE, MAX_API_VERSION, MIN_API_VERSION};
+use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
+use crate::schema::Empty;
+use crate::schema::system::{Component, Product, PrunedBuilds, Versions};
 
 /// Answers also without the node's state: clients negotiate the API version with this call.
 pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
@@ -40,45 +45,51 @@ pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
 
 pub(crate) async fn version(State(api): Shared) -> Outcome {
     let (versions, host) = (api.client.versions().await?, HostInfo::read());
-    let engine = object!({
-        "ApiVersion": MAX_API_VERSION.to_string(),
-        "Arch": host.go_architecture(),
-        "Experimental": "false",
-        "KernelVersion": host.kernel,
-        "MinAPIVersion": MIN_API_VERSION.to_string(),
-        "Os": "linux",
-    });
-    let part = |name: &str, version: &str| object!({ "Name": name, "Version": version });
-    let mut components = vec![object!({ "Name": "Engine", "Version": ENGINE, "Details": engine })];
-    for (name, version) in [
-        ("Swarm", &versions.daemon),
-        ("containerd", &versions.containerd),
-        ("runc", &versions.runc),
-    ] {
+    let (newest, oldest) = (MAX_API_VERSION.to_string(), MIN_API_VERSION.to_string());
+    let details = [
+        ("ApiVersion", newest.as_str()),
+        ("Arch", host.go_architecture()),
+        ("Experimental", "false"),
+        ("KernelVersion", host.kernel.as_str()),
+        ("MinAPIVersion", oldest.as_str()),
+        ("Os", "linux"),
+    ];
+    let details = details.map(|(name, value)| (name, value.to_owned())).into();
+    let mut components = vec![Component { name: "Engine", version: ENGINE.to_owned(), details }];
+    let platform = Product { name: format!("Swarm {}", versions.daemon) };
+    for (name, version) in
+        [("Swarm", versions.daemon), ("containerd", versions.containerd), ("runc", versions.runc)]
+    {
         if !version.is_empty() {
-            components.push(part(name, version));
+            components.push(Component { name, version, details: BTreeMap::new() });
         }
     }
-    reply::json(&object!({
-        "Platform": { "Name": format!("Swarm {}", versions.daemon) },
-        "Components": components,
-        "Version": ENGINE,
-        "ApiVersion": MAX_API_VERSION.to_string(),
-        "MinAPIVersion": MIN_API_VERSION.to_string(),
-        "GitCommit": "",
-        "GoVersion": "",
-        "Os": "linux",
-        "Arch": host.go_architecture(),
-        "KernelVersion": host.kernel,
-    }))
+    reply::json(&Versions {
+        platform,
+        components,
+        version: ENGINE,
+        api_version: newest,
+        min_api_version: oldest,
+        git_commit: "",
+        go_version: "",
+        os: "linux",
+        arch: host.go_architecture(),
+        kernel_version: host.kernel,
+    })
 }
 
 /// Graphical clients ask for it before they create services and volumes.
-pub(crate) async fn plugins() -> Outcome {
-    reply::json(&object!([]))
+pub(crate) async fn plugins(query: Query) -> Outcome {
+    query.filters(&["capability", "enabled"])?;
+    reply::json(&Vec::<Empty>::new())
+}
+
+/// No plugin can be installed, so every name is unknown.
+pub(crate) async fn plugin(Path(name): Path<String>) -> Outcome {
+    Err(ApiError::not_found("plugin", &format!("{name:?}")))
 }
 
 /// For `docker system prune`, which asks for it.
 pub(crate) async fn prune_builds() -> Outcome {
-    reply::json(&object!({ "CachesDeleted": Value::Null, "SpaceReclaimed": 0 }))
+    reply::json(&PrunedBuilds::default())
 }

@@ -4,11 +4,11 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 use swarm_client::{ClientError, RefusalCode};
 use tonic::{Code, Status};
 
 use crate::read::ReadError;
+use crate::schema::system::Refusal;
 use crate::view::filter::FilterError;
 
 /// Docker's text for a version conflict. Clients compare its end before they retry.
@@ -42,8 +42,8 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let body = json!({ "message": self.message }).to_string() + "\n";
-        let mut response = Response::new(Body::from(body));
+        let body = serde_json::to_string(&Refusal { message: &self.message });
+        let mut response = Response::new(Body::from(body.unwrap_or_default() + "\n"));
         *response.status_mut() = self.status;
         // Clients read the message only under exactly this type.
         let json = HeaderValue::from_static("application/json");

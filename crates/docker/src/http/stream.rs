@@ -6,9 +6,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
-use serde_json::json;
 use swarm_client::Tar;
 use swarm_docker_json::schema::encode;
+use swarm_docker_json::schema::system::{Refusal, StreamError};
 use swarm_template::VisibleJson;
 use tokio_stream::StreamExt;
 
@@ -64,7 +64,7 @@ impl Sender {
 
     /// An error in a stream of progress.
     pub(crate) async fn send_error(&self, why: &str) {
-        self.send_json(&json!({ "errorDetail": { "message": why }, "error": why })).await;
+        self.send_json(&StreamError { error_detail: Refusal { message: why }, error: why }).await;
     }
 }
 

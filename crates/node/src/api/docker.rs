@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use swarm_client::Client;
-use swarm_docker::Server;
+use swarm_docker::{Installation, Server};
 use swarm_runtime::sockets::{Binding, Owner, Protocol};
 use swarm_types::Principal;
 
@@ -48,6 +48,15 @@ impl swarm_docker::Node for Api {
 
     fn is_admin(&self, principal: &Principal) -> bool {
         self.gate(principal.clone()).caller().is_ok_and(|caller| caller.is_admin())
+    }
+
+    fn installation(&self) -> Installation {
+        let options = &self.daemon.options;
+        Installation {
+            state_dir: options.state_dir.clone(),
+            containerd: options.containerd.clone(),
+            namespace: options.containerd_namespace.clone(),
+        }
     }
 }
 
