@@ -102,11 +102,12 @@ impl<'a> SharedLayers<'a> {
 
     /// The bytes that an image shares with others.
     pub(crate) fn bytes_of(&self, image: &Image) -> u64 {
-        image.layers.iter().filter_map(|layer| self.0.get(layer.digest.as_str())).sum()
+        let sizes = image.layers.iter().filter_map(|layer| self.0.get(layer.digest.as_str()));
+        sizes.copied().fold(0, u64::saturating_add)
     }
 
     /// The bytes of these layers, each counted once.
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.values().sum()
+        self.0.values().copied().fold(0, u64::saturating_add)
     }
 }
