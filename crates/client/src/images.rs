@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use swarm_proto::v1::PushedImage;
 use swarm_proto::v1::images_client::ImagesClient;
+use swarm_proto::v1::{PullProgress, PushedImage};
 use swarm_proto::{field, v1};
 use swarm_types::image::NAMELESS;
 use swarm_types::{NodeId, Sensitive};
@@ -15,7 +15,7 @@ use v1::load_request::{Header, Import, Part};
 
 use crate::retry::call;
 use crate::tar::{Tar, download, upload};
-use crate::{CALL_DEADLINE, Client, ClientError, PullProgress};
+use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// An image of the node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -205,9 +205,7 @@ impl Client {
         while let Some(answer) = answers.message().await.map_err(failed)? {
             match answer.what {
                 Some(What::Image(image)) => return Ok(image.into()),
-                Some(What::Progress(step)) => {
-                    PullProgress::read(step).into_iter().for_each(&mut progress);
-                }
+                Some(What::Progress(step)) => progress(step),
                 None => {}
             }
         }
@@ -234,9 +232,7 @@ impl Client {
         while let Some(answer) = answers.message().await.map_err(failed)? {
             match answer.what {
                 Some(What::Image(image)) => return Ok(image),
-                Some(What::Progress(step)) => {
-                    PullProgress::read(step).into_iter().for_each(&mut progress);
-                }
+                Some(What::Progress(step)) => progress(step),
                 None => {}
             }
         }

@@ -28,7 +28,6 @@ mod networks;
 mod nodes;
 mod payload;
 mod pin;
-mod progress;
 mod remote;
 mod resolve;
 mod retry;
@@ -79,7 +78,6 @@ pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
 pub use payload::PayloadApi;
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
-pub use progress::{PullPhase, PullProgress};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{

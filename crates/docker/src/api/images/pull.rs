@@ -7,7 +7,9 @@ use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Value, json as object};
-use swarm_client::{Image, PullPhase, PullProgress};
+use swarm_client::Image;
+use swarm_proto::v1::PullProgress;
+use swarm_proto::v1::pull_progress::Phase;
 use swarm_types::Sensitive;
 use swarm_types::image::ImageRef;
 use tokio::sync::mpsc;
@@ -50,7 +52,7 @@ pub(crate) async fn create(
         tokio::select! {
             biased;
             Some(step) = progress.recv() => {
-                let is_slow = matches!(step.phase, PullPhase::Downloading | PullPhase::Unpacking);
+                let is_slow = matches!(step.phase(), Phase::Downloading | Phase::Unpacking);
                 early.push(step);
                 if is_slow {
                     break None;
@@ -140,20 +142,20 @@ pub(super) async fn send_progress(mut steps: mpsc::Receiver<PullProgress>, sende
 }
 
 fn line(step: &PullProgress) -> Value {
-    let status = match step.phase {
-        PullPhase::Waiting => "Waiting",
-        PullPhase::Downloading => "Downloading",
-        PullPhase::Downloaded => "Download complete",
-        PullPhase::Unpacking => "Extracting",
-        PullPhase::Done => "Pull complete",
-        PullPhase::Present => "Already exists",
-        PullPhase::Uploading => "Pushing",
-        PullPhase::Uploaded => "Pushed",
-        PullPhase::Mounted => "Mounted from another repository",
+    let status = match step.phase() {
+        Phase::Waiting | Phase::Unspecified => "Waiting",
+        Phase::Downloading => "Downloading",
+        Phase::Downloaded => "Download complete",
+        Phase::Unpacking => "Extracting",
+        Phase::Done => "Pull complete",
+        Phase::Present => "Already exists",
+        Phase::Uploading => "Pushing",
+        Phase::Uploaded => "Pushed",
+        Phase::Mounted => "Mounted from another repository",
     };
     let digest = step.digest.strip_prefix("sha256:").unwrap_or(&step.digest);
     let mut line = object!({ "status": status, "id": digest.get(..12), "progressDetail": {} });
-    if matches!(step.phase, PullPhase::Downloading | PullPhase::Uploading) {
+    if matches!(step.phase(), Phase::Downloading | Phase::Uploading) {
         line["progressDetail"] = object!({ "current": step.done_bytes, "total": step.total_bytes });
     }
     line

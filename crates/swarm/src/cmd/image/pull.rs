@@ -5,7 +5,9 @@
 //! that were already downloaded.
 
 use anyhow::Context;
-use swarm_client::{Client, PullPhase, PullProgress};
+use swarm_client::Client;
+use swarm_proto::v1::PullProgress;
+use swarm_proto::v1::pull_progress::Phase;
 use swarm_types::text::{decimal_size, short_id};
 
 use crate::credentials;
@@ -55,11 +57,11 @@ pub(super) fn show(layers: &mut Vec<PullProgress>, step: PullProgress, out: &mut
 /// Formats the progress of a layer. `width` is that of the terminal, if there is one.
 fn line(layer: &PullProgress, width: Option<u16>) -> String {
     let (done, total) = (layer.done_bytes, layer.total_bytes);
-    let phase = match layer.phase {
-        PullPhase::Waiting => "Waiting".to_owned(),
-        PullPhase::Downloading | PullPhase::Uploading => {
+    let phase = match layer.phase() {
+        Phase::Waiting | Phase::Unspecified => "Waiting".to_owned(),
+        Phase::Downloading | Phase::Uploading => {
             let size = decimal_size(total);
-            let what = if layer.phase == PullPhase::Uploading { "Pushing" } else { "Downloading" };
+            let what = if layer.phase() == Phase::Uploading { "Pushing" } else { "Downloading" };
             match width {
                 None => {
                     let part = done.saturating_mul(PARTS).checked_div(total).unwrap_or(0);
@@ -73,12 +75,12 @@ fn line(layer: &PullProgress, width: Option<u16>) -> String {
                 }
             }
         }
-        PullPhase::Downloaded => "Download complete".to_owned(),
-        PullPhase::Unpacking => "Extracting".to_owned(),
-        PullPhase::Done => "Pull complete".to_owned(),
-        PullPhase::Present => "Already exists".to_owned(),
-        PullPhase::Uploaded => "Pushed".to_owned(),
-        PullPhase::Mounted => "Mounted from another repository".to_owned(),
+        Phase::Downloaded => "Download complete".to_owned(),
+        Phase::Unpacking => "Extracting".to_owned(),
+        Phase::Done => "Pull complete".to_owned(),
+        Phase::Present => "Already exists".to_owned(),
+        Phase::Uploaded => "Pushed".to_owned(),
+        Phase::Mounted => "Mounted from another repository".to_owned(),
     };
     format!("{}: {phase}", short_id(&layer.digest))
 }
@@ -90,15 +92,15 @@ mod tests {
     #[test]
     fn pull_shows_layer_progress() {
         let digest = format!("sha256:{}", "ab".repeat(32));
-        let layer = |phase, done_bytes| PullProgress {
+        let layer = |phase: Phase, done_bytes| PullProgress {
             digest: digest.clone(),
-            phase,
+            phase: phase.into(),
             done_bytes,
             total_bytes: 1000,
         };
-        let downloading = |done| layer(PullPhase::Downloading, done);
+        let downloading = |done| layer(Phase::Downloading, done);
 
-        assert_eq!(line(&layer(PullPhase::Done, 1000), None), "abababababab: Pull complete");
+        assert_eq!(line(&layer(Phase::Done, 1000), None), "abababababab: Pull complete");
         // Equal lines are printed once.
         assert_eq!(line(&downloading(600), None), "abababababab: Downloading 50% of 1kB");
         assert_eq!(line(&downloading(700), None), line(&downloading(600), None));
