@@ -34,7 +34,7 @@ pub(crate) async fn fetch_image(
 
 /// Pulls the image again if its tag has another build in the registry, or if the node has it for another
 /// platform. If that fails, the task uses the image of this node, so that an outage of the registry
-/// stops no restart. Returns the warning for that case.
+/// stops no restart. Returns the warning for that case, and for an image that stays one of another platform.
 pub(super) async fn refresh_image(
     runtime: &Runtime,
     image: &str,
@@ -48,7 +48,15 @@ pub(super) async fn refresh_image(
         }
         Ok::<(), Error>(())
     };
-    let error = with_causes(&refreshed.await.err()?);
+    let error = refreshed.await.err().map(|error| with_causes(&error));
+    if let Ok(Some(platform)) = Box::pin(runtime.foreign_platform(image)).await {
+        warn!(image, platform, ?error, "the task uses an image of another platform");
+        return Some(format!(
+            "this node has {image} for {platform}, which is not its platform: remove it with \
+             `swarm image rm`, or load the right one"
+        ));
+    }
+    let error = error?;
     warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
     Some(format!("the task uses the local image, which may be an old build of {image}: {error}"))
 }

@@ -102,6 +102,18 @@ impl Runtime {
         })
     }
 
+    /// The platform of an image of this node, such as `linux/s390x`; `None` if it is the node's own.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImageMissing`], or when containerd does not answer.
+    pub async fn foreign_platform(&self, reference: &str) -> Result<Option<String>, Error> {
+        let image = self.unpacked(reference).await?;
+        let document = &image.facts.document;
+        Ok((!image.is_for_this_host())
+            .then(|| format!("{}/{}", document.os, document.architecture)))
+    }
+
     /// Asks the registry for the present digest of a reference, once and for at most 3 s.
     ///
     /// Returns `None` without asking if this node has loaded the image from an archive.
