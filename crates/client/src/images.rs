@@ -80,7 +80,7 @@ impl From<v1::Image> for Image {
 pub enum ImageRemoval {
     /// Images of all containers, running or not.
     Careful,
-    /// Images of running containers. An image counts with all of its names.
+    /// Images of running containers. They lose a name, but cannot be removed by their digest.
     Forced,
 }
 

@@ -75,11 +75,9 @@ pub enum Error {
         reference: String,
     },
     /// The image cannot be removed now.
-    #[error("image {reference} is in use: {why}")]
+    #[error("conflict: {why}")]
     ImageUsed {
-        /// The reference as given.
-        reference: String,
-        /// The containers that use it, or the images that match.
+        /// The container that uses it, or the images that match. Scripts search for Docker's words in it.
         why: String,
     },
     /// The image does not come from its registry.

@@ -1,8 +1,10 @@
 //! Removes names of images. Containerd deletes their content when nothing refers to it any longer.
 
 use containerd_client::services::v1::snapshots::UsageRequest;
-use containerd_client::services::v1::{DeleteImageRequest, Image as Record};
+use containerd_client::services::v1::{CreateImageRequest, DeleteImageRequest, Image as Record};
 use futures::future::BoxFuture;
+use swarm_types::TaskId;
+use swarm_types::image::NAMELESS;
 
 use super::store::chain;
 use crate::error::Tolerate;
@@ -25,12 +27,17 @@ pub struct Removed {
 pub enum Spare {
     /// A container that was made of it, running or not; and other names, when a digest was given.
     Used,
-    /// A running container of the image. Removing by digest then removes all names.
+    /// A running container of the image, when a digest was given. All names are removed otherwise. A
+    /// name is removed as with [`Self::Content`].
     Running,
+    /// Nothing keeps a name. The image of a running container stays without one.
+    Content,
 }
 
 /// Minimum number of digits with which a user can name a digest.
 const DIGITS: usize = 6;
+/// Label of the containers of services.
+const SERVICE: &str = "com.docker.swarm.service.id";
 
 /// Outcome of removing a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +72,7 @@ impl Runtime {
                 blobs.extend(manifest.layers.into_iter().map(|layer| (layer.digest, layer.size)));
             }
             let layers = self.unpacked_layers(&digest).await?;
-            self.check_unused(&records, spare).await?;
+            let spare = self.check_removal(reference, &records, spare).await?;
             let (mut untagged, labels) = (Vec::new(), self.image_labels(&digest).await);
             for record in records {
                 if self.drop_name(&record, spare).await? == Dropped::Gone {
@@ -125,17 +132,49 @@ impl Runtime {
         if present.is_some_and(|present| digest(&present) != digest(record)) {
             return Ok(Dropped::Moved);
         }
-        self.check_unused(std::slice::from_ref(record), spare).await?;
+        let (users, has_other_name) = self.users_of(std::slice::from_ref(record)).await?;
+        let user = keeper(&users, spare);
+        if let Some(user) = user.filter(|_| spare != Spare::Content) {
+            return Err(name_in_use(name, user));
+        }
         self.make_room().await;
+        if user.is_some() && !has_other_name {
+            self.keep_nameless(record).await?;
+        }
         let request = DeleteImageRequest { name: name.clone(), ..DeleteImageRequest::default() };
         rpc("delete image", RPC_TIMEOUT, self.link.images().delete(request)).await.or_absent()?;
         Ok(Dropped::Gone)
     }
 
-    /// Fails if a container needs one of these names of an image. A container that was made by digest needs
-    /// only the last name.
-    async fn check_unused(&self, removed: &[Record], spare: Spare) -> Result<(), Error> {
-        let Some(first) = removed.first() else { return Ok(()) };
+    /// Adds a record that keeps the content of an image when its names are gone.
+    async fn keep_nameless(&self, record: &Record) -> Result<(), Error> {
+        let (name, target) = (format!("{NAMELESS}@{}", digest(record)), record.target.clone());
+        let image = Some(Record { name, target, ..Record::default() });
+        let request = CreateImageRequest { image, ..CreateImageRequest::default() };
+        rpc("create image", RPC_TIMEOUT, self.link.images().create(request)).await.or_present()?;
+        Ok(())
+    }
+
+    /// Fails if a container keeps an image that `reference` names by its digest. Returns what to spare
+    /// when each of its `records` is dropped.
+    async fn check_removal(
+        &self,
+        reference: &str,
+        records: &[Record],
+        spare: Spare,
+    ) -> Result<Spare, Error> {
+        let name = full_name(reference).unwrap_or_default();
+        if records.iter().any(|it| it.name == name) && !name.starts_with(&format!("{NAMELESS}@")) {
+            return Ok(if spare == Spare::Running { Spare::Content } else { spare });
+        }
+        let (users, _) = self.users_of(records).await?;
+        keeper(&users, spare).map_or(Ok(spare), |user| Err(image_in_use(user)))
+    }
+
+    /// The containers that need one of these names of an image, and whether it has another name. A container
+    /// that was made by digest needs only the last name.
+    async fn users_of(&self, removed: &[Record]) -> Result<(Vec<ContainerState>, bool), Error> {
+        let Some(first) = removed.first() else { return Ok((Vec::new(), false)) };
         let is_removed = |name: &str| removed.iter().any(|it| it.name == name);
         let stays = |it: &Record| digest(it) == digest(first) && !is_removed(&it.name);
         let has_other_name = self.records().await?.iter().any(stays);
@@ -143,7 +182,7 @@ impl Runtime {
         users.retain(|it| {
             it.image_id == digest(first) && (!has_other_name || is_removed(&it.image))
         });
-        unused(&users, &first.name, spare)
+        Ok((users, has_other_name))
     }
 
     /// Returns the record with that name, or all records of the digest that starts this way.
@@ -164,14 +203,20 @@ impl Runtime {
         };
         let found: Vec<Record> = self.records().await?.into_iter().filter(begins).collect();
         let (first, others) = found.split_first().ok_or_else(missing)?;
-        let used = |why| Error::ImageUsed { reference: reference.into(), why };
+        let used = |why| Error::ImageUsed { why };
         if let Some(other) = others.iter().find(|it| digest(it) != digest(first)) {
-            return Err(used(format!("{} and {} begin so; give a name", first.name, other.name)));
+            return Err(used(format!(
+                "the ids of {} and {} begin with {digits}; give a name",
+                first.name, other.name
+            )));
         }
         match others.first() {
             Some(other) if spare == Spare::Used => Err(used(format!(
-                "it is {} and {}; give a name, or force it",
-                first.name, other.name
+                "unable to delete {} (must be forced) - image is referenced in multiple repositories: \
+                 it is {} and {}",
+                short(digest(first)),
+                first.name,
+                other.name
             ))),
             _ => Ok(found),
         }
@@ -182,23 +227,52 @@ pub(super) fn digest(record: &Record) -> &str {
     record.target.as_ref().map_or("", |target| target.digest.as_str())
 }
 
-/// Refuses, naming the container, when one of its `users` keeps the image of that name.
-fn unused(users: &[ContainerState], name: &str, spare: Spare) -> Result<(), Error> {
-    let ended = |it: &ContainerState| matches!(it.status, Status::Stopped(_) | Status::Lost);
-    // Names a running container if there is one, because a stopped one blocks the removal only for
-    // a while.
-    let user =
-        users.iter().filter(|it| spare == Spare::Used || !ended(it)).min_by_key(|it| ended(it));
-    let Some(user) = user else { return Ok(()) };
-    let who = if user.name.is_empty() { &user.id } else { &user.name };
-    let why = if ended(user) {
-        format!("{who} was made of it and has ended; force it")
-    } else {
-        format!("{who} runs on it")
-    };
-    // As people write it.
-    let reference = crate::reference::parse(name).map_or_else(|_| name.into(), |it| it.to_string());
-    Err(Error::ImageUsed { reference, why })
+/// Whether a container runs. That of a task starts by itself after it was made.
+fn runs(container: &ContainerState) -> bool {
+    match container.status {
+        Status::Stopped(_) | Status::Lost => false,
+        Status::Created => container.labels.contains_key(SERVICE),
+        _ => true,
+    }
+}
+
+/// The user that keeps an image. A running one comes first, because a stopped one blocks the removal only
+/// for a while.
+fn keeper(users: &[ContainerState], spare: Spare) -> Option<&ContainerState> {
+    users.iter().filter(|it| spare == Spare::Used || runs(it)).min_by_key(|it| !runs(it))
+}
+
+fn name_in_use(name: &str, user: &ContainerState) -> Error {
+    let name = crate::reference::parse(name).map_or_else(|_| name.to_owned(), |it| it.to_string());
+    let why = format!(
+        "unable to remove repository reference {name:?} (must force) - container {} is using its \
+         referenced image {}: the container is {}",
+        short_id(user),
+        short(&user.image_id),
+        user.name
+    );
+    Error::ImageUsed { why }
+}
+
+fn image_in_use(user: &ContainerState) -> Error {
+    let (verb, state) = if runs(user) { ("cannot", "running") } else { ("must", "stopped") };
+    let why = format!(
+        "unable to delete {} ({verb} be forced) - image is being used by {state} container {}: \
+         the container is {}",
+        short(&user.image_id),
+        short_id(user),
+        user.name
+    );
+    Error::ImageUsed { why }
+}
+
+/// The id of a container as `docker ps` shows it.
+fn short_id(container: &ContainerState) -> String {
+    container.id.parse::<TaskId>().map_or_else(|_| container.id.clone(), |id| short(&id.to_hex()))
+}
+
+fn short(digest: &str) -> String {
+    digest.trim_start_matches("sha256:").chars().take(12).collect()
 }
 
 #[cfg(test)]
@@ -225,17 +299,18 @@ mod tests {
     fn the_user_that_keeps_an_image_is_named() {
         let ended = container("web.1.a", Status::Stopped(Exit { code: 0, at: UNIX_EPOCH }));
         let runs = container("web.1.b", Status::Running { pid: 7 });
-        let why = |containers: &[ContainerState], spare| {
-            unused(containers, "docker.io/library/web:1", spare).map_err(|why| why.to_string())
-        };
+        let both = [ended, runs];
 
-        let both = [ended.clone(), runs];
+        let user = keeper(&both, Spare::Used).unwrap();
 
-        let refused = why(&both, Spare::Used).unwrap_err();
-        assert_eq!(refused, "image web:1 is in use: web.1.b runs on it");
-        assert!(why(&both, Spare::Running).unwrap_err().contains("web.1.b"));
-        let refused = why(std::slice::from_ref(&ended), Spare::Used).unwrap_err();
-        assert!(refused.contains("web.1.a") && refused.contains("force"), "{refused}");
-        assert_eq!(why(&[ended], Spare::Running), Ok(()));
+        let refused = name_in_use("docker.io/library/web:1", user).to_string();
+        assert!(
+            refused.contains("\"web:1\" (must force)") && refused.ends_with("web.1.b"),
+            "{refused}"
+        );
+        assert!(image_in_use(user).to_string().contains("(cannot be forced)"));
+        assert!(image_in_use(&both[0]).to_string().contains("(must be forced)"));
+        assert!(keeper(&both[..1], Spare::Used).is_some());
+        assert!(keeper(&both[..1], Spare::Running).is_none());
     }
 }

@@ -177,7 +177,6 @@ async fn removing_takes_the_content_with_the_last_name_but_not_from_a_container(
     world.runtime.create(&config).await.unwrap();
 
     let used = world.runtime.remove_image(&by_tag, Spare::Used).await;
-    let forced = world.runtime.remove_image(&by_tag, Spare::Running).await;
     world.runtime.remove("c").await.unwrap();
     let unclear = world.runtime.remove_image(&digest[7..19], Spare::Used).await;
     let first = world.runtime.remove_image(&by_tag, Spare::Used).await.unwrap();
@@ -185,8 +184,6 @@ async fn removing_takes_the_content_with_the_last_name_but_not_from_a_container(
     let again = world.runtime.remove_image(&by_tag, Spare::Used).await;
 
     assert!(matches!(used, Err(Error::ImageUsed { .. })), "{used:?}");
-    // It was made and may yet be started.
-    assert!(matches!(forced, Err(Error::ImageUsed { .. })), "{forced:?}");
     assert!(matches!(unclear, Err(Error::ImageUsed { .. })), "{unclear:?}");
     assert_eq!((first.untagged, first.deleted), (vec![by_tag], vec![]));
     assert_eq!(last.untagged, [by_digest]);

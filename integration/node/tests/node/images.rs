@@ -90,7 +90,8 @@ fn image_in_use_is_not_removed_and_error_names_task() {
     let row = node.running("web", 1).remove(0);
 
     let used = node.swarm(&["image", "rm", "busybox:test"]);
-    let forced = node.swarm(&["image", "rm", "--force", "busybox:test"]);
+    let listed = node.swarm(&["image", "ls", "-q", "busybox:test"]);
+    let forced = node.swarm(&["image", "rm", "--force", listed.ok()]);
     let prompted = node.swarm(&["image", "prune", "--all"]);
     let pruned = node.swarm(&["image", "prune", "--all", "--force"]);
 
