@@ -87,7 +87,7 @@ pub enum Error {
     #[error(transparent)]
     DiskFull(#[from] DiskFull),
     /// Not an image reference.
-    #[error("image name {reference:?}: {why}")]
+    #[error("{why}: the image name is {reference:?}")]
     BadReference {
         /// The reference as given.
         reference: String,

@@ -26,7 +26,7 @@ pub struct ImageRef {
 }
 
 /// Why a text is not an image reference.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidImage {
     /// The reference is empty.
     #[error("an image is required")]
@@ -35,11 +35,11 @@ pub enum InvalidImage {
     #[error("64 hexadecimal digits are an image id, not a name")]
     LooksLikeId,
     /// The registry's host or port.
-    #[error("the registry is not a host name with an optional port")]
+    #[error("invalid reference format: the registry is not a host name with an optional port")]
     Domain,
     /// The name has upper-case letters.
-    #[error("a repository name must be lower case")]
-    UpperCase,
+    #[error("invalid reference format: repository name ({0}) must be lowercase")]
+    UpperCase(String),
     /// The name is otherwise wrong.
     #[error("invalid reference format: a repository name has a-z, 0-9 and single separators")]
     Path,
@@ -195,7 +195,7 @@ fn is_host_label(label: &str) -> bool {
 
 fn check_path(path: &str) -> Result<(), InvalidImage> {
     if path.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        return Err(InvalidImage::UpperCase);
+        return Err(InvalidImage::UpperCase(path.to_owned()));
     }
     if path.len() > PATH_MAX {
         return Err(InvalidImage::TooLong);
@@ -275,8 +275,8 @@ mod tests {
             ("-r.io/web", InvalidImage::Domain),
             ("r.io:port/web", InvalidImage::Domain),
             ("[::1]5000/web", InvalidImage::Domain),
-            ("Web", InvalidImage::UpperCase),
-            ("me/Web", InvalidImage::UpperCase),
+            ("Web", InvalidImage::UpperCase("library/Web".into())),
+            ("me/Web", InvalidImage::UpperCase("me/Web".into())),
             ("we b", InvalidImage::Path),
             ("a//b", InvalidImage::Path),
             ("a..b", InvalidImage::Path),
