@@ -249,11 +249,39 @@ impl Client {
         &'a self,
         reference: &'a str,
     ) -> BoxFuture<'a, Result<Vec<u8>, ClientError>> {
-        Box::pin(async move {
-            let request = v1::InspectImageRequest { reference: reference.to_owned() };
-            let answer = call!(self.image_store().inspect(request))?;
-            Ok(answer.document)
-        })
+        Box::pin(async move { Ok(self.inspect_image(reference).await?.document) })
+    }
+
+    /// As [`Self::image_document`], with the time of the image's last tag.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::image_document`].
+    pub async fn inspect_image(
+        &self,
+        reference: &str,
+    ) -> Result<v1::InspectImageResponse, ClientError> {
+        let request = v1::InspectImageRequest { reference: reference.to_owned() };
+        let answer = call!(self.image_store().inspect(request))?;
+        Ok(answer)
+    }
+
+    /// Makes the node ask a registry for the tags of a repository. `auth` is as in [`Self::pull_image`].
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] with the message of the registry.
+    pub async fn image_tags(
+        &self,
+        repository: &str,
+        auth: &Sensitive,
+    ) -> Result<Vec<String>, ClientError> {
+        let request = v1::ListTagsRequest {
+            repository: repository.to_owned(),
+            registry_auth: Some(auth.into()),
+        };
+        let mut store = self.image_store();
+        Ok(self.call_once(store.list_tags(request), CALL_DEADLINE).await?.tags)
     }
 
     /// Adds a name to an image. If another image has this name, it loses it.

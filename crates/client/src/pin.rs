@@ -29,6 +29,10 @@ pub struct ResolvedImage {
     pub digest: String,
     /// Platforms of the image, with the names from the registry; empty if unknown.
     pub platforms: Vec<Platform>,
+    /// Media type of the document with the digest; empty if unknown.
+    pub media_type: String,
+    /// Bytes of that document; 0 if unknown.
+    pub size_bytes: u64,
 }
 
 /// When to look up the digest of a service's image.
@@ -83,7 +87,12 @@ impl Client {
             let platforms: Result<_, _> =
                 answer.platforms.into_iter().map(Platform::try_from).collect();
             let platforms = platforms.map_err(|error| self.unreadable(error))?;
-            let resolved = ResolvedImage { digest: answer.digest, platforms };
+            let resolved = ResolvedImage {
+                digest: answer.digest,
+                platforms,
+                media_type: answer.media_type,
+                size_bytes: answer.size_bytes,
+            };
             Ok(Some(resolved).filter(|resolved| !resolved.digest.is_empty()))
         })
     }

@@ -130,7 +130,12 @@ impl Images for Store {
         }
         let answer = resolved.map_err(|error| refused(&error))?.map(|resolved| {
             let platforms = resolved.platforms.iter().map(Into::into).collect();
-            v1::ResolveResponse { digest: resolved.digest, platforms }
+            v1::ResolveResponse {
+                digest: resolved.digest,
+                platforms,
+                media_type: resolved.media_type,
+                size_bytes: resolved.size,
+            }
         });
         Ok(Response::new(answer.unwrap_or_default()))
     }
@@ -139,9 +144,22 @@ impl Images for Store {
         &self,
         request: Request<v1::InspectImageRequest>,
     ) -> Result<Response<v1::InspectImageResponse>, Status> {
-        let document = self.0.runtime.image_document(&request.into_inner().reference).await;
-        let document = document.map_err(|error| refused(&error))?;
-        Ok(Response::new(v1::InspectImageResponse { document }))
+        let (runtime, reference) = (&self.0.runtime, request.into_inner().reference);
+        let document = runtime.image_document(&reference).await.map_err(|error| refused(&error))?;
+        let tagged_at = runtime.tagged_at(&reference).await.map_err(|error| refused(&error))?;
+        let tagged_at_ns = tagged_at.map(|at| at.0);
+        Ok(Response::new(v1::InspectImageResponse { document, tagged_at_ns }))
+    }
+
+    async fn list_tags(
+        &self,
+        request: Request<v1::ListTagsRequest>,
+    ) -> Result<Response<v1::ListTagsResponse>, Status> {
+        let v1::ListTagsRequest { repository, registry_auth } = request.into_inner();
+        let auth = login(registry_auth.as_ref())?;
+        let tags =
+            self.0.runtime.tags(&repository, &auth).await.map_err(|error| refused(&error))?;
+        Ok(Response::new(v1::ListTagsResponse { tags }))
     }
 
     type SaveStream = BoxStream<'static, Result<v1::SaveImagesResponse, Status>>;

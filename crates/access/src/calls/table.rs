@@ -276,6 +276,7 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     Call::new("Images/Pull", Admin)
         .alternative("nodes pull the images of services by themselves"),
+    Call::new("Images/ListTags", Admin),
     Call::new("Images/Push", Admin),
     Call::new("Images/Tag", Admin),
     Call::new("Images/Remove", Admin),

@@ -44,7 +44,7 @@ pub(crate) async fn on_any_node(local: &LocalNode, reference: &str) -> Option<v1
     let answers: Vec<_> = answers.collect().await;
     let found = answers.into_iter().flatten().filter(|answer| answer.found.is_some());
     let first = found.min_by_key(|answer| answer.found)?;
-    Some(v1::ResolveResponse { digest: first.digest, platforms: Vec::new() })
+    Some(v1::ResolveResponse { digest: first.digest, ..v1::ResolveResponse::default() })
 }
 
 async fn ask(

@@ -151,7 +151,10 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
     (
         "Images",
         For::ItsOwnSocket,
-        &["Load", "List", "Inspect", "Pull", "Push", "Resolve", "Save", "Tag", "Login", "Remove"],
+        &[
+            "Load", "List", "Inspect", "Pull", "Push", "Resolve", "ListTags", "Save", "Tag",
+            "Login", "Remove",
+        ],
     ),
     ("Files", For::ItsOwnSocket, &["Size", "Stat", "Read", "Write", "Changes", "Commit"]),
     ("Volumes", For::ItsOwnSocket, &["Create", "List", "Remove"]),

@@ -9,6 +9,7 @@ use swarm_types::image::NAMELESS;
 
 use super::store::{Named, Store, chain, manifest_labels};
 use crate::archive::{BadArchive, Descriptor, Manifest, digest};
+use crate::container::IMAGE;
 use crate::content::{self, Labels};
 use crate::rpc::{RPC_TIMEOUT, UNPACK_TIMEOUT, rpc};
 use crate::{Error, Runtime, full_name, lease};
@@ -64,7 +65,9 @@ impl Runtime {
         wanted: &Commit,
     ) -> Result<String, Error> {
         let store = Store::new(self, lease);
-        let (media_type, mut manifest, mut document) = self.image_of(id).await?;
+        let parent = self.container(id).await?.labels.get(IMAGE).cloned().unwrap_or_default();
+        let (media_type, mut manifest, mut document) = self.image_of(id, &parent).await?;
+        document["parent"] = parent.into();
         let layer = self.layer_of(&store, id, &manifest).await?;
         let diff_id = content::label(&store.link, &layer.digest, UNCOMPRESSED).await?;
         let diff_id = diff_id.unwrap_or_else(|| layer.digest.clone());
@@ -106,14 +109,16 @@ impl Runtime {
     }
 
     /// The image that a container was made of: the media type of its manifest, the manifest and the
-    /// configuration document. Its name may be another image's by now, so it is found by its layers.
-    async fn image_of(&self, id: &str) -> Result<(String, Manifest, Value), Error> {
+    /// configuration document. If the image with the digest `own` is gone, one with the same layers serves.
+    async fn image_of(&self, id: &str, own: &str) -> Result<(String, Manifest, Value), Error> {
         let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
         let request = StatSnapshotRequest { snapshotter, key };
         let snapshot =
             rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await?;
         let top = snapshot.info.unwrap_or_default().parent;
-        for record in self.records().await? {
+        let mut records = self.records().await?;
+        records.sort_by_key(|record| super::remove::digest(record) != own);
+        for record in records {
             let target = record.target.unwrap_or_default();
             let Some(facts) = self.facts(&target.digest).await? else { continue };
             if chain(&facts.document.rootfs.diff_ids).pop().as_ref() != Some(&top) {

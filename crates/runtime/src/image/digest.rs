@@ -1,5 +1,5 @@
-//! Requests to registries that download no image: the digest of a reference, and a check of
-//! credentials.
+//! Requests to registries that download no image: the digest of a reference, the tags of a
+//! repository, and a check of credentials.
 
 use std::time::Duration;
 
@@ -28,12 +28,16 @@ pub enum Origin {
 }
 
 /// Digest and platforms of a reference in its registry.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Resolved {
     /// Digest of the image index, or of the manifest when there is no index.
     pub digest: String,
     /// Platforms of the image in the registry's words; empty when the registry does not say.
     pub platforms: Vec<Platform>,
+    /// Media type of the document with the digest; empty when the registry does not have it.
+    pub media_type: String,
+    /// Bytes of that document; 0 when the registry does not have it.
+    pub size: u64,
 }
 
 impl Runtime {
@@ -54,6 +58,22 @@ impl Runtime {
             let asked = registry::login(image.domain(), auth, self.options.registries());
             let late = |_| no_answer(registry, LOGIN_TIMEOUT);
             Ok(tokio::time::timeout(LOGIN_TIMEOUT, asked).await.map_err(late)??)
+        })
+    }
+
+    /// Asks the registry for the tags of a repository.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadReference`] and [`Error::Registry`].
+    pub fn tags<'a>(
+        &'a self,
+        repository: &'a str,
+        auth: &'a Auth,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let image = reference::parse(repository)?;
+            Ok(registry::tags(&image, auth, self.options.registries()).await?)
         })
     }
 
@@ -141,15 +161,16 @@ impl Runtime {
             let found = timeout_at(deadline, pull::current(&remote, &image)).await.map_err(late)?;
             let found = match (found, pulled) {
                 (Err(RegistryError::NotFound { .. }), Some(digest)) => {
-                    return Ok(Some(Resolved { digest, platforms: Vec::new() }));
+                    return Ok(Some(Resolved { digest, ..Resolved::default() }));
                 }
                 (found, _) => found?,
             };
-            let digest = found.digest.clone();
+            let (digest, media_type) = (found.digest.clone(), found.media_type.clone());
+            let size = found.bytes.len() as u64;
             // The platforms are optional: callers can use the digest alone.
             let platforms = timeout_at(deadline, pull::platforms(&remote, found)).await;
             let platforms = platforms.ok().and_then(Result::ok).unwrap_or_default();
-            Ok(Some(Resolved { digest, platforms }))
+            Ok(Some(Resolved { digest, platforms, media_type, size }))
         })
     }
 }

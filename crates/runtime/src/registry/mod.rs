@@ -22,7 +22,7 @@ mod upload;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use reqwest::header::{ACCEPT, CONTENT_TYPE, RANGE};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, LINK, RANGE};
 use reqwest::{Response, StatusCode};
 use swarm_types::image::ImageRef;
 
@@ -41,6 +41,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Bytes of a manifest or configuration.
 const MAX_MANIFEST_BYTES: usize = 4 << 20;
+/// Most tags of a repository that are read.
+const MAX_TAGS: usize = 50_000;
 
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
@@ -213,6 +215,42 @@ pub(crate) async fn login(
     settings: Settings<'_>,
 ) -> Result<(), RegistryError> {
     upload::reach(domain, "", auth, settings).await.map(drop)
+}
+
+/// The tags of an image's repository. Mirrors are not asked: they know only the tags that they have cached.
+pub(crate) async fn tags(
+    image: &ImageRef,
+    auth: &Auth,
+    settings: Settings<'_>,
+) -> Result<Vec<String>, RegistryError> {
+    #[derive(serde::Deserialize)]
+    struct Page {
+        tags: Option<Vec<String>>,
+    }
+
+    let scope = format!("repository:{}:pull", image.path());
+    let registry = upload::reach(image.domain(), &scope, auth, settings).await?;
+    let list = format!("{}/tags/list", image.path());
+    let bad = |why: String| RegistryError::Document { what: list.clone(), why };
+    let (mut tags, mut path) = (Vec::new(), list.clone());
+    while tags.len() <= MAX_TAGS {
+        let response = registry.get(&path, |request| request).await?;
+        let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
+        let next = link.and_then(next_page).map(|query| format!("{list}?{query}"));
+        let bytes = host::bounded(response, MAX_MANIFEST_BYTES, &list).await?;
+        let page: Page = serde_json::from_slice(&bytes).map_err(|why| bad(why.to_string()))?;
+        let page = page.tags.unwrap_or_default();
+        let next = next.filter(|_| !page.is_empty());
+        tags.extend(page);
+        let Some(next) = next else { return Ok(tags) };
+        path = next;
+    }
+    Err(bad(format!("has more than {MAX_TAGS} tags")))
+}
+
+/// The query in a header such as `</v2/web/tags/list?last=b>; rel="next"`.
+fn next_page(link: &str) -> Option<&str> {
+    Some(link.split_once('>')?.0.split_once('?')?.1)
 }
 
 fn mismatch(what: &str, found: String, announced: &str) -> RegistryError {
