@@ -102,8 +102,7 @@ fn node_routes() -> Vec<Route> {
             "none for mounts and for connections to networks; past events for admins only",
         ),
         post("/auth", registry::login),
-        get("/distribution/{name}/json", registry::distribution)
-            .differs("without media type and size"),
+        get("/distribution/{name}/json", images::distribution::inspect),
         get("/system/df", disk_usage::disk_usage).differs("images count compressed"),
         get("/plugins", system::plugins).differs("there are no plugins to show"),
         get("/plugins/{name}/json", system::plugin).differs("no plugin is found"),
@@ -216,8 +215,7 @@ fn network_routes() -> Vec<Route> {
 fn storage_routes() -> Vec<Route> {
     vec![
         get("/images/json", images::list::list),
-        post("/images/create", images::pull::create)
-            .differs("the tag latest when none is given; imports from no URL"),
+        post("/images/create", images::pull::create).differs("imports from no URL"),
         post("/images/load", images::archive::load).differs("the node's own platform only"),
         get("/images/get", images::archive::save_all),
         post("/images/prune", images::prune),

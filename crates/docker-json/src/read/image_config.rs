@@ -1,58 +1,25 @@
 //! The defaults of an image that is made of a container, and the instructions that change them.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use swarm_template::VisibleJson;
 
 use super::ReadError;
+use crate::schema::{Config, Empty, Words, decode, encode};
 
-/// What an image keeps of a container's configuration.
-const KEPT: [&str; 10] = [
-    "Cmd",
-    "Entrypoint",
-    "Env",
-    "ExposedPorts",
-    "Healthcheck",
-    "Labels",
-    "StopSignal",
-    "User",
-    "Volumes",
-    "WorkingDir",
-];
-
-/// The configuration of an image from that of its container, as `docker inspect` shows it. The fields of
-/// `given` replace it, and then the instructions of a Dockerfile in `changes`.
+/// The part `config` of an image's document, in JSON. It is the configuration of its container, changed
+/// by the fields of `given`, and then by the instructions of a Dockerfile in `changes`.
 pub fn image_config<'a>(
-    container: &Value,
+    mut config: Config,
     given: &Value,
     changes: impl Iterator<Item = &'a str>,
-) -> Result<Value, ReadError> {
-    let mut config = Map::new();
-    for source in [container, given] {
-        for key in KEPT {
-            let value = &source[key];
-            let is_object = matches!(key, "ExposedPorts" | "Healthcheck" | "Labels" | "Volumes");
-            if !value.is_null() && value.is_object() != is_object {
-                let expected = if is_object { "an object" } else { "a text or a list" };
-                return Err(ReadError::Invalid {
-                    field: key.to_owned(),
-                    expected: expected.to_owned(),
-                });
-            }
-            let is_empty = value.is_null()
-                || value == ""
-                || value.as_array().is_some_and(Vec::is_empty)
-                || value.as_object().is_some_and(Map::is_empty);
-            if !is_empty {
-                config.insert(key.to_owned(), value.clone());
-            }
-        }
-    }
-    let mut config = Value::Object(config);
+) -> Result<Vec<u8>, ReadError> {
+    merge(&mut config, decode(given)?);
     let mut has_command = false;
     for change in changes.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()) {
         let (word, rest) = change.split_once(char::is_whitespace).unwrap_or((change, ""));
         let word = word.to_ascii_uppercase();
         if word == "ENTRYPOINT" && !has_command {
-            config["Cmd"] = Value::Null;
+            config.cmd = None;
         }
         has_command |= word == "CMD";
         apply(&mut config, &word, rest.trim()).ok_or_else(|| ReadError::Invalid {
@@ -63,54 +30,73 @@ pub fn image_config<'a>(
             ),
         })?;
     }
-    Ok(config)
+    let mut stored = encode(&config);
+    if let Some(fields) = stored.as_object_mut() {
+        let empty = [Value::Null, false.into(), "".into(), Map::new().into()];
+        fields.retain(|_, value| !empty.contains(value));
+    }
+    Ok(VisibleJson(&stored).to_string().into_bytes())
+}
+
+/// Sets and maps are joined. Another field that is given replaces that of the container.
+fn merge(config: &mut Config, given: Config) {
+    fn replace<T: Default + PartialEq>(field: &mut T, given: T) {
+        if given != T::default() {
+            *field = given;
+        }
+    }
+    replace(&mut config.cmd, given.cmd);
+    replace(&mut config.entrypoint, given.entrypoint);
+    replace(&mut config.healthcheck, given.healthcheck);
+    replace(&mut config.stop_signal, given.stop_signal);
+    replace(&mut config.user, given.user);
+    replace(&mut config.working_dir, given.working_dir);
+    config.exposed_ports.extend(given.exposed_ports);
+    config.labels.extend(given.labels);
+    config.volumes.extend(given.volumes);
+    for variable in given.env {
+        set_variable(&mut config.env, variable);
+    }
+}
+
+fn set_variable(env: &mut Vec<String>, variable: String) {
+    env.retain(|other| other.split('=').next() != variable.split('=').next());
+    env.push(variable);
 }
 
 /// `None` for an instruction that cannot be read.
-fn apply(config: &mut Value, word: &str, rest: &str) -> Option<()> {
+fn apply(config: &mut Config, word: &str, rest: &str) -> Option<()> {
     if rest.is_empty() {
         return None;
     }
     match word {
-        "CMD" => config["Cmd"] = command(rest),
-        "ENTRYPOINT" => config["Entrypoint"] = command(rest),
+        "CMD" => config.cmd = Some(command(rest)),
+        "ENTRYPOINT" => config.entrypoint = Some(command(rest)),
         "ENV" => {
-            let mut all = config["Env"].as_array().cloned().unwrap_or_default();
             for (key, value) in pairs(rest)? {
-                let begin = format!("{key}=");
-                all.retain(|it| !it.as_str().is_some_and(|it| it.starts_with(&begin)));
-                all.push((begin + &value).into());
-            }
-            config["Env"] = all.into();
-        }
-        "LABEL" => {
-            for (key, value) in pairs(rest)? {
-                config["Labels"][key] = value.into();
+                set_variable(&mut config.env, format!("{key}={value}"));
             }
         }
+        "LABEL" => config.labels.extend(pairs(rest)?),
         "EXPOSE" => {
             for port in rest.split_whitespace() {
                 let port = if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") };
-                config["ExposedPorts"][port] = json!({});
+                config.exposed_ports.insert(port, Empty {});
             }
         }
         "VOLUME" => {
-            let list = serde_json::from_str(rest).ok();
-            let list = list
-                .unwrap_or_else(|| rest.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-            for path in list {
-                config["Volumes"][path] = json!({});
-            }
+            let words = |_| rest.split_whitespace().map(str::to_owned).collect();
+            let paths = serde_json::from_str::<Vec<String>>(rest).unwrap_or_else(words);
+            config.volumes.extend(paths.into_iter().map(|path| (path, Empty {})));
         }
         "HEALTHCHECK" if rest.eq_ignore_ascii_case("none") => {
-            config["Healthcheck"] = json!({ "Test": ["NONE"] });
+            config.healthcheck = serde_json::from_str(r#"{"Test":["NONE"]}"#).ok()?;
         }
-        "STOPSIGNAL" => config["StopSignal"] = rest.into(),
-        "USER" => config["User"] = rest.into(),
-        "WORKDIR" if rest.starts_with('/') => config["WorkingDir"] = rest.into(),
+        "STOPSIGNAL" => rest.clone_into(&mut config.stop_signal),
+        "USER" => rest.clone_into(&mut config.user),
+        "WORKDIR" if rest.starts_with('/') => rest.clone_into(&mut config.working_dir),
         "WORKDIR" => {
-            let dir = config["WorkingDir"].as_str().unwrap_or_default().trim_end_matches('/');
-            config["WorkingDir"] = format!("{dir}/{rest}").into();
+            config.working_dir = format!("{}/{rest}", config.working_dir.trim_end_matches('/'))
         }
         _ => return None,
     }
@@ -118,9 +104,9 @@ fn apply(config: &mut Value, word: &str, rest: &str) -> Option<()> {
 }
 
 /// A list in JSON, or a line for the shell.
-fn command(text: &str) -> Value {
-    let list: Result<Vec<String>, _> = serde_json::from_str(text);
-    list.map_or_else(|_| json!(["/bin/sh", "-c", text]), |list| json!(list))
+fn command(text: &str) -> Words {
+    let shell = |_| ["/bin/sh", "-c", text].map(str::to_owned).to_vec();
+    Words::Many(serde_json::from_str(text).unwrap_or_else(shell))
 }
 
 /// `KEY=VALUE...`, or `KEY VALUE`.
@@ -137,13 +123,16 @@ fn pairs(text: &str) -> Option<Vec<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn changed(changes: &[&str]) -> Result<Value, ReadError> {
         let container = json!({
             "Hostname": "x", "Cmd": ["sh"], "Env": ["PATH=/bin", "A=1"], "WorkingDir": "/srv", "Volumes": null,
         });
-        image_config(&container, &Value::Null, changes.iter().copied())
+        let stored = image_config(decode(&container)?, &Value::Null, changes.iter().copied())?;
+        Ok(serde_json::from_slice(&stored).unwrap())
     }
 
     #[test]
@@ -161,6 +150,7 @@ mod tests {
         assert_eq!(
             config.unwrap(),
             json!({
+                "Hostname": "x",
                 "Entrypoint": ["/run"],
                 "Cmd": ["/bin/sh", "-c", "serve --all"],
                 "Env": ["PATH=/bin", "A=2", "B=two words"],
@@ -175,6 +165,6 @@ mod tests {
             assert!(changed(&[refused]).unwrap_err().to_string().contains(refused), "{refused}");
         }
         let labels = json!({ "Labels": ["a"] });
-        assert!(image_config(&Value::Null, &labels, ["LABEL a=b"].into_iter()).is_err());
+        assert!(image_config(Config::default(), &labels, ["LABEL a=b"].into_iter()).is_err());
     }
 }

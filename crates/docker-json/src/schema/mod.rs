@@ -13,6 +13,7 @@ mod encode;
 pub mod exec;
 mod host_config;
 pub mod info;
+pub mod image;
 mod meta;
 pub mod mount;
 pub mod nanos;

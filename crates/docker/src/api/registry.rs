@@ -1,15 +1,13 @@
-//! `/auth` and `/distribution`: questions to registries that pull nothing.
+//! `/auth`: checks credentials at a registry.
 
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::extract::State;
+use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use serde_json::{Value, json as object};
+use serde_json::json as object;
 use swarm_types::Sensitive;
-use swarm_types::spec::task::Platform;
 
 use super::Shared;
-use super::services::registry_auth;
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::reply::{self, Outcome};
@@ -38,30 +36,6 @@ fn host(address: &str) -> &str {
         "" | "index.docker.io" | "registry-1.docker.io" => "docker.io",
         host => host,
     }
-}
-
-/// The digest that a reference has now: `docker service create` stores it with the service.
-pub(crate) async fn distribution(
-    State(api): Shared,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Outcome {
-    let resolved = api.client.resolve_image(&name, &registry_auth(&headers)).await?;
-    let Some(resolved) = resolved else {
-        let text = format!("image {name} was loaded from an archive: it has no registry");
-        return Err(ApiError::new(StatusCode::NOT_FOUND, text));
-    };
-    // Attestations of an image have the platform `unknown`.
-    let runs = resolved.platforms.iter().filter(|it| it.os != "unknown");
-    let platforms: Vec<Value> = runs.map(platform).collect();
-    reply::json(&object!({
-        "Descriptor": { "digest": resolved.digest },
-        "Platforms": platforms,
-    }))
-}
-
-fn platform(platform: &Platform) -> Value {
-    object!({ "architecture": platform.architecture, "os": platform.os })
 }
 
 #[cfg(test)]

@@ -129,7 +129,10 @@ fn a_registry_gets_it(node: &Node, docker: &Docker) {
     let pushed = docker.run(&["push", &first]);
     assert!(pushed.ok().contains("1: digest: sha256:"), "{pushed}");
     let again = docker.run(&["push", &first]);
-    assert!(again.ok().contains("Already exists") && !again.ok().contains("Pushed"), "{again}");
+    assert!(
+        again.ok().contains("Layer already exists") && !again.ok().contains("Pushed"),
+        "{again}"
+    );
     let mounted = node.swarm(&["image", "push", &second]);
     assert!(mounted.stderr.contains("Mounted from") && mounted.ok().len() == 71, "{mounted}");
 

@@ -1,14 +1,31 @@
-//! An image as `GET /images/{name}/json` shows it, as far as the image store knows it.
+//! Images as `/images` shows them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use swarm_client::Image;
 use swarm_types::Timestamp;
 use swarm_types::image::ImageRef;
 
-use super::{Fields, time};
+use crate::schema::image::{Document, HistoryItem, Inspect, Metadata, RootFs, Step, Summary};
+use crate::schema::{Config, GraphDriver, Time, encode};
 use crate::view::short_name;
+
+/// Keys of an image's `Config` that are always shown before version 1.52.
+const IMAGE_KEYS: [&str; 8] =
+    ["User", "Env", "Cmd", "Volumes", "WorkingDir", "Entrypoint", "OnBuild", "Labels"];
+/// Keys that only mean something for a container. Versions before 1.50 show them for images, too.
+const CONTAINER_KEYS: [&str; 9] = [
+    "Hostname",
+    "Domainname",
+    "AttachStdin",
+    "AttachStdout",
+    "AttachStderr",
+    "Tty",
+    "OpenStdin",
+    "StdinOnce",
+    "Image",
+];
 
 /// The id of the image that a reference names; empty when it is not among `images`, those of a node.
 pub fn image_id(reference: &str, images: &[Image]) -> String {
@@ -31,117 +48,85 @@ fn names(image: &Image, images: &[Image]) -> (BTreeSet<String>, BTreeSet<String>
 }
 
 /// `GET /images/json`, one of it.
-pub fn image_summary(image: &Image, images: &[Image]) -> Value {
-    let (tags, digests) = names(image, images);
-    json!({
-        "Id": image.digest,
-        "ParentId": "",
-        "RepoTags": tags,
-        "RepoDigests": digests,
-        "Created": image.created_at_ns.unwrap_or_default() / 1_000_000_000,
-        "Size": image.size_bytes,
-        "SharedSize": -1,
-        "Labels": if image.labels.is_empty() { Value::Null } else { json!(image.labels) },
-        "Containers": image.containers,
-    })
+pub fn image_summary(image: &Image, images: &[Image]) -> Summary {
+    let (repo_tags, repo_digests) = names(image, images);
+    Summary {
+        containers: image.containers.into(),
+        created: image.created_at_ns.unwrap_or_default() / 1_000_000_000,
+        id: image.digest.clone(),
+        labels: image.labels.clone(),
+        parent_id: String::new(),
+        repo_digests,
+        repo_tags,
+        shared_size: -1,
+        size: image.size_bytes,
+        virtual_size: None,
+    }
 }
 
-/// The image, with all names that `images`, those of its node, know it by.
-#[must_use]
-pub fn image(image: &Image, images: &[Image]) -> Value {
-    let (tags, digests) = names(image, images);
-    let created = image.created_at_ns.map_or(Value::from(""), |at| time(Timestamp(at)));
-    let config = Fields::default()
-        .with("Labels", if image.labels.is_empty() { Value::Null } else { json!(image.labels) })
-        .without(&["Cmd", "Entrypoint", "Env", "ExposedPorts", "User", "Volumes", "WorkingDir"]);
-    Fields::default()
-        .with("Id", image.digest.as_str())
-        .with("RepoTags", json!(tags))
-        .with("RepoDigests", json!(digests))
-        .with("Created", created)
-        .with("Size", image.size_bytes)
-        .with("Config", config)
-        .without(&["Architecture", "Os", "RootFS", "GraphDriver", "Metadata", "Parent", "Comment"])
-        .into()
+/// `GET /images/{name}/json`. `images` are those of its node, and `version` is the second number of the
+/// API's version.
+pub fn image(
+    image: &Image,
+    images: &[Image],
+    document: Document,
+    tagged_at: Option<Timestamp>,
+    version: u16,
+) -> Inspect {
+    let (repo_tags, repo_digests) = names(image, images);
+    let shown = |text: String| (version < 52 || !text.is_empty()).then_some(text);
+    let comment = document.history.last().map(|step| step.comment.clone());
+    Inspect {
+        id: image.digest.clone(),
+        repo_tags,
+        repo_digests,
+        parent: shown(document.parent),
+        comment: shown(comment.unwrap_or_default()),
+        created: Time(image.created_at_ns.map(Timestamp)),
+        docker_version: shown(String::new()),
+        author: shown(document.author),
+        config: config(document.config, version),
+        architecture: document.architecture,
+        variant: document.variant,
+        os: document.os,
+        size: image.size_bytes,
+        virtual_size: (version < 44).then_some(image.size_bytes),
+        graph_driver: GraphDriver { data: BTreeMap::new(), name: "overlayfs" },
+        root_fs: RootFs { r#type: "layers", layers: document.rootfs.diff_ids },
+        metadata: Metadata { last_tag_time: Time(tagged_at) },
+    }
 }
 
-/// `GET /images/{name}/json`: [`image`] and what `document`, its configuration, says. `version` is
-/// the second number of the API's version.
-pub fn image_with(it: &Image, images: &[Image], document: &Value, version: u16) -> Value {
-    let mut rendered = image(it, images);
-    let last = document["history"].as_array().and_then(|steps| steps.last());
-    if version < 52 {
-        for key in ["Author", "Comment", "DockerVersion", "Parent"] {
-            rendered[key] = "".into();
-        }
-    }
-    if version < 44 {
-        rendered["VirtualSize"] = it.size_bytes.into();
-    }
-    for (key, value) in [
-        ("Architecture", &document["architecture"]),
-        ("Author", &document["author"]),
-        ("Comment", last.map_or(&Value::Null, |step| &step["comment"])),
-        ("Config", &document["config"]),
-        ("Os", &document["os"]),
-        ("Variant", &document["variant"]),
-    ] {
-        if !value.is_null() && value != "" {
-            rendered[key] = value.clone();
-        }
-    }
-    if version < 52 && rendered["Config"].is_object() {
-        let mut defaults = json!({
-            "Cmd": null, "Entrypoint": null, "Env": null, "Labels": null, "OnBuild": null, "User": "",
-            "Volumes": null, "WorkingDir": "",
-        });
-        if version < 50 {
-            // Old versions show the configuration of a container.
-            for key in ["Domainname", "Hostname", "Image"] {
-                defaults[key] = "".into();
-            }
-            for key in
-                ["AttachStderr", "AttachStdin", "AttachStdout", "OpenStdin", "StdinOnce", "Tty"]
-            {
-                defaults[key] = false.into();
-            }
-        }
-        for (key, value) in document["config"].as_object().into_iter().flatten() {
-            defaults[key] = value.clone();
-        }
-        rendered["Config"] = defaults;
-    }
-    rendered["Metadata"] = json!({ "LastTagTime": super::no_time() });
-    rendered["RootFS"] = json!({ "Type": "layers", "Layers": document["rootfs"]["diff_ids"] });
-    rendered["GraphDriver"] = json!({ "Name": "overlayfs", "Data": Value::Null });
-    rendered
+/// The stored configuration, with the zero values that a version of the API shows.
+fn config(stored: Map<String, Value>, version: u16) -> Map<String, Value> {
+    let zero = encode(&Config::default());
+    // The labels of a container are never nil; those of an image are.
+    let zero = |key: &str| zero.get(key).filter(|it| !it.is_object()).cloned().unwrap_or_default();
+    let keys = CONTAINER_KEYS.into_iter().chain(IMAGE_KEYS).filter(|_| version < 52);
+    let mut config: Map<String, Value> = keys.map(|key| (key.to_owned(), zero(key))).collect();
+    config.extend(stored);
+    config.retain(|key, _| version < 50 || !CONTAINER_KEYS.contains(&key.as_str()));
+    config
 }
 
 /// `GET /images/{name}/history`: newest step first. Sizes are those of the stored layers.
-pub fn image_history(it: &Image, images: &[Image], document: &Value) -> Value {
-    let (tags, _) = names(it, images);
-    let steps = document["history"].as_array().map_or(&[][..], Vec::as_slice);
-    let mut layers = it.layers.iter().map(|layer| layer.size_bytes);
-    let mut size = |step: &Value| if step["empty_layer"] == true { None } else { layers.next() };
-    let mut rendered: Vec<Value> = steps.iter().map(|it| step(it, size(it).unwrap_or(0))).collect();
-    rendered.reverse();
-    if let Some(newest) = rendered.first_mut() {
-        newest["Id"] = it.digest.as_str().into();
-        newest["Tags"] = json!(tags);
+pub fn image_history(image: &Image, images: &[Image], document: Document) -> Vec<HistoryItem> {
+    let mut layers = image.layers.iter().map(|layer| layer.size_bytes);
+    let item = |step: Step| HistoryItem {
+        comment: step.comment,
+        created: step.created.parse::<jiff::Timestamp>().map_or(0, jiff::Timestamp::as_second),
+        created_by: step.created_by,
+        id: "<missing>".to_owned(),
+        tags: BTreeSet::new(),
+        size: if step.empty_layer { 0 } else { layers.next().unwrap_or(0) },
+    };
+    let mut items: Vec<HistoryItem> = document.history.into_iter().map(item).collect();
+    items.reverse();
+    if let Some(newest) = items.first_mut() {
+        newest.id.clone_from(&image.digest);
+        newest.tags = names(image, images).0;
     }
-    rendered.into()
-}
-
-fn step(step: &Value, size: u64) -> Value {
-    let created = step["created"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
-    json!({
-        "Id": "<missing>",
-        "Created": created.map_or(0, jiff::Timestamp::as_second),
-        "CreatedBy": step["created_by"].as_str().unwrap_or_default(),
-        "Tags": Value::Null,
-        "Size": size,
-        "Comment": step["comment"].as_str().unwrap_or_default(),
-    })
+    items
 }
 
 /// `REPOSITORY@DIGEST` without the default registry.
@@ -153,7 +138,7 @@ fn familiar(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use swarm_template::VisibleJson;
+    use serde_json::json;
 
     use super::*;
 
@@ -177,7 +162,7 @@ mod tests {
             of("docker.io/library/other:1", "b"),
         ];
 
-        let rendered = serde_json::to_value(VisibleJson(&image(&images[0], &images))).unwrap();
+        let rendered = encode(&image(&images[0], &images, Document::default(), None, 45));
 
         assert_eq!(rendered["Id"], images[0].digest.as_str());
         let pinned = format!("web:1@{}", images[3].digest);
@@ -187,6 +172,7 @@ mod tests {
         assert_eq!(rendered["RepoTags"], json!(["r.io:5000/web:2", "web:1"]));
         assert_eq!(rendered["RepoDigests"], json!([format!("web@{}", images[0].digest)]));
         assert_eq!(rendered["Created"], "1970-01-01T00:00:01Z");
-        assert_eq!(rendered["Config"], json!({ "Labels": { "a": "b" } }));
+        assert_eq!(rendered["Config"]["Hostname"], "");
+        assert_eq!(rendered["Config"].get("Labels"), Some(&Value::Null));
     }
 }

@@ -27,7 +27,7 @@ use swarm_types::{Meta, Timestamp};
 pub use cluster::cluster;
 pub use cluster::cluster_spec;
 pub use image::image;
-pub use image::{image_history, image_id, image_summary, image_with};
+pub use image::{image_history, image_id, image_summary};
 pub use inspected::container;
 pub use instance::{
     Instance, container_labels, container_state, container_summary, health, is_image,

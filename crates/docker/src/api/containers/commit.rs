@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde_json::json as object;
 use swarm_client::ContainerChange;
 use swarm_proto::field;
 use swarm_proto::v1::CommitRequest;
 
 use super::super::Shared;
-use super::super::images::pull::reference;
+use super::super::images::reference;
 use super::archive::here;
 use super::instance;
 use crate::host;
@@ -19,19 +18,20 @@ use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read;
+use crate::schema::image::Committed;
 
 pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outcome {
     let local = here(&api, query.text("container")).await?;
-    let config = object!(instance(&api.client, &local).await.config(&host::name()));
-    let config = read::image_config(&config, &body.0, query.all("changes"))?;
+    let config = instance(&api.client, &local).await.config(&host::name());
+    let config = read::image_config(config, &body.0, query.all("changes"))?;
     let name = match query.text("repo") {
         "" => String::new(),
-        repository => reference(repository, query.text("tag")),
+        repository => reference(repository, query.text("tag"))?.canonical(),
     };
     let request = CommitRequest {
         container: field::put_id(local.task.id),
         name,
-        config: config.to_string().into_bytes(),
+        config,
         author: query.text("author").to_owned(),
         comment: query.text("comment").to_owned(),
     };
@@ -54,5 +54,5 @@ pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outc
     let stopped =
         |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the commit broke off: try again");
     let digest = commit.await.map_err(stopped)??;
-    reply::created(&object!({ "Id": digest }))
+    reply::created(&Committed { id: digest })
 }

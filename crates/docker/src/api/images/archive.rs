@@ -3,13 +3,13 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::json as object;
 
 use super::super::{Api, Shared};
 use super::{platform, reference_of};
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::{ApiError, body, stream};
+use crate::schema::image::Message;
 use crate::view::short_name;
 
 pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome {
@@ -32,7 +32,8 @@ pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome
                 true => ("Loaded image", short_name(&image.name)),
                 false => ("Loaded image ID", image.digest),
             };
-            sender.send_json(&object!({ "stream": format!("{label}: {name}\n") })).await;
+            let line = Message { stream: format!("{label}: {name}\n"), ..Message::default() };
+            sender.send_json(&line).await;
         }
     }))
 }

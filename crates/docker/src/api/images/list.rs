@@ -7,12 +7,14 @@ use serde_json::Value;
 use swarm_client::Image;
 use swarm_types::Timestamp;
 
-use super::super::{Shared, list as list_of};
+use super::super::Shared;
 use super::find;
 use crate::http::ApiError;
 use crate::http::path::Version;
 use crate::http::query::Query;
-use crate::http::reply::Outcome;
+use crate::http::reply::{self, Outcome};
+use crate::schema::encode;
+use crate::schema::image::Summary;
 use crate::view::patterns::Patterns;
 use crate::view::{json, repository};
 
@@ -37,26 +39,22 @@ pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> 
             && filters.labels("label", &image.labels)
     };
     let shared = query.flag("shared-size").then(|| SharedLayers::of(&images));
-    list_of(distinct(&images).into_iter().filter(is_wanted).filter_map(|image| {
-        let mut view = summary(image, &images, shared.as_ref(), version);
+    let listed = distinct(&images).into_iter().filter(is_wanted).filter_map(|image| {
+        let mut view = entry(image, &images, shared.as_ref(), version);
         if version.0 < 51 {
-            view["Containers"] = (-1).into();
+            view.containers = -1;
         }
         (keep_names(&mut view, &references) || !has_reference).then_some(view)
-    }))
+    });
+    reply::json(&listed.collect::<Vec<_>>())
 }
 
 /// Removes the names of a summary that do not match, with or without their tag. False if none is left.
-fn keep_names(summary: &mut Value, references: &Patterns) -> bool {
-    let matches = |name: &str| references.matches(name) || references.matches(repository(name));
-    let mut has_name = false;
-    for key in ["RepoTags", "RepoDigests"] {
-        if let Some(names) = summary[key].as_array_mut() {
-            names.retain(|name| name.as_str().is_some_and(matches));
-            has_name |= !names.is_empty();
-        }
+fn keep_names(summary: &mut Summary, references: &Patterns) -> bool {
+    for names in [&mut summary.repo_tags, &mut summary.repo_digests] {
+        names.retain(|name| references.matches(name) || references.matches(repository(name)));
     }
-    has_name
+    !summary.repo_tags.is_empty() || !summary.repo_digests.is_empty()
 }
 
 /// Each image once, the newest first. A node lists an image once for each of its names.
@@ -74,14 +72,20 @@ pub(crate) fn summary(
     shared: Option<&SharedLayers<'_>>,
     version: Version,
 ) -> Value {
-    let mut view = json::image_summary(image, images);
-    if let Some(shared) = shared {
-        view["SharedSize"] = shared.bytes_of(image).into();
+    encode(&entry(image, images, shared, version))
+}
+
+fn entry(
+    image: &Image,
+    images: &[Image],
+    shared: Option<&SharedLayers<'_>>,
+    version: Version,
+) -> Summary {
+    Summary {
+        shared_size: shared.and_then(|it| i64::try_from(it.bytes_of(image)).ok()).unwrap_or(-1),
+        virtual_size: (version.0 < 44).then_some(image.size_bytes),
+        ..json::image_summary(image, images)
     }
-    if version.0 < 44 {
-        view["VirtualSize"] = image.size_bytes.into();
-    }
-    view
 }
 
 /// The layers that several images have: their bytes by their digest.

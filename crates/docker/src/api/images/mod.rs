@@ -1,6 +1,7 @@
 //! `/images`: the images of this node.
 
 pub(crate) mod archive;
+pub(crate) mod distribution;
 mod import;
 pub(crate) mod list;
 mod platform;
@@ -9,17 +10,19 @@ pub(crate) mod push;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json as object};
+use serde::de::DeserializeOwned;
 use swarm_client::{Image, ImageRemoval, RemovedImage};
 use swarm_types::Timestamp;
 use swarm_types::image::{ImageRef, InvalidImage, NAMELESS};
 
-use super::{Api, Shared, list as list_of, or_null};
+use super::{Api, Shared};
 use crate::http::ApiError;
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::view::{json, short_name};
+use crate::schema::decode;
+use crate::schema::image::{Deletion, PruneReport};
+use crate::view::{json, repository, short_name};
 
 pub(crate) async fn inspect(
     State(api): Shared,
@@ -30,28 +33,37 @@ pub(crate) async fn inspect(
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
     platform::check(&api, &image.name, query.all("platform")).await?;
-    reply::json(&json::image_with(image, &images, &document(&api, &image.name).await?, version.0))
+    let found = api.client.inspect_image(&image.name).await?;
+    let document = read_document(&image.name, &found.document)?;
+    reply::json(&json::image(
+        image,
+        &images,
+        document,
+        found.tagged_at_ns.map(Timestamp),
+        version.0,
+    ))
 }
 
-/// The configuration that the image was built with.
-async fn document(api: &Api, image: &str) -> Result<Value, ApiError> {
-    let document = api.client.image_document(image).await?;
-    serde_json::from_slice(&document).map_err(|error| {
-        let text = format!("read the configuration of {image}: {error}");
+/// Reads the configuration that an image was built with, or a part of it.
+fn read_document<T: DeserializeOwned>(image: &str, document: &[u8]) -> Result<T, ApiError> {
+    let failed = |why: String| {
+        let text = format!("read the configuration of {image}: {why}");
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
-    })
+    };
+    let document = serde_json::from_slice(document).map_err(|why| failed(why.to_string()))?;
+    decode(&document).map_err(|why| failed(why.to_string()))
 }
 
 pub(crate) async fn history(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
     platform::check(&api, &image.name, query.all("platform")).await?;
-    reply::json(&json::image_history(image, &images, &document(&api, &image.name).await?))
+    let document = read_document(&image.name, &api.client.image_document(&image.name).await?)?;
+    reply::json(&json::image_history(image, &images, document))
 }
 
 pub(crate) async fn tag(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
-    let target = pull::reference(query.text("repo"), query.text("tag"));
-    target.parse::<ImageRef>().map_err(|why| invalid_name(&target, why))?;
+    let target = reference(query.text("repo"), query.text("tag"))?.to_string();
     api.client.tag_image(&reference_of(&api, &name).await?, &target).await?;
     reply::created_empty()
 }
@@ -68,10 +80,30 @@ async fn reference_of(api: &Api, name: &str) -> Result<String, ApiError> {
     Ok(if is_name { image.name.clone() } else { image.digest.clone() })
 }
 
+/// The name of an image whose tag or digest clients give beside it. It replaces that in the name.
+pub(crate) fn reference(image: &str, tag: &str) -> Result<ImageRef, ApiError> {
+    let name = match tag {
+        "" => image.trim_end_matches(':').to_owned(),
+        digest if digest.contains(':') => format!("{}@{digest}", repository(image)),
+        tag => format!("{}:{tag}", repository(image)),
+    };
+    let parsed = name.parse::<ImageRef>();
+    // With a slash in the tag, the name would be read as a registry and its port.
+    if tag.contains('/') || (!tag.is_empty() && parsed == Err(InvalidImage::Tag)) {
+        return Err(ApiError::invalid("invalid tag format"));
+    }
+    parsed.map_err(|why| invalid_name(&why))
+}
+
+/// Whether a pull or push means all tags of a repository.
+fn is_repository(image: &str, tag: &str) -> bool {
+    tag.is_empty() && repository(image) == image
+}
+
 /// Scripts search for the beginning of this text.
-fn invalid_name(name: &str, why: InvalidImage) -> ApiError {
+fn invalid_name(why: &InvalidImage) -> ApiError {
     const PREFIX: &str = "invalid reference format: ";
-    ApiError::invalid(format!("{PREFIX}{name}: {}", why.to_string().trim_start_matches(PREFIX)))
+    ApiError::invalid(format!("{PREFIX}{}", why.to_string().trim_start_matches(PREFIX)))
 }
 
 /// The image of that name, or whose digest begins so.
@@ -95,7 +127,7 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
         if let Some(why) =
             name.parse::<ImageRef>().err().filter(|it| !is_id && *it != InvalidImage::LooksLikeId)
         {
-            return invalid_name(name, why);
+            return invalid_name(&why);
         }
         let name = if is_id { name.to_owned() } else { short_name(name) };
         ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))
@@ -116,14 +148,15 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
         let error = ApiError::from(error);
         if in_use { ApiError::new(StatusCode::CONFLICT, error.message) } else { error }
     })?;
-    list_of(steps(&removed))
+    reply::json(&steps(&removed).collect::<Vec<_>>())
 }
 
 /// The steps of a removal as Docker lists them.
-fn steps(removed: &RemovedImage) -> impl Iterator<Item = Value> {
+fn steps(removed: &RemovedImage) -> impl Iterator<Item = Deletion> {
     let names = removed.untagged.iter().filter(|name| !name.starts_with(&format!("{NAMELESS}@")));
-    let untagged = names.map(|name| object!({ "Untagged": short_name(name) }));
-    untagged.chain(removed.deleted.iter().map(|digest| object!({ "Deleted": digest })))
+    let untagged = names.map(|name| Deletion { untagged: short_name(name), ..Deletion::default() });
+    let deleted = |digest: &String| Deletion { deleted: digest.clone(), ..Deletion::default() };
+    untagged.chain(removed.deleted.iter().map(deleted))
 }
 
 pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
@@ -149,7 +182,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         }
     }
     api.pruned("image", freed);
-    reply::json(&object!({ "ImagesDeleted": or_null(removed), "SpaceReclaimed": freed }))
+    reply::json(&PruneReport { images_deleted: removed, space_reclaimed: freed })
 }
 
 #[cfg(test)]

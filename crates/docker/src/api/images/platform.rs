@@ -1,12 +1,12 @@
 //! The parameter `platform` of calls for images. A node stores one platform of each image.
 
 use axum::http::StatusCode;
-use serde_json::Value;
 
 use super::super::Api;
-use super::document;
+use super::read_document;
 use crate::host;
 use crate::http::ApiError;
+use crate::schema::image::Platform;
 
 /// Fails unless the image is for each of the `wanted` platforms, which are in JSON.
 pub(super) async fn check<'a>(
@@ -15,7 +15,7 @@ pub(super) async fn check<'a>(
     wanted: impl Iterator<Item = &'a str>,
 ) -> Result<(), ApiError> {
     for wanted in read(wanted)? {
-        let own = name(&document(api, image).await?);
+        let own = name(&read_document(image, &api.client.image_document(image).await?)?);
         let is_same =
             |a: &str, b: &str| a == b || a.starts_with(&format!("{b}/")) || host::is_platform(a, b);
         if !is_same(&own, &wanted) {
@@ -49,7 +49,7 @@ fn read<'a>(platforms: impl Iterator<Item = &'a str>) -> Result<Vec<String>, Api
 }
 
 /// Such as `linux/arm/v7`.
-fn name(platform: &Value) -> String {
-    let parts = ["os", "architecture", "variant"].map(|key| platform[key].as_str());
-    parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
+fn name(platform: &Platform) -> String {
+    let parts = [platform.os.as_str(), &platform.architecture, &platform.variant];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
 }

@@ -1,13 +1,15 @@
 //! `POST /images/create`: a pull, with its progress.
 
+use std::pin::Pin;
+
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use serde_json::{Value, json as object};
-use swarm_client::Image;
+use serde_json::Value;
+use swarm_client::{Client, ClientError, Image};
 use swarm_proto::v1::PullProgress;
 use swarm_proto::v1::pull_progress::Phase;
 use swarm_types::Sensitive;
@@ -17,10 +19,12 @@ use tokio::sync::mpsc;
 use super::super::Shared;
 use super::super::services::registry_auth;
 use super::import::import;
+use super::{find, is_repository, reference};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Sender};
+use crate::schema::image::{Message, Progress};
 use crate::view::repository;
 
 /// Progress messages that wait for a slow client; further ones are dropped.
@@ -35,72 +39,126 @@ pub(crate) async fn create(
     if query.text("fromImage").is_empty() && !query.text("fromSrc").is_empty() {
         return import(&api, &query, body).await;
     }
-    let name = reference(query.text("fromImage"), query.text("tag"));
-    let parsed: Result<ImageRef, _> = name.parse();
-    let parsed = parsed.map_err(|why| super::invalid_name(&name, why))?;
-    let before = api.client.images().await?;
-    let before = super::find(&before, &name).ok().map(|image| image.digest.clone());
-    let (client, auth) = (api.client.clone(), login(&headers));
-    let (platform, (steps, mut progress)) =
-        (query.text("platform").to_owned(), mpsc::channel(STEPS));
-    let mut pull = Box::pin(async move {
-        client.pull_image(&name, &platform, &auth, move |step| drop(steps.try_send(step))).await
-    });
-    // Clients see a failure only by the status, so the answer begins with the first download.
-    let mut early = Vec::new();
-    let pulled = loop {
-        tokio::select! {
-            biased;
-            Some(step) = progress.recv() => {
-                let is_slow = matches!(step.phase(), Phase::Downloading | Phase::Unpacking);
-                early.push(step);
-                if is_slow {
-                    break None;
-                }
-            }
-            pulled = &mut pull => break Some(pulled.map_err(|error| failure(&parsed, error.into()))?),
-        }
-    };
-    if pulled.as_ref().is_some_and(|image| before.as_ref() == Some(&image.digest)) {
-        early.clear();
-        while progress.try_recv().is_ok() {}
+    let (image, tag) = (query.text("fromImage"), query.text("tag"));
+    let (wanted, auth) = (reference(image, tag)?, login(&headers));
+    let mut shown = wanted.to_string();
+    let mut names = vec![wanted];
+    if is_repository(image, tag) {
+        shown = repository(&shown).to_owned();
+        let tags = api.client.image_tags(image, &auth).await;
+        let tags = tags.map_err(|error| failure(&shown, error.into()))?;
+        names = tags.iter().map(|tag| reference(image, tag)).collect::<Result<_, _>>()?;
     }
+    let source =
+        Source { client: api.client.clone(), platform: query.text("platform").to_owned(), auth };
+    let mut names = names.into_iter();
+    let no_tags =
+        || ApiError::new(StatusCode::NOT_FOUND, format!("repository {shown} has no tags"));
+    let first = names.next().ok_or_else(no_tags)?;
+    let first = source.begin(first).await?;
     Ok(stream::answer("application/json", |sender| async move {
-        let id = parsed.digest().or(parsed.tag());
-        sender
-            .send_json(&object!({ "status": format!("Pulling from {}", parsed.path()), "id": id }))
-            .await;
-        for step in early {
-            sender.send_json(&line(&step)).await;
-        }
-        let pull = async { if let Some(image) = pulled { Ok(image) } else { pull.await } };
-        match tokio::join!(pull, send_progress(progress, &sender)).0 {
-            Ok(image) => {
-                for status in outcome(&parsed, &image, before.as_deref()) {
-                    sender.send_json(&object!({ "status": status })).await;
-                }
+        let all = async {
+            let mut is_newer = first.finish(&sender).await?;
+            for name in names {
+                is_newer |= source.begin(name).await?.finish(&sender).await?;
             }
-            Err(error) => sender.send_error(&ApiError::from(error).message).await,
-        }
+            Ok::<bool, ApiError>(is_newer)
+        };
+        let status = match all.await {
+            Ok(true) => "Downloaded newer image",
+            Ok(false) => "Image is up to date",
+            Err(error) => return sender.send_error(&error.message).await,
+        };
+        sender.send_json(&Message::status(format!("Status: {status} for {shown}"))).await;
     }))
 }
 
-/// The last lines of a pull. `before` is the id of the image that had the name.
-fn outcome(name: &ImageRef, image: &Image, before: Option<&str>) -> [String; 2] {
-    let digest = image.repo_digests.first().and_then(|it| it.split_once('@'));
-    let digest = digest.map_or(image.digest.as_str(), |(_, digest)| digest);
-    let status = match before == Some(&image.digest) {
-        true => "Image is up to date",
-        false => "Downloaded newer image",
-    };
-    [format!("Digest: {digest}"), format!("Status: {status} for {name}")]
+/// What the pulls of one request have in common.
+#[derive(Clone)]
+struct Source {
+    client: Client,
+    platform: String,
+    auth: Sensitive,
+}
+
+/// The pull of one name, from its first download on.
+struct Pull {
+    name: ImageRef,
+    /// The id of the image that had the name.
+    before: Option<String>,
+    /// The steps that were taken from `progress` before the answer began.
+    early: Vec<PullProgress>,
+    progress: mpsc::Receiver<PullProgress>,
+    image: Pin<Box<dyn Future<Output = Result<Image, ClientError>> + Send>>,
+}
+
+impl Source {
+    /// Clients see a failure only by the status, so this waits for the first download.
+    async fn begin(&self, name: ImageRef) -> Result<Pull, ApiError> {
+        let (source, text) = (self.clone(), name.to_string());
+        let images = self.client.images().await?;
+        let before = find(&images, &text).ok().map(|image| image.digest.clone());
+        let (steps, progress) = mpsc::channel(STEPS);
+        let image = Box::pin(async move {
+            let listener = move |step| drop(steps.try_send(step));
+            source.client.pull_image(&text, &source.platform, &source.auth, listener).await
+        });
+        let mut pull = Pull { name, before, early: Vec::new(), progress, image };
+        let pulled = loop {
+            tokio::select! {
+                biased;
+                Some(step) = pull.progress.recv() => {
+                    let is_slow = matches!(step.phase(), Phase::Downloading | Phase::Unpacking);
+                    pull.early.push(step);
+                    if is_slow {
+                        break None;
+                    }
+                }
+                pulled = &mut pull.image => break Some(pulled),
+            }
+        };
+        if let Some(pulled) = pulled {
+            let image = pulled.map_err(|error| failure(&pull.name.to_string(), error.into()))?;
+            if pull.before.as_ref() == Some(&image.digest) {
+                pull.early.clear();
+                while pull.progress.try_recv().is_ok() {}
+            }
+            pull.image = Box::pin(std::future::ready(Ok(image)));
+        }
+        Ok(pull)
+    }
+}
+
+impl Pull {
+    /// Sends the progress and the digest. Returns whether the name means another image now.
+    async fn finish(self, sender: &Sender) -> Result<bool, ApiError> {
+        let Self { name, before, early, mut progress, image } = self;
+        let id = name.digest().or(name.tag()).unwrap_or_default().to_owned();
+        let status = format!("Pulling from {}", name.path());
+        sender.send_json(&Message { id, ..Message::status(status) }).await;
+        for step in early {
+            sender.send_json(&line(&step)).await;
+        }
+        let report = async {
+            while let Some(step) = progress.recv().await {
+                sender.send_json(&line(&step)).await;
+            }
+        };
+        let image = tokio::join!(image, report).0?;
+        let digest = image.repo_digests.first().and_then(|it| it.split_once('@'));
+        let digest = digest.map_or(image.digest.as_str(), |(_, digest)| digest);
+        sender.send_json(&Message::status(format!("Digest: {digest}"))).await;
+        Ok(before != Some(image.digest))
+    }
 }
 
 /// Docker's status for a pull that has not begun. Clients take 503 for a node that is no manager.
-fn failure(name: &ImageRef, error: ApiError) -> ApiError {
+fn failure(name: &str, error: ApiError) -> ApiError {
     match error.status {
         StatusCode::NOT_FOUND => {
-            ApiError::new(error.status, format!("manifest for {name} not found: {}", error.message))
+            // Clients search for the code and the message that registries have for this case.
+            let text = format!("manifest for {name} not found: manifest unknown: manifest unknown");
+            ApiError::new(error.status, format!("{text}: {}", error.message))
         }
         StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE => {
             ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.message)
@@ -123,25 +181,8 @@ pub(super) fn login(headers: &HeaderMap) -> Sensitive {
     if is_object(&URL_SAFE) || is_object(&STANDARD) { auth } else { Sensitive::default() }
 }
 
-/// The name of an image whose tag or digest clients give beside it. It replaces that in the name.
-pub(crate) fn reference(image: &str, tag: &str) -> String {
-    match tag {
-        "" => image.trim_end_matches(':').to_owned(),
-        digest if digest.contains(':') => format!("{}@{digest}", repository(image)),
-        tag => format!("{}:{tag}", repository(image)),
-    }
-}
-
-/// Sends the steps of a pull or push as Docker does.
-pub(super) async fn send_progress(mut steps: mpsc::Receiver<PullProgress>, sender: &Sender) {
-    while let Some(step) = steps.recv().await {
-        if !sender.send_json(&line(&step)).await {
-            return;
-        }
-    }
-}
-
-fn line(step: &PullProgress) -> Value {
+/// A step of a layer as Docker reports it.
+pub(super) fn line(step: &PullProgress) -> Message {
     let status = match step.phase() {
         Phase::Waiting | Phase::Unspecified => "Waiting",
         Phase::Downloading => "Downloading",
@@ -154,9 +195,12 @@ fn line(step: &PullProgress) -> Value {
         Phase::Mounted => "Mounted from another repository",
     };
     let digest = step.digest.strip_prefix("sha256:").unwrap_or(&step.digest);
-    let mut line = object!({ "status": status, "id": digest.get(..12), "progressDetail": {} });
-    if matches!(step.phase(), Phase::Downloading | Phase::Uploading) {
-        line["progressDetail"] = object!({ "current": step.done_bytes, "total": step.total_bytes });
-    }
-    line
+    let progress = match step.phase() {
+        Phase::Downloading | Phase::Uploading => {
+            Progress { current: step.done_bytes, total: step.total_bytes }
+        }
+        _ => Progress::default(),
+    };
+    let id = digest.chars().take(12).collect();
+    Message { id, progress_detail: Some(progress), ..Message::status(status.to_owned()) }
 }

@@ -2,18 +2,21 @@
 
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use serde_json::json as object;
-use swarm_client::Image;
+use swarm_client::{Client, Image};
+use swarm_proto::v1::pull_progress::Phase;
+use swarm_proto::v1::{PullProgress, PushedImage};
+use swarm_types::Sensitive;
 use swarm_types::image::ImageRef;
 use tokio::sync::mpsc;
 
 use super::super::Shared;
-use super::platform;
-use super::pull::{STEPS, login, reference, send_progress};
+use super::pull::{STEPS, line, login};
+use super::{is_repository, platform, reference};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
-use crate::http::stream;
+use crate::http::stream::{self, Sender};
+use crate::schema::image::{Message, Progress, PushResult};
 use crate::view::repository;
 
 pub(crate) async fn push(
@@ -22,55 +25,69 @@ pub(crate) async fn push(
     query: Query,
     headers: HeaderMap,
 ) -> Outcome {
-    let name = reference(&name, query.text("tag"));
-    let wanted: Result<ImageRef, _> = name.parse();
-    let wanted = wanted.map_err(|why| super::invalid_name(&name, why))?;
-    let auth = login(&headers);
+    let (wanted, auth) = (reference(&name, query.text("tag"))?, login(&headers));
     if !api.is_admin() {
         // The node refuses it, and the refusal has to precede the stream.
-        api.client.push_image(&name, &auth, drop).await?;
+        api.client.push_image(&wanted.to_string(), &auth, drop).await?;
     }
-    let is_all = repository(&name) == name;
-    let names = names(&api.client.images().await?, &wanted, is_all);
-    for name in &names {
-        platform::check(&api, &name.canonical(), query.all("platform")).await?;
+    let full = format!("{}/{}", wanted.domain(), wanted.path());
+    let is_all = is_repository(&name, query.text("tag"));
+    let mut images = api.client.images().await?;
+    images.retain(|it| {
+        it.has_tag() && (it.name == wanted.canonical() || (is_all && repository(&it.name) == full))
+    });
+    for image in &images {
+        platform::check(&api, &image.name, query.all("platform")).await?;
     }
     Ok(stream::answer("application/json", |sender| async move {
-        let status =
-            format!("The push refers to repository [{}/{}]", wanted.domain(), wanted.path());
-        sender.send_json(&object!({ "status": status })).await;
-        if names.is_empty() {
-            let text = format!("An image does not exist locally with the tag: {name}");
+        sender.send_json(&Message::status(format!("The push refers to repository [{full}]"))).await;
+        if images.is_empty() {
+            let text = format!(
+                "An image does not exist locally with the tag: {}",
+                repository(&wanted.to_string())
+            );
             sender.send_error(&text).await;
         }
-        for image in names {
-            let (steps, progress_rx) = mpsc::channel(STEPS);
-            let full = image.canonical();
-            let push = api.client.push_image(&full, &auth, move |step| {
-                let _ = steps.try_send(step);
-            });
-            let (pushed, ()) = tokio::join!(push, send_progress(progress_rx, &sender));
-            let pushed = match pushed {
-                Ok(pushed) => pushed,
-                Err(error) => return sender.send_error(&ApiError::from(error).message).await,
-            };
-            let (tag, digest, size) =
-                (image.tag().unwrap_or("latest"), pushed.digest, pushed.size_bytes);
-            let status = format!("{tag}: digest: {digest} size: {size}");
-            sender.send_json(&object!({ "status": status })).await;
-            let aux = object!({ "Tag": tag, "Digest": digest, "Size": size });
-            sender.send_json(&object!({ "progressDetail": {}, "aux": aux })).await;
+        for image in images {
+            if let Err(error) = push_one(&api.client, &image, &auth, &sender).await {
+                return sender.send_error(&error.message).await;
+            }
         }
     }))
 }
 
-/// The image of that name, or with `is_all` all tags of its repository.
-fn names(images: &[Image], wanted: &ImageRef, is_all: bool) -> Vec<ImageRef> {
-    let names = images.iter().filter(|it| it.has_tag());
-    let names = names.filter_map(|image| image.name.parse::<ImageRef>().ok());
-    let is_wanted = |name: &ImageRef| match is_all {
-        false => name.canonical() == wanted.canonical(),
-        true => (name.domain(), name.path()) == (wanted.domain(), wanted.path()),
+/// Pushes one tag, and sends the progress of its layers and its digest.
+async fn push_one(
+    client: &Client,
+    image: &Image,
+    auth: &Sensitive,
+    sender: &Sender,
+) -> Result<(), ApiError> {
+    let (steps, mut progress) = mpsc::channel::<PullProgress>(STEPS);
+    let push = client.push_image(&image.name, auth, move |step| drop(steps.try_send(step)));
+    let report = async {
+        while let Some(step) = progress.recv().await {
+            if image.layers.iter().any(|layer| layer.digest == step.digest) {
+                sender.send_json(&push_line(&step)).await;
+            }
+        }
     };
-    names.filter(is_wanted).collect()
+    let PushedImage { digest, size_bytes: size } = tokio::join!(push, report).0?;
+    let name = image.name.parse::<ImageRef>().ok();
+    let tag = name.as_ref().and_then(ImageRef::tag).unwrap_or_default().to_owned();
+    sender.send_json(&Message::status(format!("{tag}: digest: {digest} size: {size}"))).await;
+    let (progress_detail, aux) =
+        (Some(Progress::default()), Some(PushResult { tag, digest, size }));
+    sender.send_json(&Message { progress_detail, aux, ..Message::default() }).await;
+    Ok(())
+}
+
+/// Docker has other words for two phases of a push than for those of a pull.
+fn push_line(step: &PullProgress) -> Message {
+    let status = match step.phase() {
+        Phase::Waiting => "Preparing",
+        Phase::Present => "Layer already exists",
+        _ => return line(step),
+    };
+    Message { status: status.to_owned(), ..line(step) }
 }
