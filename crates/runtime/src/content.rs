@@ -233,6 +233,20 @@ pub(crate) async fn copy(
     Ok(copied)
 }
 
+/// Sets one label of a blob and keeps the others.
+pub(crate) async fn set_label(
+    link: &Link,
+    digest: &str,
+    key: &str,
+    value: String,
+) -> Result<(), Error> {
+    let labels = Labels::from([(key.to_owned(), value)]);
+    let info = Some(Info { digest: digest.into(), labels, ..Info::default() });
+    let update_mask = Some(prost_types::FieldMask { paths: vec![format!("labels.{key}")] });
+    let request = UpdateRequest { info, update_mask };
+    rpc("label content", RPC_TIMEOUT, link.content().update(request)).await.map(drop)
+}
+
 /// The value of a label; `None` when the blob or the label is not there.
 pub(crate) async fn label(link: &Link, digest: &str, key: &str) -> Result<Option<String>, Error> {
     let request = InfoRequest { digest: digest.into() };

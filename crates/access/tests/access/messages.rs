@@ -458,7 +458,8 @@ fn plain_containers_and_images_lose_their_environment() {
     let containers = v1::ListContainersResponse { containers: vec![container] }.encode_to_vec();
     let document =
         format!(r#"{{"config":{{"Env":["KEY={PASSWORD}"]}},"history":["ENV {PASSWORD}"]}}"#);
-    let image = v1::InspectImageResponse { document: document.into() }.encode_to_vec();
+    let image =
+        v1::InspectImageResponse { document: document.into(), tagged_at_ns: None }.encode_to_vec();
 
     for (name, message) in [("Containers/List", &containers), ("Images/Inspect", &image)] {
         let passed = answer(&world, &viewer, name, message).unwrap().unwrap();

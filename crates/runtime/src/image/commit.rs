@@ -103,6 +103,7 @@ impl Runtime {
         let named = Named { name: &name, media_type: &media_type, digest: &made, size, origin: "" };
         store.name(named).await?;
         if !wanted.name.is_empty() {
+            self.note_tag(&made).await?;
             self.events.image("tag", &made, Some(&name), &self.image_labels(&made).await);
         }
         Ok(made)

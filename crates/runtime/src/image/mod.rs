@@ -167,6 +167,7 @@ impl Runtime {
         let images = self.store_bundles(&[bundle]).await?;
         for Image { name, digest, config, .. } in &images {
             if !name.contains('@') {
+                self.note_tag(digest).await?;
                 self.events.image("tag", digest, Some(name), &config.labels);
             }
             self.events.image("import", digest, None, &config.labels);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
+use swarm_types::Timestamp;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::remove::Spare;
@@ -17,6 +18,8 @@ use crate::{BadArchive, Error, Runtime, content, full_name, lease, reference};
 
 /// Bytes of a block in a tar.
 const BLOCK: usize = 512;
+/// Label of a manifest: when its image was last tagged, in nanoseconds since the Unix epoch.
+const TAGGED: &str = "swarm/tagged";
 
 /// Images that were found and can be written as one archive.
 #[derive(Debug)]
@@ -64,6 +67,7 @@ impl Runtime {
             let tagged = Store::new(self, &lease).name(named).await;
             lease::release(&self.link, &lease).await?;
             tagged?;
+            self.note_tag(&target.digest).await?;
             self.events.image(
                 "tag",
                 &target.digest,
@@ -90,6 +94,22 @@ impl Runtime {
             let config = manifest.ok_or_else(missing)?.config.digest;
             content::read(&self.link, &config).await?.ok_or_else(missing)
         })
+    }
+
+    /// When a user last tagged an image on this node. As in Docker, a pull or load does not count.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImageMissing`], or when containerd does not answer.
+    pub async fn tagged_at(&self, reference: &str) -> Result<Option<Timestamp>, Error> {
+        let target = self.one(reference).await?.target.unwrap_or_default();
+        let label = content::label(&self.link, &target.digest, TAGGED).await?;
+        Ok(label.and_then(|at| at.parse().ok()).map(Timestamp))
+    }
+
+    /// Sets [`Self::tagged_at`] to now.
+    pub(super) async fn note_tag(&self, digest: &str) -> Result<(), Error> {
+        content::set_label(&self.link, digest, TAGGED, Timestamp::now().0.to_string()).await
     }
 
     /// Finds images for an archive, by names or beginnings of digests.

@@ -37,20 +37,6 @@ impl Runtime {
         })
     }
 
-    /// When an image last got a tag on this node, other than by a pull.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::ImageMissing`], or when containerd does not answer.
-    pub async fn tagged_at(&self, reference: &str) -> Result<Option<Timestamp>, Error> {
-        let (image, records) = (self.one(reference).await?, self.records().await?);
-        let names = records.iter().filter(|it| digest(it) == digest(&image));
-        Ok(names
-            .filter(|it| !it.name.contains('@') && !it.labels.contains_key(DIGEST))
-            .map(since)
-            .max())
-    }
-
     /// Returns how full the disk for images is, in percent. `None` if the snapshotter does not
     /// report it.
     #[must_use]
@@ -59,15 +45,13 @@ impl Runtime {
     }
 }
 
-/// When the name of a record began to mean its image.
-fn since(record: &Record) -> Timestamp {
-    let at = record.updated_at.or(record.created_at).unwrap_or_default();
-    Timestamp(at.seconds.saturating_mul(1_000_000_000).saturating_add(at.nanos.into()))
-}
-
 /// An image that a container uses under another name takes up no room of its own.
 fn unused(records: &[Record], containers: &[ContainerState]) -> Vec<UnusedImage> {
     let used: BTreeSet<&str> = containers.iter().map(|it| it.image_id.as_str()).collect();
+    let since = |it: &Record| {
+        let at = it.updated_at.or(it.created_at).unwrap_or_default();
+        Timestamp(at.seconds.saturating_mul(1_000_000_000).saturating_add(at.nanos.into()))
+    };
     let mut unused: Vec<UnusedImage> = records
         .iter()
         .filter(|record| !used.contains(digest(record)))
