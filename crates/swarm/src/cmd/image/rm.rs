@@ -10,8 +10,7 @@ use crate::view::short_name;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Rm {
-    /// Also remove images that stopped containers use or that have several names; ignore missing
-    /// images
+    /// Also remove images that containers use or that have several names; ignore missing images
     #[arg(long, short)]
     force: bool,
     /// Names of images, or starts of their ids
