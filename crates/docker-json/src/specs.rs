@@ -7,7 +7,7 @@ use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::service::ServiceSpec;
 
-use crate::read::{self, Networks, Object};
+use crate::read::{self, Networks};
 use crate::schema::{decode, encode};
 use crate::view::json::service_spec;
 use crate::view::with_defaults;

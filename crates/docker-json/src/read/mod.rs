@@ -5,11 +5,11 @@
 
 mod cluster;
 mod container;
+mod error;
 mod image_config;
 mod mount;
 mod network;
 mod node;
-mod object;
 mod plain;
 mod plain_limits;
 mod plain_network;
@@ -19,11 +19,10 @@ mod task;
 mod update;
 
 pub use cluster::cluster;
+pub use error::ReadError;
 pub use image_config::image_config;
 pub use network::network;
 pub use node::{availability, node};
-pub use object::Object;
-pub use object::ReadError;
 pub use plain::{Creation, plain};
 pub(crate) use plain::{NO_STOP_TIMEOUT, image_defaults};
 pub use plain_network::endpoint;

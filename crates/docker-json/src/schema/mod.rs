@@ -1,32 +1,32 @@
-//! Docker's messages about containers, as types that are both read and written.
+//! Docker's messages, as types that are both read and written.
 //!
-//! Fields and their order are those of moby's `api/types/container`. An `Option` is a nil-able Go value.
+//! Fields and their order are those of moby's `api/types`. An `Option` is a nil-able Go value.
 #![expect(clippy::struct_excessive_bools, reason = "the fields of Docker's API")]
 
 pub mod cluster;
 mod config;
 mod container;
-pub mod container_spec;
 pub mod container_calls;
+pub mod container_spec;
 mod decode;
 mod encode;
 pub mod exec;
 mod host_config;
-pub mod info;
 pub mod image;
+pub mod info;
 mod meta;
 pub mod mount;
 pub mod nanos;
-pub mod service;
-pub mod task;
-pub mod task_spec;
 pub mod network;
 pub mod node;
 pub mod node_info;
 pub mod payload;
-pub mod volume;
+pub mod service;
 pub mod stats;
 pub mod system;
+pub mod task;
+pub mod task_spec;
+pub mod volume;
 
 pub use config::{
     Config, Connect, Create, Empty, EndpointIpam, EndpointSettings, NetworkingConfig, Words,

@@ -20,7 +20,6 @@ pub(crate) mod volumes;
 use std::sync::Arc;
 
 use axum::extract::State;
-use serde_json::Value;
 use swarm_client::Client;
 use swarm_types::spec::Annotations;
 use swarm_types::{Principal, Timestamp};
@@ -28,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::Node;
-use crate::http::reply::{self, Outcome};
 use crate::view::filter::Filters;
 
 /// The state of one connection.
@@ -70,15 +68,6 @@ impl Api {
 
 /// The first argument of every call.
 pub(crate) type Shared = State<Arc<Api>>;
-
-fn list(values: impl Iterator<Item = Value>) -> Outcome {
-    reply::json(&Value::Array(values.collect()))
-}
-
-/// Go's `null` for an empty list.
-fn or_null(values: Vec<impl Into<Value>>) -> Value {
-    if values.is_empty() { Value::Null } else { values.into() }
-}
 
 /// Whether the filters of a list hold for an object with a name and labels.
 fn annotated(id: &str, annotations: &Annotations, filters: &Filters) -> bool {

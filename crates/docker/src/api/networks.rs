@@ -302,7 +302,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
     let mut removed = Vec::new();
     let is_meant = |network: &Network| {
         filters.prunes(&network.spec.annotations.labels)
-            && until.is_none_or(|until| network.meta.created_at < until)
+            && until.is_none_or(|until| network.meta.wall_created_at() < until)
     };
     let used = used_here(&api).await?;
     for network in api.client.bridge_networks().await? {

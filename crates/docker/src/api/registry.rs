@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use serde_json::json as object;
 use swarm_types::Sensitive;
 
 use super::Shared;

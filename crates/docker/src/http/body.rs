@@ -15,7 +15,6 @@ use tokio_stream::StreamExt;
 use tokio_util::io::StreamReader;
 
 use super::ApiError;
-use crate::read::Object;
 
 /// Largest JSON body that is taken; a config of a megabyte in base64 stays below it.
 const MAX_BODY: usize = 4 << 20;
@@ -25,13 +24,6 @@ const UNUSED_DEADLINE: Duration = Duration::from_secs(2);
 /// A JSON body; `null` for an empty one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Json(pub(crate) Value);
-
-impl Json {
-    /// The body's fields.
-    pub(crate) fn object(&self) -> Result<Object<'_>, ApiError> {
-        Ok(Object::root(&self.0)?)
-    }
-}
 
 impl<S: Send + Sync> FromRequest<S> for Json {
     type Rejection = ApiError;

@@ -19,8 +19,8 @@ pub fn cluster(cluster: &ClusterSettings, tokens: Option<[&Sensitive; 2]>) -> Va
     encode(&wire::Cluster {
         id: cluster.id.to_string(),
         version: ObjectVersion { index: cluster.meta.spec_version },
-        created_at: cluster.meta.created_at.into(),
-        updated_at: cluster.meta.updated_at.into(),
+        created_at: cluster.meta.wall_created_at().into(),
+        updated_at: cluster.meta.wall_updated_at().into(),
         spec: spec(&cluster.spec),
         tls_info: tls_info(&cluster.tls),
         root_rotation_in_progress: cluster.root_rotation_in_progress,

@@ -21,7 +21,7 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
         it.settings.networks.first().map(|it| it.mac_address.clone()).unwrap_or_default();
     Container {
         id: task.id.to_hex(),
-        created: task.meta.created_at.into(),
+        created: task.meta.wall_created_at().into(),
         path: program.next().unwrap_or_default(),
         args: program.collect(),
         app_armor_profile: it.spec.privileges.apparmor_profile.clone(),

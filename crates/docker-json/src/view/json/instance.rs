@@ -91,7 +91,7 @@ pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
         },
         image_id: id,
         command: command_line(&it.program()),
-        created: task.meta.created_at.0 / 1_000_000_000,
+        created: task.meta.wall_created_at().0 / 1_000_000_000,
         ports: it.port_list(),
         size_rw: None,
         size_root_fs: None,

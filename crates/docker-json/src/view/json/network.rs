@@ -44,7 +44,7 @@ fn message(network: &Network, scope: &str, subnets: &[IpamConfig]) -> wire::Netw
     wire::Network {
         name: spec.annotations.name.clone(),
         id: network.id.to_string(),
-        created: network.meta.created_at.into(),
+        created: network.meta.wall_created_at().into(),
         scope: scope.to_owned(),
         driver: spec.driver.name.clone(),
         enable_ipv4: Some(true),

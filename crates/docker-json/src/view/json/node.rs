@@ -14,8 +14,8 @@ pub fn node(node: &Node, managers: &Managers) -> Value {
     encode(&wire::Node {
         id: node.id.to_string(),
         version: ObjectVersion { index: node.meta.spec_version },
-        created_at: node.meta.created_at.into(),
-        updated_at: node.meta.updated_at.into(),
+        created_at: node.meta.wall_created_at().into(),
+        updated_at: node.meta.wall_updated_at().into(),
         spec: wire::Spec {
             name: node.spec.annotations.name.clone(),
             labels: node.spec.annotations.labels.clone(),

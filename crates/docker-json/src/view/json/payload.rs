@@ -37,8 +37,8 @@ fn payload(id: &str, meta: &Meta, spec: Spec) -> Value {
     encode(&Payload {
         id: id.to_owned(),
         version: ObjectVersion { index: meta.spec_version },
-        created_at: meta.created_at.into(),
-        updated_at: meta.updated_at.into(),
+        created_at: meta.wall_created_at().into(),
+        updated_at: meta.wall_updated_at().into(),
         spec,
     })
 }

@@ -38,8 +38,8 @@ fn typed(service: &Service) -> docker::Service {
     docker::Service {
         id: service.id.to_string(),
         version: ObjectVersion { index: service.meta.spec_version },
-        created_at: service.meta.created_at.into(),
-        updated_at: service.meta.updated_at.into(),
+        created_at: service.meta.wall_created_at().into(),
+        updated_at: service.meta.wall_updated_at().into(),
         spec: spec(&with_defaults(&service.spec)),
         previous_spec: service.previous.as_ref().map(|previous| spec(&previous.spec)),
         endpoint: docker::Endpoint {
@@ -49,8 +49,8 @@ fn typed(service: &Service) -> docker::Service {
         },
         update_status: service.update_status.as_ref().map(|it| docker::UpdateStatus {
             state: it.state.as_str().to_owned(),
-            started_at: it.started_at.map(Time::from),
-            completed_at: it.completed_at.map(Time::from),
+            started_at: it.started_at.map(|at| service.meta.wall_time(at).into()),
+            completed_at: it.completed_at.map(|at| service.meta.wall_time(at).into()),
             message: it.message.clone(),
         }),
         status: None,

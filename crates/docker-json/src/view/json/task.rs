@@ -54,8 +54,8 @@ fn without_spec(task: &Task, networks: &[Network]) -> docker::Task {
     docker::Task {
         id: task.id.to_string(),
         version: ObjectVersion { index: task.meta.version },
-        created_at: task.meta.created_at.into(),
-        updated_at: task.meta.updated_at.into(),
+        created_at: task.meta.wall_created_at().into(),
+        updated_at: task.meta.wall_updated_at().into(),
         service_id: task.service().map(|id| id.to_string()).unwrap_or_default(),
         slot,
         node_id: task.node.map(|id| id.to_string()).unwrap_or_default(),
@@ -84,8 +84,8 @@ fn network(network: &Network) -> docker::Network {
     docker::Network {
         id: network.id.to_string(),
         version: ObjectVersion { index: network.meta.spec_version },
-        created_at: network.meta.created_at.into(),
-        updated_at: network.meta.updated_at.into(),
+        created_at: network.meta.wall_created_at().into(),
+        updated_at: network.meta.wall_updated_at().into(),
         spec: Some(docker::NetworkSpec {
             name: spec.annotations.name.clone(),
             labels: spec.annotations.labels.clone(),

@@ -214,7 +214,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         let labels = json::container_labels(&local.task);
         let is_meant = is_over
             && filters.prunes(&labels)
-            && until.is_none_or(|until| local.task.meta.created_at < until);
+            && until.is_none_or(|until| local.task.meta.wall_created_at() < until);
         if !is_meant {
             continue;
         }
