@@ -1,8 +1,7 @@
 //! Sends the same calls to Swarm and to a real Docker Engine, and compares the answers.
 //!
 //! The cases are the text files in `cases/`; they hold no expected values. `README.md` describes their
-//! steps and the settings of a run. A difference fails the suite unless `on-purpose.txt` or
-//! `known-faults.txt` has it.
+//! steps and the settings of a run. A difference fails the suite unless `on-purpose.txt` has it.
 
 #![cfg(test)]
 
@@ -12,8 +11,8 @@ mod diff;
 mod dockerd;
 mod documentation;
 mod http;
-mod lists;
 mod mask;
+mod on_purpose;
 mod random;
 mod session;
 
@@ -25,7 +24,7 @@ use regex::Regex;
 use crate::case::Block;
 use crate::daemon::Pair;
 use crate::dockerd::Release;
-use crate::lists::Lists;
+use crate::on_purpose::OnPurpose;
 
 /// The file with the cases for [`Release::Newer`].
 const NEWER: &str = "newer/";
@@ -61,7 +60,7 @@ fn selected() -> Vec<Block> {
 #[test]
 fn cases_get_the_answers_of_docker() {
     let blocks = selected();
-    let mut lists = Lists::read();
+    let on_purpose = OnPurpose::read();
 
     let (newer, stable): (Vec<&Block>, Vec<&Block>) =
         blocks.iter().partition(|block| block.cases[0].name.starts_with(NEWER));
@@ -74,11 +73,8 @@ fn cases_get_the_answers_of_docker() {
 
     let cases = blocks.iter().flat_map(|block| &block.cases);
     let ran: Vec<&str> = cases.map(|case| case.name.as_str()).collect();
-    if is_set("SWARM_PARITY_WRITE") {
-        lists.record_faults(&ran, &differences);
-    }
-    let unlisted: Vec<_> = differences.iter().filter(|it| !lists.has(it)).collect();
-    let report = diff::report(&unlisted) + &lists.stale(&ran, &differences);
+    let unlisted: Vec<_> = differences.iter().filter(|it| !on_purpose.has(it)).collect();
+    let report = diff::report(&unlisted) + &on_purpose.stale(&ran, &differences);
     println!("{} cases, {} differences, {} unlisted", ran.len(), differences.len(), unlisted.len());
     assert!(report.is_empty(), "Swarm's value != Docker's value:\n{report}");
 }

@@ -10,7 +10,7 @@ use crate::case::{self, Block, Case, STEP_SEPARATOR};
 use crate::daemon::Pair;
 use crate::diff::Difference;
 use crate::dockerd::Release;
-use crate::lists::Lists;
+use crate::on_purpose::OnPurpose;
 
 const STEPS: usize = 40;
 /// Maximum number of shorter sequences that are played after a failure.
@@ -50,29 +50,30 @@ fn shrink(mut lines: Vec<String>, mut fails: impl FnMut(&[String]) -> bool) -> V
     lines
 }
 
-fn first_unlisted(pair: &Pair, lists: &Lists, lines: &[String]) -> Option<Difference> {
+fn first_unlisted(pair: &Pair, on_purpose: &OnPurpose, lines: &[String]) -> Option<Difference> {
     let steps = lines.iter().flat_map(|line| line.split(STEP_SEPARATOR)).map(str::to_owned);
     let case = Case { name: "random".to_owned(), steps: steps.collect() };
     let differences = pair.compare(&[&Block { is_long: false, cases: vec![case] }]);
-    differences.into_iter().find(|it| !lists.has(it))
+    differences.into_iter().find(|it| !on_purpose.has(it))
 }
 
 #[test]
 fn random_sequences_get_the_answers_of_docker() {
     let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let first = number("SWARM_PARITY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    let (text, lists) = (crate::read("random.txt"), Lists::read());
+    let (text, on_purpose) = (crate::read("random.txt"), OnPurpose::read());
     let lines: Vec<&str> = case::lines(&text).collect();
     let pair = Pair::start(Release::Stable);
 
     for seed in first..first + number("SWARM_PARITY_SEQUENCES").unwrap_or(2) {
         println!("SWARM_PARITY_SEED={seed}");
         let sequence = draw(&lines, seed);
-        let Some(mut found) = first_unlisted(&pair, &lists, &sequence) else { continue };
+        let Some(mut found) = first_unlisted(&pair, &on_purpose, &sequence) else { continue };
         println!("{}", found.text);
         let place = found.place().to_owned();
         let shortest = shrink(sequence, |shorter| {
-            let again = first_unlisted(&pair, &lists, shorter).filter(|it| it.place() == place);
+            let again =
+                first_unlisted(&pair, &on_purpose, shorter).filter(|it| it.place() == place);
             again.map(|again| found = again).is_some()
         });
         panic!("{}\nas a case:\nseed-{seed}: {}", found.text, shortest.join(STEP_SEPARATOR));
