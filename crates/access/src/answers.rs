@@ -172,6 +172,13 @@ pub(crate) fn events(cx: &Context<'_>, answer: &mut v1::WatchResponse) -> bool {
     was_empty || !answer.events.is_empty()
 }
 
+/// Returns false if the message had events, and none is left.
+pub(crate) fn local_events(cx: &Context<'_>, answer: &mut v1::ListLocalEventsResponse) -> bool {
+    let was_empty = answer.events.is_empty();
+    answer.events.retain(|event| event.stack.as_deref().is_some_and(|stack| cx.reads(stack)));
+    was_empty || !answer.events.is_empty()
+}
+
 /// An entry is visible if the object is, before and after the change.
 pub(crate) fn history_entry(cx: &Context<'_>, entry: &mut v1::HistoryEntry) -> Checked {
     let before = entry.change.as_mut().map(|it| &mut it.before);

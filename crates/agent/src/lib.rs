@@ -14,6 +14,7 @@ mod attachments;
 mod backoff;
 mod containers;
 mod description;
+mod events;
 mod executor;
 mod image_cleanup;
 mod lease;
@@ -47,6 +48,7 @@ use tokio::time::timeout;
 pub use crate::attachments::{AttachError, Attachments};
 use crate::backoff::Backoff;
 pub use crate::containers::{ContainerError, ContainerOptions, Containers};
+pub use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 pub use crate::executor::host_servers;
 use crate::image_cleanup::ImageCleanup;
@@ -228,7 +230,8 @@ impl Agent {
             tls,
             calls,
         } = options;
-        let Opened { store, stored, closed } = Store::open(&state_dir).await?;
+        let Opened { mut store, stored, closed } = Store::open(&state_dir).await?;
+        store.tasks.publish_to(runtime.events().clone());
         let data_path_addr = source.map(IpAddr::V4).or(addr);
         let (images, image_warning) = ImageCleanup::new(runtime.clone());
         let held_ports = networks.held_ports();

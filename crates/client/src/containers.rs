@@ -8,9 +8,9 @@ use swarm_types::{Task, TaskId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use crate::{CALL_DEADLINE, Client, ClientError, LocalTask, LocalTasks, MAX_ANSWER, TerminalSize};
+use crate::{CALL_DEADLINE, Client, ClientError, LocalTask, MAX_ANSWER, TerminalSize};
 
 /// Messages to a container that wait for the daemon.
 const IN_FLIGHT: usize = 16;
@@ -133,26 +133,9 @@ impl Client {
         Box::pin(async move {
             let answer = self.ask(|| {
                 let mut service = self.container_service();
-                async move {
-                    let answers = service.list(v1::ListContainersRequest { follow: false }).await?;
-                    answers.into_inner().message().await.map(Response::new)
-                }
+                async move { service.list(v1::ListContainersRequest {}).await }
             });
-            all(answer.await?.unwrap_or_default()).map_err(|source| self.unreadable(source))
-        })
-    }
-
-    /// As [`Self::containers`], and all of them again after each change.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::containers`].
-    pub fn follow_containers(&self) -> BoxFuture<'_, Result<LocalTasks, ClientError>> {
-        Box::pin(async move {
-            let mut service = self.container_service();
-            let call = service.list(v1::ListContainersRequest { follow: true });
-            let stream = self.call_once(call, CALL_DEADLINE).await?;
-            Ok(LocalTasks::new(stream, &self.target, all))
+            all(answer.await?).map_err(|source| self.unreadable(source))
         })
     }
 

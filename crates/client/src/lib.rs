@@ -21,6 +21,7 @@ mod history;
 mod images;
 mod last_output;
 mod local;
+mod local_events;
 mod local_tasks;
 mod merged_logs;
 mod metrics;
@@ -71,7 +72,8 @@ pub use images::{Image, ImageRemoval, RemovedImage};
 pub use local::{
     Founded, Info, JoinToken, Joined, Joining, Leaving, LocalState, NewCluster, Versions,
 };
-pub use local_tasks::{LocalTask, LocalTasks};
+pub use local_events::LocalEvents;
+pub use local_tasks::LocalTask;
 pub use merged_logs::{MergedLogs, WholeLines};
 pub use metrics::{NodeMetrics, RaftMetrics};
 pub use networks::CreatedNetwork;

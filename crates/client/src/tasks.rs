@@ -206,8 +206,22 @@ impl Client {
         &self,
         command: ExecCommand,
     ) -> BoxFuture<'_, Result<(Exec, ExecSender), ClientError>> {
+        self.exec_with_id(String::new(), command)
+    }
+
+    /// As [`Self::exec`]. The events of the command have this id.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::exec`].
+    pub fn exec_with_id(
+        &self,
+        id: String,
+        command: ExecCommand,
+    ) -> BoxFuture<'_, Result<(Exec, ExecSender), ClientError>> {
         Box::pin(async move {
             self.begin(v1::ExecStart {
+                id,
                 task: field::put_id(command.task),
                 args: command.args,
                 env: command.env,

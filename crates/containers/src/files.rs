@@ -73,6 +73,7 @@ impl files_server::Files for Files {
             }
         };
         let (stat, archive) = read.map_err(|error| refused(&error))?;
+        self.local.publish(id, if path.is_some() { "archive-path" } else { "export" });
         let answer = |part| v1::ReadFilesResponse { part: Some(part) };
         let next = move |(mut archive, permit): (FileArchive, _)| async move {
             let piece = archive.next().await?.map(|chunk| answer(Part::Chunk(chunk)));
@@ -102,6 +103,7 @@ impl files_server::Files for Files {
                 let how = Unpacking { keep_kinds, for_user };
                 let written = self.local.runtime.write_files(id.as_str(), &path, how, tar).await;
                 written.map_err(|error| refused(&error))?;
+                self.local.publish(id, "extract-to-dir");
                 Ok(v1::WriteFilesResponse {})
             })
             .await
@@ -150,7 +152,9 @@ impl files_server::Files for Files {
             .end(async {
                 let wanted = Commit { name, config, author, comment };
                 let made = self.local.runtime.commit(id.as_str(), &wanted).await;
-                Ok(v1::CommitResponse { digest: made.map_err(|error| refused(&error))? })
+                let digest = made.map_err(|error| refused(&error))?;
+                self.local.publish(id, "commit");
+                Ok(v1::CommitResponse { digest })
             })
             .await
     }

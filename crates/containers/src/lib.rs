@@ -1,5 +1,5 @@
 //! The services for users of the containers on this host: images, volumes, files, logs, commands in
-//! containers, stats, and attachments of other programs.
+//! containers, stats, events, and attachments of other programs.
 //!
 //! They run as long as the daemon, in a cluster or not. All of them use the [`LocalNode`]. Its part in
 //! a cluster changes while they run: [`Membership`]. Managers also pass on calls for the tasks of
@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod attachments;
+mod events;
 mod files;
 mod host_check;
 mod images;
@@ -19,8 +20,10 @@ mod volumes;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::Stream;
+use swarm_agent::Containers;
 use swarm_crypto::tls::Connection;
 use swarm_proto::v1::attachments_server::AttachmentsServer;
+use swarm_proto::v1::events_server::EventsServer;
 use swarm_proto::v1::files_server::FilesServer;
 use swarm_proto::v1::images_server::ImagesServer;
 use swarm_proto::v1::tasks_server::TasksServer;
@@ -33,6 +36,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::attachments::ContainerAttachments;
+use crate::events::Events;
 use crate::files::Files;
 pub use crate::host_check::HostCheck;
 use crate::images::Store;
@@ -49,6 +53,8 @@ const MAX_REQUEST: usize = 16 << 20;
 pub struct LocalNode {
     /// Where containers and images are.
     pub runtime: Runtime,
+    /// The containers that belong to no task.
+    pub containers: Containers,
     /// The node's part in a cluster, and every change of it.
     pub membership: watch::Receiver<Membership>,
     /// Looks for faults of the host.
@@ -77,6 +83,7 @@ impl LocalNode {
         to.add_service(images)
             .add_service(TasksServer::new(Tasks::new(self.clone(), Callers::Users)))
             .add_service(VolumesServer::new(Volumes(self.clone())))
+            .add_service(EventsServer::new(Events(self.clone())))
             .add_service(FilesServer::new(Files::new(self.clone())))
             .add_service(AttachmentsServer::new(ContainerAttachments(self.clone())))
     }

@@ -98,9 +98,8 @@ fn node_routes() -> Vec<Route> {
         get("/_ping", system::ping),
         get("/version", system::version),
         get("/info", info::info).differs("what only the Docker Engine has is empty"),
-        get("/events", events::events).differs(
-            "none for mounts and for connections to networks; past events for admins only",
-        ),
+        get("/events", events::events)
+            .differs("none for the mounts and networks of tasks; past events for admins only"),
         post("/auth", registry::login),
         get("/distribution/{name}/json", images::distribution::inspect),
         get("/system/df", disk_usage::disk_usage).differs("images count compressed"),

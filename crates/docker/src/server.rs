@@ -1,6 +1,5 @@
 //! Serves connections of the API.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -59,7 +58,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts to record events. All work runs in `running`, and ends with `stopping`.
+    /// Starts to record the events of the cluster. All work runs in `running`, and ends with `stopping`.
     pub fn start(node: impl Node, running: TaskTracker, stopping: CancellationToken) -> Self {
         let (node, execs, events) = (Arc::new(node), Arc::default(), Arc::default());
         let server = Self { node, execs, events, started: Timestamp::now(), running, stopping };
@@ -70,15 +69,6 @@ impl Server {
             own.stopping.run_until_cancelled(work).await;
         });
         server
-    }
-
-    /// A function that publishes a change of this node: the type of the object, the action, the id of the
-    /// object, and its attributes.
-    pub fn publisher(
-        &self,
-    ) -> impl Fn(&'static str, &'static str, String, BTreeMap<String, String>) + use<> {
-        let events = self.events.clone();
-        move |kind, action, id, attributes| events.local(kind, action, id, attributes)
     }
 
     /// Serves one connection of `principal`. A connection that `attach` or `exec` has taken over stays

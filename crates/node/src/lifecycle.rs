@@ -59,6 +59,7 @@ impl Lifecycle {
         let (membership, present) = watch::channel(Membership::Changing);
         let containers = LocalNode {
             runtime: daemon.runtime.clone(),
+            containers: daemon.containers.clone(),
             membership: present,
             host_check: node_check::of(&daemon),
             tracker: daemon.tracker.clone(),

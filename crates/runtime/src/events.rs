@@ -1,10 +1,20 @@
-//! Changes of the node's images, volumes and local networks, whichever caller made them.
+//! The events of a node: changes of its containers, images, volumes and local networks.
+//!
+//! The code that makes a change publishes its event, before the call that asked for it returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use swarm_types::Timestamp;
+use tokio::sync::broadcast;
 
 use crate::reference::{self, repository};
+
+/// Past events that are kept, as in Docker.
+const MAX_HISTORY: usize = 256;
+/// Events that a subscriber may lag behind.
+const IN_FLIGHT: usize = 1024;
 
 /// A change, in the words of Docker's events.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -12,60 +22,88 @@ pub struct Event {
     /// Such as `image`.
     pub kind: &'static str,
     /// Such as `pull`.
-    pub action: &'static str,
+    pub action: String,
     /// Id or name of the object.
     pub id: String,
     /// Further facts, such as `name`.
     pub attributes: BTreeMap<String, String>,
+    /// Readers of this stack may see the event. Only admins see an event without one.
+    pub stack: Option<String>,
+    /// When it happened.
+    pub at: Timestamp,
 }
 
-type Listener = Box<dyn Fn(Event) + Send + Sync>;
+impl Event {
+    /// An event of this moment, for admins.
+    #[must_use]
+    pub fn new(kind: &'static str, action: &str, id: String) -> Self {
+        let (action, attributes) = (action.to_owned(), BTreeMap::new());
+        Self { kind, action, id, attributes, stack: None, at: Timestamp::now() }
+    }
 
-/// Passes events to one listener, before the call that caused them returns. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct Events(Arc<OnceLock<Listener>>);
+    /// Adds an attribute.
+    #[must_use]
+    pub fn with(mut self, key: &str, value: impl fmt::Display) -> Self {
+        self.attributes.insert(key.to_owned(), value.to_string());
+        self
+    }
+}
+
+/// The last events, and a channel to those who wait for more. Clones are the same stream.
+#[derive(Clone)]
+pub struct Events {
+    history: Arc<Mutex<VecDeque<Event>>>,
+    sender: broadcast::Sender<Event>,
+}
+
+impl Default for Events {
+    fn default() -> Self {
+        Self { history: Arc::default(), sender: broadcast::Sender::new(IN_FLIGHT) }
+    }
+}
 
 impl Events {
-    /// Sets the listener, which must not block. Only the first call has an effect.
-    pub fn listen(&self, listener: impl Fn(Event) + Send + Sync + 'static) {
-        self.0.get_or_init(|| Box::new(listener));
-    }
-
-    /// Without a listener, the event is dropped.
+    /// Never waits for a subscriber.
     pub fn publish(&self, event: Event) {
-        if let Some(listener) = self.0.get() {
-            listener(event);
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        if history.len() >= MAX_HISTORY {
+            history.pop_front();
         }
+        history.push_back(event.clone());
+        // An error means that there is no subscriber.
+        let _ = self.sender.send(event);
     }
 
-    pub(crate) fn volume(&self, action: &'static str, name: &str) {
-        let attributes = [("driver".to_owned(), "local".to_owned())].into();
-        self.publish(Event { kind: "volume", action, id: name.to_owned(), attributes });
+    /// The past events from `since` on, and those that follow them without a gap.
+    #[must_use]
+    pub fn subscribe(&self, since: Option<Timestamp>) -> (Vec<Event>, broadcast::Receiver<Event>) {
+        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let past = history.iter().filter(|event| since.is_some_and(|since| event.at >= since));
+        (past.cloned().collect(), self.sender.subscribe())
+    }
+
+    pub(crate) fn volume(&self, action: &str, name: &str) {
+        self.publish(Event::new("volume", action, name.to_owned()).with("driver", "local"));
     }
 
     /// A pull or push of the image with this full name.
-    pub(crate) fn transfer(
-        &self,
-        action: &'static str,
-        name: &str,
-        labels: &BTreeMap<String, String>,
-    ) {
-        let (id, mut attributes) = (short(name), labels.clone());
-        attributes.insert("name".to_owned(), repository(&id).to_owned());
-        self.publish(Event { kind: "image", action, id, attributes });
+    pub(crate) fn transfer(&self, action: &str, name: &str, labels: &BTreeMap<String, String>) {
+        let id = short(name);
+        let event = Event { attributes: labels.clone(), ..Event::new("image", action, id.clone()) };
+        self.publish(event.with("name", repository(&id)));
     }
 
     /// `name` is the full name that the image has got, if any.
     pub(crate) fn image(
         &self,
-        action: &'static str,
+        action: &str,
         digest: &str,
         name: Option<&str>,
         labels: &BTreeMap<String, String>,
     ) {
-        let mut attributes = labels.clone();
-        attributes.insert("name".to_owned(), name.map_or_else(|| digest.to_owned(), short));
-        self.publish(Event { kind: "image", action, id: digest.to_owned(), attributes });
+        let event = Event::new("image", action, digest.to_owned());
+        let event = Event { attributes: labels.clone(), ..event };
+        self.publish(event.with("name", name.map_or_else(|| digest.to_owned(), short)));
     }
 }
 
@@ -76,5 +114,24 @@ fn short(name: &str) -> String {
 impl fmt::Debug for Events {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Events").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_retains_latest_events() {
+        let events = Events::default();
+
+        for at in 0..300 {
+            let event = Event::new("volume", "create", at.to_string());
+            events.publish(Event { at: Timestamp(at), ..event });
+        }
+
+        let past = |since| events.subscribe(Some(Timestamp(since))).0.len();
+        assert_eq!([past(0), past(298), past(500)], [256, 2, 0]);
+        assert_eq!(events.subscribe(None).0, []);
     }
 }

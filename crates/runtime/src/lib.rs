@@ -21,7 +21,7 @@
 //! - `volumes`: directories that outlive containers.
 //! - `stats`: CPU, memory and I/O of a container.
 //! - `disk_space`: the free space that all writers leave on the disk.
-//! - `events`: changes of images and volumes.
+//! - `events`: the stream of the node's events.
 //! - `purge`: removes everything.
 
 pub mod apparmor;

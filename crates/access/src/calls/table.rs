@@ -252,6 +252,11 @@ pub static CALLS: &[Call] = &[
         .alternative("a deployer runs one-off commands with `swarm run --like SERVICE`"),
     Call::new("Containers/Change", Admin),
     Call::new("Containers/Attach", Admin),
+    Call::new("Events/List", Viewer)
+        .request(|_, bytes| filter(bytes, |it: &mut v1::ListLocalEventsRequest| it.since_ns = None))
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalEventsResponse| {
+            answers::local_events(cx, it)
+        })),
     Call::new("Attachments/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListAttachmentsResponse| {
             it.attachments.retain(|_| cx.reads(""))

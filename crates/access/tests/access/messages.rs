@@ -68,6 +68,26 @@ fn deployer_loads_images_only_by_digest() {
 }
 
 #[test]
+fn deployer_gets_only_new_events_of_its_containers() {
+    let world = World::new();
+    let events = |stacks: &[Option<&str>]| {
+        let event = |stack: &Option<&str>| v1::LocalEvent {
+            stack: stack.map(str::to_owned),
+            ..Default::default()
+        };
+        v1::ListLocalEventsResponse { events: stacks.iter().map(event).collect() }.encode_to_vec()
+    };
+    let since = |since_ns| v1::ListLocalEventsRequest { since_ns, follow: true }.encode_to_vec();
+    let seen = |message: Vec<u8>| answer(&world, &ann(), "Events/List", &message);
+
+    assert_eq!(request(&world, &ann(), "Events/List", &since(Some(0))), Ok(Some(since(None))));
+    let all = events(&[None, Some(""), Some("bank"), Some("shop")]);
+    assert_eq!(seen(all), Ok(Some(events(&[Some("shop")]))));
+    assert_eq!(seen(events(&[None])), Ok(None));
+    assert_eq!(seen(events(&[])), Ok(Some(events(&[]))));
+}
+
+#[test]
 fn a_deployer_enters_only_tasks_that_it_could_write() {
     let world = World::new();
     let task = |service| field::put_id(world.task(service).id);

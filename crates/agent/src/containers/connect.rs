@@ -251,6 +251,7 @@ impl Owner {
         let request = self.record.request.get_or_insert_default();
         request.networks = networks;
         request.spec.get_or_insert_default().networks = others;
+        let endpoints = self.live.endpoints.clone();
         let changed = self.apply_networks().await;
         if changed.is_err() {
             self.record = before;
@@ -262,6 +263,7 @@ impl Owner {
                 warn!(container = %self.id(), error, "a container lost its networks");
             }
         }
+        self.note_reconnection(&endpoints);
         if had_links && self.bridge_links().is_empty() {
             self.set_env_of_links().await?;
         }

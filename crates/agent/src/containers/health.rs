@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Parts;
 use super::owner::{ContainerView, Owner};
+use crate::events;
 use crate::executor::Executor;
 use crate::task::health::{Health, HealthState};
 use crate::task::watch::show_health;
@@ -62,8 +63,15 @@ async fn probe(parts: Arc<Parts>, task: Task, view: Arc<watch::Sender<ContainerV
     let health = if healthy { Health::HEALTHY } else { Health::STARTING };
     show_health(&parts.executor, task.id, &check, health, |state, probe| {
         let Some(view) = sender.upgrade() else { return };
-        view.send_modify(|it| it.health.get_or_insert_default().update(state, probe));
-        parts.changed();
+        view.send_modify(|it| {
+            let before = it.health.as_ref().map(|health| health.state);
+            it.health.get_or_insert_default().update(state, probe);
+            // The view has the present name of the container.
+            let named = it.container.task.clone().and_then(|task| Task::try_from(task).ok());
+            if let Some(event) = named.and_then(|task| events::health(&task, before, state.0)) {
+                parts.events().publish(event);
+            }
+        });
     })
     .await;
 }

@@ -4,6 +4,7 @@
 //!   container, and [`connect`] connects it to networks.
 //! - [`peers`], [`links`]: what a container needs of other containers.
 //! - [`complete`]: adds the defaults of the image to a new container, and [`validate`] checks it.
+//! - [`events`]: what the owner publishes about a container.
 //! - [`health`]: probes a running container.
 //! - [`restart`]: decides whether a container that has ended starts again.
 //! - [`records`]: what the next daemon has to know of a container.
@@ -14,6 +15,7 @@
 
 mod complete;
 mod connect;
+mod events;
 mod health;
 mod links;
 mod owner;
@@ -39,7 +41,7 @@ use swarm_proto::v1::{
     ContainerRecord, CreateContainerRequest, CreateContainerResponse, LocalContainer, WaitResponse,
 };
 use swarm_proto::{DecodeError, field};
-use swarm_runtime::{Runtime, Signal, UnknownSignal};
+use swarm_runtime::{Events, Runtime, Signal, UnknownSignal};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::text::causes;
 use swarm_types::{IdSource, TaskId, Timestamp};
@@ -49,6 +51,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::owner::{Command, ContainerView, Live, Owner, Request, Stopping, WrittenBy};
 use self::peers::{Peer, Peers};
 use self::records::Records;
+use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
 use crate::executor::{ExecError, resolv};
@@ -114,14 +117,12 @@ struct Parts {
     /// Directory with the files of tasks' containers.
     files_of_tasks: PathBuf,
     records: Records,
-    /// Counts the changes of all containers.
-    changes: watch::Sender<u64>,
     peers: watch::Sender<Peers>,
 }
 
 impl Parts {
-    fn changed(&self) {
-        self.changes.send_modify(|count| *count = count.wrapping_add(1));
+    fn events(&self) -> &Events {
+        self.executor.runtime.events()
     }
 }
 
@@ -252,8 +253,8 @@ impl Containers {
             let task = records::task(record).ok()?;
             Some((task.id, Peer::of(record, &task)))
         });
-        let (changes, peers) = (watch::Sender::default(), watch::Sender::new(peers.collect()));
-        let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, changes, peers });
+        let peers = watch::Sender::new(peers.collect());
+        let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, peers });
         let (all, reserved) = (Mutex::default(), Arc::default());
         let containers = Self(Arc::new(Inner { parts, all, reserved, _resolv: resolv }));
         for record in known {
@@ -282,7 +283,8 @@ impl Containers {
         let readers = Arc::new(RwLock::default());
         let parts = Arc::clone(&self.0.parts);
         let (live, of_owner) = (Live::default(), Arc::clone(&readers));
-        let owner = Owner { parts, record, task, requests: inbox, view, readers: of_owner, live };
+        let mut owner =
+            Owner { parts, record, task, requests: inbox, view, readers: of_owner, live };
         owner.publish();
         let owner = AbortOnDropHandle::new(tokio::spawn(owner.run(by)));
         self.all().insert(id, Entry { requests, view: seen, readers, _owner: owner });
@@ -363,10 +365,6 @@ impl Containers {
         all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
     }
 
-    fn changes(&self) -> watch::Receiver<u64> {
-        self.0.parts.changes.subscribe()
-    }
-
     /// Returns once the command is carried out: whether it changed something.
     async fn submit(&self, id: TaskId, command: Command) -> Result<bool, ContainerError> {
         let missing = || ContainerError::Missing(id.to_hex());
@@ -414,6 +412,11 @@ impl Containers {
             // Before the end of the container is noticed. The answer does not matter.
             let (answer, _) = oneshot::channel();
             let _ = requests.send((Command::Killed, answer)).await;
+        }
+        // Before the signal, so that the event precedes the container's end.
+        if let Some(task) = self.task(id) {
+            let event = container_event(&task, "kill").with("signal", signal.number());
+            self.0.parts.events().publish(event);
         }
         self.0.parts.executor.runtime.kill(id.as_str(), signal).await?;
         if signal == Signal::KILL && tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {

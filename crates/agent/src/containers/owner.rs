@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use super::health::Probing;
 use super::peers::Peers;
 use super::{ContainerError, Parts, Reserved, restart};
+use crate::events;
 use crate::executor::{ExecError, Executor, Exit};
 use crate::store::LocalHealth;
 
@@ -112,6 +113,8 @@ pub(super) struct Live {
     pub(super) due: Option<Instant>,
     /// Exists as long as the container runs.
     pub(super) probing: Option<Probing>,
+    /// Events that wait for the next [`Owner::publish`].
+    pub(super) events: Vec<swarm_runtime::Event>,
 }
 
 enum Event {
@@ -143,7 +146,11 @@ impl Owner {
             self.probe();
             match self.event(&mut peers).await {
                 Event::Request((command, answer)) => {
+                    let event = command.event();
                     let done = self.handle(command).await;
+                    if let (Ok(true), Some(event)) = (&done, event) {
+                        self.live.events.push(event(&self.task));
+                    }
                     self.publish();
                     // The caller may be gone.
                     let _ = answer.send(done);
@@ -175,6 +182,9 @@ impl Owner {
             }
             if self.record.phase() == Phase::Unspecified {
                 self.show_to_peers();
+                for event in self.live.events.drain(..) {
+                    self.parts.events().publish(event);
+                }
                 return;
             }
         }
@@ -276,7 +286,9 @@ impl Owner {
                 self.id().to_hex()
             ))),
             Command::Rename(name) => {
+                let old = format!("/{}", self.task.name());
                 self.rename(&name.name).await?;
+                self.live.events.push(events::state(&self.task, "rename").with("oldName", old));
                 // The name is only free again when others see who has it.
                 self.publish();
                 drop(name);
@@ -328,8 +340,9 @@ impl Owner {
         }
     }
 
-    /// Shows users how it is.
-    pub(super) fn publish(&self) {
+    /// Shows users how it is, and what has happened to it.
+    pub(super) fn publish(&mut self) {
+        let events = std::mem::take(&mut self.live.events);
         let phase = self.record.phase();
         let mut task = self.task.clone();
         let started = self.record.started_at_ns;
@@ -373,8 +386,11 @@ impl Owner {
                 files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),
                 netns: once_started(self.parts.networks.netns(task.id)),
             };
+            // While the view is locked, so that no client sees one without the other.
+            for event in events {
+                self.parts.events().publish(event);
+            }
         });
         self.show_to_peers();
-        self.parts.changed();
     }
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use swarm_proto::v1::ContainerRecord;
 use swarm_proto::v1::local_container::Phase;
-use swarm_runtime::Status;
+use swarm_runtime::{Signal, Status};
 use swarm_types::{StartFailure, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::owner::{Owner, RETRY, Stopping};
 use super::{ContainerError, restart};
+use crate::events;
 use crate::executor::{ExecError, Executor, Exit};
 
 /// Exit code of a container whose end nobody saw, as after a power loss.
@@ -25,6 +26,8 @@ impl Owner {
     pub(super) async fn make(&mut self) -> Result<(), ContainerError> {
         let Err(error) = self.create().await else { return Ok(()) };
         self.remove().await?;
+        // It had no event `create` either.
+        self.live.events.clear();
         Err(error.into())
     }
 
@@ -36,7 +39,10 @@ impl Owner {
     pub(super) async fn start(&mut self) -> Result<(), ContainerError> {
         self.record.stopped = false;
         let before = self.record.clone();
-        let Err(error) = self.try_start().await else { return Ok(()) };
+        let Err(error) = self.try_start().await else {
+            self.note_start();
+            return Ok(());
+        };
         self.record = before;
         let why = error.to_string();
         self.record.exit_code =
@@ -143,6 +149,8 @@ impl Owner {
         self.keep_for_removal().await?;
         let own = self.task.spec().container().map(|it| it.stop_grace_period);
         let grace = how.grace.or(own).unwrap_or_default();
+        let own = self.task.spec().container().and_then(|it| it.stop_signal.parse().ok());
+        self.publish_kill(how.signal.or(own).unwrap_or(Signal::TERM));
         if how.signal.is_some() {
             self.parts.executor.runtime.stop(self.id().as_str(), how.signal, grace).await?;
         }
@@ -160,6 +168,7 @@ impl Owner {
         self.record.finished_at_ns = at.0;
         self.record.exit_code = exit.map_or(LOST, |exit| exit.code);
         self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
+        self.note_end(self.record.exit_code, self.record.out_of_memory);
         self.live.exits += 1;
         (self.live.pid, self.live.address) = (0, String::new());
         self.task.networks.clear();
@@ -180,13 +189,21 @@ impl Owner {
     }
 
     pub(super) async fn remove(&mut self) -> Result<(), ContainerError> {
+        let runs = self.runs();
         self.record.set_phase(Phase::Removing);
         self.keep_for_removal().await?;
-        self.parts.executor.stop(self.id(), Duration::ZERO).await?;
+        if runs {
+            self.publish_kill(Signal::KILL);
+        }
+        let exit = self.parts.executor.stop(self.id(), Duration::ZERO).await?;
+        if runs {
+            self.note_end(exit.map_or(LOST, |exit| exit.code), false);
+        }
         self.parts.executor.remove(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());
         removed.map_err(ContainerError::Record)?;
         self.record.set_phase(Phase::Unspecified);
+        self.live.events.push(events::state(&self.task, "destroy"));
         Ok(())
     }
 }

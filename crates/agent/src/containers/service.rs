@@ -17,14 +17,11 @@ use swarm_runtime::{
 };
 use swarm_types::TaskId;
 use tokio::sync::OwnedRwLockReadGuard;
-use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Command, ContainerError, Containers, Stopping};
+use crate::events::container_event;
 use crate::executor::ExecError;
-
-/// Least time between two lists, so that a burst of changes is one answer.
-const PAUSE: Duration = Duration::from_millis(50);
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -37,26 +34,11 @@ impl containers_server::Containers for Containers {
         self.create(request.into_inner()).await.map(Response::new).map_err(refused)
     }
 
-    type ListStream = Answers<v1::ListContainersResponse>;
-
     async fn list(
         &self,
-        request: Request<v1::ListContainersRequest>,
-    ) -> Result<Response<Self::ListStream>, Status> {
-        let changes = self.changes();
-        let first = v1::ListContainersResponse { containers: self.list() };
-        let first = stream::iter([Ok(first)]);
-        if !request.into_inner().follow {
-            return Ok(Response::new(first.boxed()));
-        }
-        let later = stream::unfold((self.clone(), changes), |(containers, mut changes)| async {
-            changes.changed().await.ok()?;
-            sleep(PAUSE).await;
-            changes.mark_unchanged();
-            let answer = v1::ListContainersResponse { containers: containers.list() };
-            Some((Ok(answer), (containers, changes)))
-        });
-        Ok(Response::new(first.chain(later).boxed()))
+        _: Request<v1::ListContainersRequest>,
+    ) -> Result<Response<v1::ListContainersResponse>, Status> {
+        Ok(Response::new(v1::ListContainersResponse { containers: self.list() }))
     }
 
     async fn change(
@@ -168,6 +150,9 @@ impl Containers {
             true => Some(runtime.logs(id.as_str(), &query).await?),
             false => None,
         };
+        if let Some(task) = self.task(id) {
+            runtime.events().publish(container_event(&task, "attach"));
+        }
         let once = request.input_once;
         Ok(Session {
             attached: start.follow.then_some(attached),

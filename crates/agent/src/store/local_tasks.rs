@@ -1,16 +1,20 @@
 //! The tasks of this node in memory, for clients of the node's own socket.
 //!
-//! It follows the changes that go into the store, so it needs no manager and no disk.
+//! It follows the changes that go into the store, so it needs no manager and no disk. It also
+//! publishes the events of the tasks' containers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use swarm_proto::{field, v1};
+use swarm_runtime::Events;
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
 use swarm_types::{Sensitive, Task, TaskId, TaskState, Timestamp};
 use tokio::sync::watch;
 
+use super::stage::Stage;
 use super::{Change, StoredState, StoredTarget};
+use crate::events;
 use crate::task::health::HealthState;
 
 /// A task of this node.
@@ -119,22 +123,42 @@ const MAX_HEALTH_LOG_ENTRIES: usize = 5;
 
 /// The tasks by id; clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct LocalTasks(watch::Sender<BTreeMap<TaskId, LocalTask>>);
+pub(crate) struct LocalTasks {
+    all: watch::Sender<BTreeMap<TaskId, LocalTask>>,
+    pub(super) events: Events,
+}
 
 impl LocalTasks {
     pub(super) fn of(stored: &StoredState) -> Self {
-        let tasks = Self(watch::Sender::new(BTreeMap::new()));
+        let tasks = Self { all: watch::Sender::default(), events: Events::default() };
         let targets = stored.targets.iter().map(|(id, it)| Change::Target(*id, it.clone()));
         let statuses = stored.statuses.iter().map(|(id, it)| Change::Status(*id, it.clone()));
         tasks.follow(&targets.chain(statuses).collect::<Vec<_>>());
         tasks
     }
 
+    /// Publishes the events of later changes. Call it before the first clone.
+    pub(crate) fn publish_to(&mut self, events: Events) {
+        self.events = events;
+    }
+
     pub(super) fn follow(&self, changes: &[Change]) {
-        self.0.send_if_modified(|tasks| {
+        self.all.send_if_modified(|tasks| {
             let mut is_changed = false;
             for change in changes {
+                let (Change::Target(id, _) | Change::Status(id, _) | Change::Forget(id)) = change
+                else {
+                    continue;
+                };
+                let before = tasks.get(id).map(|local| local.task.clone());
                 is_changed |= apply(tasks, change);
+                match (tasks.get(id), before) {
+                    (Some(now), before) => {
+                        self.advanced(before.as_ref().map_or(Stage::Absent, Stage::of), &now.task)
+                    }
+                    (None, Some(before)) => self.removed(&before),
+                    (None, None) => {}
+                }
             }
             is_changed
         });
@@ -143,10 +167,13 @@ impl LocalTasks {
     /// Stores the process id of a started container. Managers learn it only after the first
     /// successful health check.
     pub(crate) fn started(&self, id: TaskId, pid: u32) {
-        self.0.send_if_modified(|tasks| {
-            let task = tasks.get_mut(&id).map(|local| &mut local.task);
-            let container = task.and_then(|task| task.status.container.as_mut());
-            container.map(|container| container.pid = pid).is_some()
+        self.all.send_if_modified(|tasks| {
+            let Some(LocalTask { task, .. }) = tasks.get_mut(&id) else { return false };
+            let before = Stage::of(task);
+            let Some(container) = &mut task.status.container else { return false };
+            container.pid = pid;
+            self.advanced(before, task);
+            true
         });
     }
 
@@ -158,17 +185,18 @@ impl LocalTasks {
         (state, failing_streak): (HealthState, u32),
         probe: Option<ProbeRecord>,
     ) {
-        self.0.send_if_modified(|tasks| {
+        self.all.send_if_modified(|tasks| {
             let Some(local) = tasks.get_mut(&id) else { return false };
-            let is_changed = local.health.as_ref().is_none_or(|health| health.state != state);
+            let before = local.health.as_ref().map(|health| health.state);
+            self.publish(events::health(&local.task, before, state));
             local.health.get_or_insert_default().update((state, failing_streak), probe);
-            is_changed
+            before != Some(state)
         });
     }
 
     /// The present tasks and every later change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<TaskId, LocalTask>> {
-        self.0.subscribe()
+        self.all.subscribe()
     }
 }
 
@@ -179,7 +207,9 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
             let mut task = without_credentials(target);
             let known = tasks.get(id).filter(|known| !known.is_leaving);
             if let Some(LocalTask { task: known, .. }) = known
-                && known.status.state > task.status.state
+                // Only this node knows the process of a task that is starting.
+                && (known.status.state > task.status.state
+                    || known.status.state == task.status.state && known.status.state == TaskState::Starting)
             {
                 (task.status, task.ran_at) = (known.status.clone(), known.ran_at);
             }
@@ -256,6 +286,39 @@ mod tests {
         assert_eq!(states(), [TaskState::Running]);
         tasks.follow(&[Change::Target(task.id, removed), Change::Forget(task.id)]);
         assert_eq!(states(), []);
+    }
+
+    #[test]
+    fn each_stage_of_a_container_has_one_event() {
+        let tasks = LocalTasks::of(&StoredState::default());
+        let task = samples::task(1, |_| {});
+        let status = |state, pid, exit_code: Option<i32>| {
+            let out_of_memory = exit_code.is_some();
+            let container = Some(ContainerStatus {
+                pid,
+                exit_code,
+                out_of_memory,
+                ..ContainerStatus::default()
+            });
+            Change::Status(task.id, TaskStatus { state, container, ..TaskStatus::default() })
+        };
+        let removed = StoredTarget::Remove { grace: Duration::ZERO };
+
+        tasks.follow(&[Change::Target(task.id, StoredTarget::Pursue(Box::new(task.clone())))]);
+        tasks.follow(&[status(TaskState::Ready, 0, None), status(TaskState::Starting, 0, None)]);
+        tasks.started(task.id, 7);
+        for state in [HealthState::Starting, HealthState::Healthy, HealthState::Healthy] {
+            tasks.set_health(task.id, (state, 0), None);
+        }
+        tasks.follow(&[
+            status(TaskState::Running, 7, None),
+            status(TaskState::Failed, 7, Some(137)),
+        ]);
+        tasks.follow(&[Change::Target(task.id, removed), Change::Forget(task.id)]);
+
+        let (events, _) = tasks.events.subscribe(Some(Timestamp(0)));
+        let actions: Vec<String> = events.into_iter().map(|event| event.action).collect();
+        assert_eq!(actions, ["create", "start", "health_status: healthy", "oom", "die", "destroy"]);
     }
 
     #[test]

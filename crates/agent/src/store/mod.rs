@@ -10,6 +10,7 @@
 
 mod local_tasks;
 mod mark;
+mod stage;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,7 @@ use v1::exec_response::Part as ResponsePart;
 
 use super::first_process::FirstProcess;
 use super::{Callers, Sender, refused};
+use crate::events::ExecEvents;
 
 /// How long the first message may take to come.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -108,6 +109,7 @@ impl Control {
 #[derive(Debug)]
 pub(super) struct Detached {
     exec: Exec,
+    events: ExecEvents,
     /// Gets the exit code, if the caller asked for that.
     caller: Option<Sender<v1::ExecResponse>>,
 }
@@ -120,35 +122,44 @@ pub(super) async fn run(
     requests: Streaming<v1::ExecRequest>,
     sender: Sender<v1::ExecResponse>,
     callers: Callers,
+    events: ExecEvents,
 ) -> Result<Option<Detached>, Status> {
     let mut exec = match runtime.exec(task.as_str(), config).await {
         Err(Error::NotExecuted { code, why, .. }) => {
+            events.started();
+            events.ended(code);
             send(&sender, ResponsePart::Exit(v1::ExecExit { code, why })).await;
             return Ok(None);
         }
         started => started.map_err(|error| refused(&error))?,
     };
+    events.started();
     send(&sender, ResponsePart::Started(v1::ExecStarted { pid: exec.pid() })).await;
     let (done, count) = watch::channel(0);
     let count = (callers == Callers::Managers).then_some(count);
     let (input, control) = (exec.take_input().map(Input::Command), exec.control());
     let incoming = handle_requests(requests, input, Control::Command(control), done);
     tokio::select! {
-        sent = send_output(&mut exec, count, &sender) => sent.map(|()| None),
+        sent = send_output(&mut exec, count, &sender, &events) => sent.map(|()| None),
         detach = incoming => detach.map(|detach| {
-            Some(Detached { exec, caller: detach.await_exit.then_some(sender) })
+            // A command without input was started in the background, and had nobody attached.
+            if config.stdin == Stdin::Piped {
+                events.detached();
+            }
+            Some(Detached { exec, events, caller: detach.await_exit.then_some(sender) })
         }),
     }
 }
 
 /// Reads the output of a detached command until it ends. Otherwise a full pipe would block it.
 pub(super) async fn drain(detached: Detached) {
-    let Detached { mut exec, caller } = detached;
+    let Detached { mut exec, events, caller } = detached;
     loop {
         match exec.next().await {
             Ok(ExecEvent::Stdout(_) | ExecEvent::Stderr(_)) => {}
             Ok(ExecEvent::Exit(code)) => {
                 tracing::debug!(?exec, code, "a left command ended");
+                events.ended(code);
                 if let Some(caller) = caller {
                     send(&caller, ResponsePart::Exit(v1::ExecExit { code, why: String::new() }))
                         .await;
@@ -166,6 +177,7 @@ async fn send_output(
     exec: &mut Exec,
     mut done: Option<watch::Receiver<u64>>,
     sender: &Sender<v1::ExecResponse>,
+    events: &ExecEvents,
 ) -> Result<(), Status> {
     loop {
         let event = tokio::select! {
@@ -179,6 +191,7 @@ async fn send_output(
             ExecEvent::Stdout(bytes) => send(sender, ResponsePart::Stdout(bytes.into())).await,
             ExecEvent::Stderr(bytes) => send(sender, ResponsePart::Stderr(bytes.into())).await,
             ExecEvent::Exit(code) => {
+                events.ended(code);
                 send(sender, ResponsePart::Exit(v1::ExecExit { code, why: String::new() })).await;
                 return Ok(());
             }

@@ -39,6 +39,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::events::ExecEvents;
 use crate::{LocalNode, images, volumes};
 use permits::{Permits, PermitsByRole};
 use remote::Remote;
@@ -276,9 +277,10 @@ impl tasks_server::Tasks for Tasks {
                 first_process::run(&local, task, start, requests, sender, callers).await
             })));
         }
+        let events = ExecEvents::new(&local, task, &start);
         let config = exec::config(start);
         let answers = self.local.answer(|sender| async move {
-            let left = exec::run(&local.runtime, task, &config, requests, sender, callers);
+            let left = exec::run(&local.runtime, task, &config, requests, sender, callers, events);
             let left = left.await?;
             if let Some(left) = left {
                 let stopping = local.stopping.clone();
@@ -370,6 +372,9 @@ impl tasks_server::Tasks for Tasks {
             .map_err(|error: UnknownSignal| Status::invalid_argument(error.to_string()))?;
         let sent = self.local.runtime.kill(task.as_str(), signal).await;
         sent.map_err(|error| refused(&error))?;
+        if let Some(event) = self.local.event(task, "kill") {
+            self.local.runtime.events().publish(event.with("signal", signal.number()));
+        }
         Ok(Response::new(v1::SignalResponse {}))
     }
 

@@ -11,6 +11,7 @@ pub mod container_spec;
 mod decode;
 mod encode;
 pub mod exec;
+pub mod event;
 mod host_config;
 pub mod image;
 pub mod info;

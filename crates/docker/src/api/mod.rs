@@ -38,8 +38,7 @@ pub(crate) struct Api {
     pub(crate) node: Arc<dyn Node>,
     /// The commands that `principal` has created.
     pub(crate) execs: Arc<containers::exec_table::Execs>,
-    /// The events of all objects, which only admins may read. Publish a change only after `client` has
-    /// accepted it.
+    /// The events of the cluster and of prunes, which only admins may read.
     pub(crate) events: Arc<events::Events>,
     /// When the daemon began to serve the API.
     pub(crate) started: Timestamp,
@@ -60,8 +59,7 @@ impl Api {
     /// Publishes the end of a prune. That of any other caller than an admin has seen only its own objects.
     fn pruned(&self, kind: &'static str, bytes: u64) {
         if self.is_admin() {
-            let attributes = [("reclaimed".to_owned(), bytes.to_string())].into();
-            self.events.local(kind, "prune", String::new(), attributes);
+            self.events.pruned(kind, bytes);
         }
     }
 }

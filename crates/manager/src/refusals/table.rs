@@ -160,6 +160,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
     ("Volumes", For::ItsOwnSocket, &["Create", "List", "Remove"]),
     ("Attachments", For::ItsOwnSocket, &["Attach", "Detach", "List"]),
     ("Containers", For::ItsOwnSocket, &["Create", "List", "Change", "Attach", "Wait"]),
+    ("Events", For::ItsOwnSocket, &["List"]),
 ];
 
 #[test]

@@ -33,12 +33,9 @@ pub(super) async fn open(daemon: &Daemon) -> Result<(), NodeError> {
 
 /// Starts the API. `None` if the options turn it off.
 pub(super) fn start(api: &Api) -> Option<Server> {
-    let Daemon { options, runtime, tracker, stopping, .. } = &*api.daemon;
+    let Daemon { options, tracker, stopping, .. } = &*api.daemon;
     options.docker_socket.as_ref()?;
-    let server = Server::start(api.clone(), tracker.clone(), stopping.clone());
-    let publish = server.publisher();
-    runtime.events().listen(move |it| publish(it.kind, it.action, it.id, it.attributes));
-    Some(server)
+    Some(Server::start(api.clone(), tracker.clone(), stopping.clone()))
 }
 
 impl swarm_docker::Node for Api {

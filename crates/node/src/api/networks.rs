@@ -20,9 +20,8 @@ pub(crate) fn read(run_dir: &Path) -> Result<Vec<Network>, NetError> {
 
 /// The event for a change of a local network.
 pub(crate) fn event(action: &'static str, network: &Network) -> Event {
-    let attributes = [("name", network.spec.annotations.name.as_str()), ("type", "bridge")];
-    let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    Event { kind: "network", action, id: network.id.to_string(), attributes }
+    let event = Event::new("network", action, network.id.to_string());
+    event.with("name", &network.spec.annotations.name).with("type", "bridge")
 }
 
 /// The error of a local network for the caller.

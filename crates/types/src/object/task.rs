@@ -1,6 +1,7 @@
 //! A task: one run of a service's template on one node. It never moves; what replaces it is
 //! another task in the same slot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
@@ -240,6 +241,24 @@ impl Task {
             Some(node) if self.template.global => format!("{service}.{node}.{}", self.id),
             _ => format!("{service}.{}.{}", self.slot, self.id),
         }
+    }
+
+    /// The labels of its container: those of the spec, and those that Docker adds for a service.
+    #[must_use]
+    pub fn container_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.spec().container().map(|it| it.labels.clone()).unwrap_or_default();
+        let Some(service) = self.service() else { return labels };
+        for (key, value) in [
+            ("node.id", self.node.map(|id| id.to_string()).unwrap_or_default()),
+            ("service.id", service.to_string()),
+            ("service.name", self.template.service_annotations.name.clone()),
+            ("task", String::new()),
+            ("task.id", self.id.to_string()),
+            ("task.name", self.name()),
+        ] {
+            labels.insert(format!("com.docker.swarm.{key}"), value);
+        }
+        labels
     }
 }
 

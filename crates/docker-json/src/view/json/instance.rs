@@ -123,23 +123,7 @@ pub fn is_image(image: &str, wanted: &str) -> bool {
 
 /// The user's labels, and those that tell whose container it is.
 pub fn container_labels(task: &Task) -> BTreeMap<String, String> {
-    let mut labels = task.spec().container().map(|it| it.labels.clone()).unwrap_or_default();
-    if task.service().is_none() {
-        return labels;
-    }
-    let service = task.service().map(|id| id.to_string()).unwrap_or_default();
-    let node = task.node.map(|id| id.to_string()).unwrap_or_default();
-    for (key, value) in [
-        ("com.docker.swarm.node.id", node),
-        ("com.docker.swarm.service.id", service),
-        ("com.docker.swarm.service.name", task.template.service_annotations.name.clone()),
-        ("com.docker.swarm.task", String::new()),
-        ("com.docker.swarm.task.id", task.id.to_string()),
-        ("com.docker.swarm.task.name", task.name()),
-    ] {
-        labels.insert(key.to_owned(), value);
-    }
-    labels
+    task.container_labels()
 }
 
 /// Docker's word for how far the container came.

@@ -36,7 +36,6 @@ pub(crate) async fn read(State(api): Shared, Path(name): Path<String>, query: Qu
     let (task, path) = (here(&api, &name).await?.task, path(&query)?);
     let (stat, tar) =
         api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name))?;
-    api.events.container(&task, "archive-path");
     with_stat(stream::tar(tar), &stat)
 }
 
@@ -58,7 +57,6 @@ pub(crate) async fn write(
     let written = api.client.write_files(to, &mut tar).await;
     body::drain(tar).await;
     written.map_err(in_container(&name))?;
-    api.events.container(&task, "extract-to-dir");
     reply::done()
 }
 
@@ -66,7 +64,6 @@ pub(crate) async fn write(
 pub(crate) async fn export(State(api): Shared, Path(name): Path<String>) -> Outcome {
     let task = here(&api, &name).await?.task;
     let (_, tar) = api.client.read_files(task.id, None).await?;
-    api.events.container(&task, "export");
     Ok(stream::tar(tar))
 }
 

@@ -6,44 +6,24 @@ use swarm_client::{ContainerChange, TerminalSize};
 use swarm_types::{StartFailure, TaskId};
 
 use super::super::{Api, Shared};
-use super::replace::is_kill;
 use super::{find_local, of_service, running};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 
-/// Changes a container, and waits for its event. Returns false if the container was already in the
+/// Changes a container. Returns false if the container was already in the
 /// desired state. Fails with a conflict if its state forbids the change.
 pub(super) async fn apply(
     api: &Api,
     id: TaskId,
     change: ContainerChange,
 ) -> Result<bool, ApiError> {
-    let (event, listener) = (event(&change), api.events.listen());
-    let changed = api.client.change_container(id, change).await.map_err(|error| {
+    api.client.change_container(id, change).await.map_err(|error| {
         let is_conflict = error.is_in_the_way();
         let error = ApiError::from(error);
         let status = if is_conflict { StatusCode::CONFLICT } else { error.status };
         ApiError { status, ..error }
-    })?;
-    if let Some(event) = event.filter(|_| changed) {
-        listener.until(id, event).await;
-    }
-    Ok(changed)
-}
-
-/// The last event that a change causes.
-fn event(change: &ContainerChange) -> Option<&'static str> {
-    match change {
-        ContainerChange::Start | ContainerChange::Restart(_) => Some("start"),
-        ContainerChange::Stop(_) => Some("die"),
-        ContainerChange::Kill(signal) if is_kill(signal) => Some("die"),
-        ContainerChange::Pause => Some("pause"),
-        ContainerChange::Resume => Some("unpause"),
-        ContainerChange::Rename(_) => Some("rename"),
-        ContainerChange::Remove { .. } => Some("destroy"),
-        _ => None,
-    }
+    })
 }
 
 /// Answers 304 if nothing had to change.

@@ -1,7 +1,5 @@
 //! `POST /commit`: an image of a container.
 
-use std::sync::Arc;
-
 use axum::extract::State;
 use axum::http::StatusCode;
 use swarm_client::ContainerChange;
@@ -35,7 +33,7 @@ pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outc
         author: query.text("author").to_owned(),
         comment: query.text("comment").to_owned(),
     };
-    let (client, events, task) = (api.client.clone(), Arc::clone(&api.events), local.task);
+    let (client, task) = (api.client.clone(), local.task);
     // A container of a service is not paused: its health check would fail.
     let pauses = query.flag_or("pause", true) && local.container.is_some();
     // To the end, also without the caller: a paused container must go on.
@@ -43,9 +41,6 @@ pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outc
         let pause = client.change_container(task.id, ContainerChange::Pause);
         let is_paused = pauses && pause.await.is_ok();
         let made = client.commit(request).await;
-        if made.is_ok() {
-            events.container(&task, "commit");
-        }
         if is_paused {
             client.change_container(task.id, ContainerChange::Resume).await?;
         }

@@ -38,10 +38,8 @@ pub(crate) async fn create(
     }
     check_platform(&api.client, &image, query.text("platform")).await?;
     api.client.share_namespaces(&mut request, &network_mode, &pid_mode, &ipc_mode).await?;
-    let listener = api.events.listen();
     let (id, of_node) = api.client.create_container(request).await?;
     warnings.extend(of_node);
-    listener.until(id, "create").await;
     reply::created(&Created { id: id.to_hex(), warnings })
 }
 

@@ -12,7 +12,6 @@ use swarm_types::{IdSource, StartFailure, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::super::events::Subject;
 use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
 use super::exec_table::{Command, Stage};
@@ -27,8 +26,6 @@ use crate::schema::decode;
 use crate::schema::exec::{ExecConfig, ExecCreated, ExecInspect, ExecStart, ProcessConfig};
 use crate::view::json;
 
-/// Characters of a program's name that events show.
-const MAX_PROGRAM: usize = 256;
 /// Bytes of input that are read at a time.
 pub(super) const CHUNK: usize = 16 << 10;
 /// How long a client may take to close its connection after the command has ended.
@@ -81,10 +78,8 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
     };
     let detach_keys = read_keys(&body.detach_keys)?;
     let id = IdSource::system().draw::<TaskId>().to_hex();
-    let (container, step) = (Subject::of(&task), step("exec_create", &command));
     api.execs.add(Command {
         id: id.clone(),
-        container: container.clone(),
         command,
         stdout: body.attach_stdout,
         stderr: body.attach_stderr,
@@ -93,14 +88,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         stage: Stage::Created,
         input: None,
     })?;
-    api.events.exec(&container, &step, &id, None);
     reply::created(&ExecCreated { id })
-}
-
-/// `exec_start: sh`. Docker adds the arguments, but they may be passwords, and many read events.
-fn step(step: &str, command: &ExecCommand) -> String {
-    let program = command.args.first().map_or("", String::as_str);
-    format!("{step}: {program:.MAX_PROGRAM$}")
 }
 
 pub(crate) async fn start(
@@ -165,14 +153,13 @@ async fn refuse(mut writer: Writer, tty: bool, why: String) {
 /// Starts the command, and lets the size of its terminal be changed.
 async fn begin(api: &Api, command: &Command) -> Result<(Exec, Arc<ExecSender>), ApiError> {
     let id = &command.id;
-    let (output, input) = match api.client.exec(command.command.clone()).await {
+    let (output, input) = match api.client.exec_with_id(id.clone(), command.command.clone()).await {
         Ok(started) => started,
         Err(error) => {
             api.execs.ended(id, StartFailure::NotExecutable.exit_code().into());
             return Err(error.into());
         }
     };
-    api.events.exec(&command.container, &step("exec_start", &command.command), id, None);
     let input = Arc::new(input);
     if command.command.tty {
         let shared = input.clone();
@@ -234,7 +221,6 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
     };
     let _ = writer.shutdown().await;
     if is_detached {
-        api.events.exec(&command.container, "exec_detach", &command.id, None);
         return await_exit(api, command, output);
     }
     drop(output);
@@ -290,7 +276,6 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
                     StartFailure::NotExecutable.exit_code().into()
                 };
                 api.execs.ended(&command.id, code);
-                api.events.exec(&command.container, "exec_die", &command.id, Some(code));
                 if why.is_empty() {
                     return None;
                 }

@@ -9,7 +9,6 @@ use swarm_client::{ExecCommand, ExecSender};
 use swarm_types::Principal;
 use tokio::time::{Instant, sleep};
 
-use crate::api::events::Subject;
 use crate::http::ApiError;
 
 /// Maximum number of commands of one principal.
@@ -29,8 +28,6 @@ const KILLED: u32 = 137;
 #[derive(Clone, Debug)]
 pub(super) struct Command {
     pub(super) id: String,
-    /// Its container, for events.
-    pub(super) container: Subject,
     pub(super) command: ExecCommand,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
@@ -47,7 +44,7 @@ impl Command {
     /// The memory that its texts take.
     fn bytes(&self) -> usize {
         let ExecCommand { args, env, dir, user, .. } = &self.command;
-        let texts = args.iter().chain(env).chain([dir, user]).chain(self.container.texts());
+        let texts = args.iter().chain(env).chain([dir, user]);
         texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + self.detach_keys.len()
     }
 }
@@ -172,10 +169,8 @@ mod tests {
     fn command(id: &str, stage: Stage, env: Vec<String>) -> Command {
         let task = fixture::task(TaskState::Running);
         let command = ExecCommand { env, ..super::super::exec::without_program(task.id) };
-        let (id, container) = (id.to_owned(), Subject::of(&task));
         Command {
-            id,
-            container,
+            id: id.to_owned(),
             command,
             stdout: false,
             stderr: false,

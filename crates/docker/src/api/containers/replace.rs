@@ -16,7 +16,6 @@ use super::{POLL_INTERVAL, find, find_local, of_service, running};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
-use crate::view::json;
 
 /// Time that a container gets to end on top of its grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(10);
@@ -44,7 +43,7 @@ async fn send_signal(api: &Api, name: &str, signal: &str) -> Outcome {
 }
 
 /// Whether a name or number means SIGKILL.
-pub(super) fn is_kill(signal: &str) -> bool {
+fn is_kill(signal: &str) -> bool {
     ["SIGKILL", "KILL", "9"].iter().any(|name| name.eq_ignore_ascii_case(signal))
 }
 
@@ -68,30 +67,7 @@ async fn change_own(
     if local.container.is_none() {
         return Ok(None);
     }
-    let action = match &change {
-        ContainerChange::Stop(_) => Some("stop"),
-        ContainerChange::Restart(_) => Some("restart"),
-        _ => None,
-    };
-    let own = local.task.spec().container().map(|it| it.stop_signal.as_str());
-    let signal = match &change {
-        ContainerChange::Kill(signal) => Some(signal.as_str()),
-        ContainerChange::Stop(it) | ContainerChange::Restart(it) if !it.signal.is_empty() => {
-            Some(it.signal.as_str())
-        }
-        // A container that runs is not removed without force.
-        ContainerChange::Remove { force, .. } => force.then_some("SIGKILL"),
-        _ => own.filter(|signal| !signal.is_empty()).or(Some("SIGTERM")),
-    };
-    // The event must precede the container's end, so the node has not authorized the call yet.
-    let runs = matches!(json::container_state(&local), "running" | "paused");
-    if let Some(signal) = signal.filter(|_| runs && api.is_admin()) {
-        api.events.kill(&local.task, signal);
-    }
     let changed = apply(api, local.task.id, change).await?;
-    if let Some(action) = action.filter(|_| changed) {
-        api.events.container(&local.task, action);
-    }
     let answer = if changed { reply::no_content() } else { reply::not_modified() };
     answer.map(Some)
 }

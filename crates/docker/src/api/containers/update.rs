@@ -20,6 +20,5 @@ pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: J
     let present = Instance::new(&local, &Config::default()).host_config(host::cgroupns_mode());
     let update = read::update(&body.0, present)?;
     api.client.update_container(local.task.id, update).await?;
-    api.events.container(&local.task, "update");
     reply::json(&Updated::default())
 }

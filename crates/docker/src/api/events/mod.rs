@@ -1,37 +1,31 @@
-//! `/events`: changes of the cluster's objects, and of the containers, images and volumes of this
-//! node.
+//! `/events`: translates the node's stream of events, and that of the cluster's objects.
 //!
-//! One task follows the node for all admins. The last 256 events are kept for `since`. Any other
-//! caller follows the node with its own client, so it gets only events of objects that it may see.
+//! Each caller follows the node with its own client, so it gets only the events that it may see. For
+//! admins, one task follows the cluster, and keeps the last 256 events for `since`.
 
-mod containers;
-mod plain;
 mod subscription;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use serde_json::{Value, json as object};
-use swarm_client::{Client, ClientError, LocalTask, LocalTasks, ObjectEvent};
-use swarm_types::{Task, TaskId, Timestamp};
+use swarm_client::{Client, ClientError, ObjectEvent};
+use swarm_proto::v1::LocalEvent;
+use swarm_types::Timestamp;
 use tokio::sync::{Notify, broadcast, watch};
 use tonic::Code;
 
 use crate::http::path::Version;
+use crate::schema::event::{Actor, Message};
 use crate::view::filter::Filters;
+use crate::view::json::node_network_id;
 use crate::view::repository;
-use containers::Containers;
-use plain::Plain;
 pub(crate) use subscription::events;
 
 /// Events that are kept for `since`.
 const MAX_HISTORY: usize = 256;
 /// Events that a caller may lag behind.
 const IN_FLIGHT: usize = 1024;
-/// Longest wait for the event that a change of a container causes.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a manager is asked again.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Objects of the cluster that Docker has events for.
@@ -40,7 +34,7 @@ const KINDS: &[&str] = &["config", "network", "node", "secret", "service"];
 /// An event in Docker's words.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Event {
-    kind: &'static str,
+    kind: String,
     action: String,
     id: String,
     attributes: BTreeMap<String, String>,
@@ -48,7 +42,7 @@ struct Event {
     at: Timestamp,
 }
 
-/// The last events, and a channel to clients that wait for more.
+/// The last events of the cluster and of prunes, and a channel to clients that wait for more.
 #[derive(Debug)]
 pub(crate) struct Events {
     history: Mutex<VecDeque<Event>>,
@@ -71,21 +65,8 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Follows the cluster's objects and this node's containers, as long as `client` may.
+    /// Follows the cluster's objects, as long as `client` may. A worker has none; it may become a manager.
     pub(crate) async fn follow(&self, client: &Client) {
-        let (mut containers, mut plain) = (Containers::default(), Plain::default());
-        tokio::join!(
-            self.follow_cluster(client),
-            self.follow_node(
-                || client.follow_local_tasks(),
-                |all, now| containers.changes(all, now)
-            ),
-            self.follow_node(|| client.follow_containers(), |all, now| plain.changes(all, now)),
-        );
-    }
-
-    /// A worker has no such events; it may become a manager.
-    async fn follow_cluster(&self, client: &Client) {
         loop {
             match client.events(KINDS).await {
                 Ok(mut events) => {
@@ -111,65 +92,16 @@ impl Events {
         let _ = tokio::time::timeout(PAUSE * 2, has_cluster.wait_for(|it| *it)).await;
     }
 
-    /// Follows the containers that `open` returns. `events` compares them with those before.
-    async fn follow_node<F>(
-        &self,
-        open: impl Fn() -> F,
-        mut events: impl FnMut(Vec<LocalTask>, Timestamp) -> Vec<Event>,
-    ) where
-        F: Future<Output = Result<LocalTasks, ClientError>>,
-    {
-        loop {
-            match open().await {
-                Ok(mut changes) => {
-                    while let Ok(Some(all)) = changes.next().await {
-                        events(all, Timestamp::now()).into_iter().for_each(|it| self.publish(it));
-                    }
-                }
-                Err(error) if is_denied(&error) => return,
-                Err(_) => {}
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    /// Publishes a change of an image, a volume or a network of this node.
-    pub(crate) fn local(
-        &self,
-        kind: &'static str,
-        action: &str,
-        id: String,
-        attributes: BTreeMap<String, String>,
-    ) {
-        let (action, at) = (action.to_owned(), Timestamp::now());
-        self.publish(Event { kind, action, id, attributes, scope: "local", at });
-    }
-
-    /// Publishes a use of a container that changes no state of it, such as `archive-path`.
-    pub(crate) fn container(&self, task: &Task, action: &str) {
-        self.publish(containers::event(task, action, Timestamp::now()));
-    }
-
-    /// Publishes that a container gets a signal, by its name or number.
-    pub(crate) fn kill(&self, task: &Task, signal: &str) {
-        let mut event = containers::event(task, "kill", Timestamp::now());
-        let name = format!("SIG{}", signal.to_ascii_uppercase().trim_start_matches("SIG"));
-        let number = name.parse::<Signal>().map(|it| (it as i32).to_string());
-        event.attributes.insert("signal".to_owned(), number.unwrap_or_else(|_| signal.to_owned()));
-        self.publish(event);
-    }
-
-    /// The events from now on, for a call that causes one.
-    pub(crate) fn listen(&self) -> Listener {
-        Listener(self.sender.subscribe())
-    }
-
-    /// Publishes a step of a command in a container, such as `exec_start`.
-    pub(crate) fn exec(&self, of: &Subject, step: &str, exec: &str, exit_code: Option<u32>) {
-        let mut event = Event { action: step.to_owned(), at: Timestamp::now(), ..of.0.clone() };
-        event.attributes.insert("execID".to_owned(), exec.to_owned());
-        event.attributes.extend(exit_code.map(|code| ("exitCode".to_owned(), code.to_string())));
-        self.publish(event);
+    /// Publishes the end of a prune. The node sees only its removals, one by one.
+    pub(crate) fn pruned(&self, kind: &str, bytes: u64) {
+        self.publish(Event {
+            kind: kind.to_owned(),
+            action: "prune".to_owned(),
+            id: String::new(),
+            attributes: [("reclaimed".to_owned(), bytes.to_string())].into(),
+            scope: "local",
+            at: Timestamp::now(),
+        });
     }
 
     fn publish(&self, event: Event) {
@@ -195,34 +127,10 @@ fn is_denied(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(status) if codes.contains(&status.code()))
 }
 
-/// What the events of a container say about it.
-#[derive(Clone, Debug)]
-pub(crate) struct Subject(Event);
-
-impl Subject {
-    pub(crate) fn of(task: &Task) -> Self {
-        Self(containers::event(task, "", Timestamp::default()))
-    }
-
-    /// The keys and values of its attributes.
-    pub(crate) fn texts(&self) -> impl Iterator<Item = &String> {
-        self.0.attributes.iter().flat_map(|(key, value)| [key, value])
-    }
-}
-
-/// Events since a call began.
-#[derive(Debug)]
-pub(crate) struct Listener(broadcast::Receiver<Event>);
-
-impl Listener {
-    /// Waits until a container has this event. Docker, too, answers a call after the event that it caused.
-    pub(crate) async fn until(mut self, container: TaskId, action: &str) {
-        let id = container.to_hex();
-        let came = async {
-            while self.0.recv().await.is_ok_and(|event| event.id != id || event.action != action) {}
-        };
-        // Without the event, the call has succeeded all the same.
-        let _ = tokio::time::timeout(EVENT_TIMEOUT, came).await;
+impl From<LocalEvent> for Event {
+    fn from(LocalEvent { kind, action, id, attributes, at_ns, .. }: LocalEvent) -> Self {
+        let id = if kind == "network" && id == "bridge" { node_network_id(&id) } else { id };
+        Self { kind, action, id, attributes, scope: "local", at: Timestamp(at_ns) }
     }
 }
 
@@ -232,7 +140,7 @@ impl From<ObjectEvent> for Event {
         if !event.name.is_empty() {
             attributes.insert("name".to_owned(), event.name);
         }
-        let (kind, action, id) = (event.kind, event.action.to_owned(), event.id);
+        let (kind, action, id) = (event.kind.to_owned(), event.action.to_owned(), event.id);
         Self { kind, action, id, attributes, scope: "swarm", at: event.at }
     }
 }
@@ -272,23 +180,22 @@ impl Event {
     }
 
     /// Clients before 1.52 need `status`, `id` and `from` for containers and images.
-    fn to_json(&self, version: Version) -> Value {
-        let mut to_json = object!({
-            "Type": self.kind,
-            "Action": self.action,
-            "Actor": { "ID": self.id, "Attributes": self.attributes },
-            "scope": self.scope,
-            "time": self.at.0 / 1_000_000_000,
-            "timeNano": self.at.0,
-        });
-        if version.0 < 52 && matches!(self.kind, "container" | "image") {
-            to_json["status"] = self.action.as_str().into();
-            to_json["id"] = self.id.as_str().into();
-            if let Some(image) = self.attributes.get("image") {
-                to_json["from"] = image.as_str().into();
-            }
+    fn into_message(self, version: Version) -> Message {
+        let mut message = Message::default();
+        if version.0 < 52 && matches!(self.kind.as_str(), "container" | "image") {
+            message.status.clone_from(&self.action);
+            message.id.clone_from(&self.id);
+            message.from = self.attributes.get("image").cloned().unwrap_or_default();
         }
-        to_json
+        Message {
+            kind: self.kind,
+            action: self.action,
+            actor: Actor { id: self.id, attributes: self.attributes },
+            scope: self.scope.to_owned(),
+            time: self.at.0 / 1_000_000_000,
+            time_nano: self.at.0,
+            ..message
+        }
     }
 }
 
@@ -301,7 +208,8 @@ mod tests {
         let events = Events::default();
         for second in 0..300 {
             let at = Timestamp(second * 1_000_000_000);
-            let (kind, action, id) = ("service", "update".to_owned(), second.to_string());
+            let (kind, action, id) =
+                ("service".to_owned(), "update".to_owned(), second.to_string());
             events.publish(Event {
                 kind,
                 action,

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde_json::Value;
+use swarm_client::LocalEvents;
 use swarm_types::Timestamp;
 use tokio::sync::broadcast::{self, error::RecvError};
 
@@ -13,6 +13,7 @@ use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Sender};
+use crate::schema::event::Message;
 use crate::view::filter::Filters;
 
 /// Keys of the filters.
@@ -53,26 +54,25 @@ pub(crate) async fn events(State(api): Shared, query: Query, version: Version) -
         let text = "permission denied: past events are for admins; use `swarm events --since`";
         return Err(ApiError::new(StatusCode::FORBIDDEN, text));
     }
-    if shared.is_none() {
-        // Fails for a user who was removed.
-        api.client.info().await?;
-    }
+    let (past, local) = api.client.local_events(since).await?;
+    let (mut all, cluster) = shared.map_or((Vec::new(), None), |(past, live)| (past, Some(live)));
+    all.extend(past.into_iter().map(Event::from));
+    all.sort_by_key(|event| event.at);
     let kind = if version.0 < 52 { "application/json" } else { "application/jsonl" };
     Ok(stream::answer(kind, |sender| async move {
-        let view = |event: &Event| {
+        let view = |event: Event| {
             let is_meant = event.matches(&filters) && until.is_none_or(|it| event.at <= it);
-            is_meant.then(|| event.to_json(version))
+            is_meant.then(|| event.into_message(version))
         };
-        let (past, live) = shared.unzip();
-        for event in past.iter().flatten().filter_map(view) {
-            if !sender.send_json(&event).await {
+        for event in all {
+            if !send(view(event), &sender).await {
                 return;
             }
         }
         let forwarding = async {
-            match live {
-                Some(live) => forward(live, view, || api.is_admin(), &sender).await,
-                None => forward_visible(&api, view, &sender).await,
+            match cluster {
+                Some(cluster) => forward(local, cluster, view, || api.is_admin(), &sender).await,
+                None => forward_visible(&api, local, view, &sender).await,
             }
         };
         match until {
@@ -85,32 +85,60 @@ pub(crate) async fn events(State(api): Shared, query: Query, version: Version) -
     }))
 }
 
-/// Sends the events that the caller's own client gets.
-async fn forward_visible(api: &Api, view: impl Fn(&Event) -> Option<Value>, sender: &Sender) {
+/// Also follows the cluster with the caller's own client.
+async fn forward_visible(
+    api: &Api,
+    local: LocalEvents,
+    view: impl Fn(Event) -> Option<Message>,
+    sender: &Sender,
+) {
     let own = Events::default();
-    let (_, live) = own.subscribe(None);
+    let (_, cluster) = own.subscribe(None);
+    let following = async {
+        own.follow(&api.client).await;
+        // The events of the node go on without those of the cluster.
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
-        () = own.follow(&api.client) => {}
-        () = forward(live, view, || true, sender) => {}
+        () = following => {}
+        () = forward(local, cluster, view, || true, sender) => {}
     }
 }
 
 /// Sends the events that `view` selects, until the caller is gone or has lost its right.
 async fn forward(
-    mut live: broadcast::Receiver<Event>,
-    view: impl Fn(&Event) -> Option<Value>,
+    mut local: LocalEvents,
+    mut cluster: broadcast::Receiver<Event>,
+    view: impl Fn(Event) -> Option<Message>,
     is_allowed: impl Fn() -> bool,
     sender: &Sender,
 ) {
     loop {
-        match live.recv().await.map(|event| view(&event)) {
-            Ok(Some(event)) => {
-                if !is_allowed() || !sender.send_json(&event).await {
-                    return;
-                }
+        let events: Vec<Event> = tokio::select! {
+            // The removals of a prune come before its own event.
+            biased;
+            events = local.next() => match events {
+                Ok(Some(events)) => events.into_iter().map(Event::from).collect(),
+                Ok(None) | Err(_) => return,
+            },
+            event = cluster.recv() => match event {
+                Ok(event) => vec![event],
+                Err(RecvError::Lagged(_)) => continue,
+                Err(RecvError::Closed) => return,
+            },
+        };
+        for event in events {
+            if !is_allowed() || !send(view(event), sender).await {
+                return;
             }
-            Ok(None) | Err(RecvError::Lagged(_)) => {}
-            Err(RecvError::Closed) => return,
         }
+    }
+}
+
+/// Returns false if the caller is gone.
+async fn send(message: Option<Message>, sender: &Sender) -> bool {
+    match message {
+        Some(message) => sender.send_json(&message).await,
+        None => true,
     }
 }
