@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{Task, TaskId};
-use tonic::Response;
 
 use crate::{Client, ClientError};
 
@@ -43,13 +42,9 @@ impl Client {
         Box::pin(async move {
             let answer = self.ask(|| {
                 let mut service = self.task_service();
-                async move {
-                    let answers = service.list(v1::ListLocalTasksRequest { follow: false }).await?;
-                    answers.into_inner().message().await.map(Response::new)
-                }
+                async move { service.list(v1::ListLocalTasksRequest {}).await }
             });
-            let tasks = answer.await?.map(local).transpose();
-            Ok(tasks.map_err(|source| self.unreadable(source))?.unwrap_or_default())
+            local(answer.await?).map_err(|source| self.unreadable(source))
         })
     }
 }

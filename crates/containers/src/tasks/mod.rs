@@ -341,19 +341,12 @@ impl tasks_server::Tasks for Tasks {
         Ok(Response::new(v1::UsageResponse { usage }))
     }
 
-    type ListStream = Answers<v1::ListLocalTasksResponse>;
-
     async fn list(
         &self,
-        request: Request<v1::ListLocalTasksRequest>,
-    ) -> Result<Response<Self::ListStream>, Status> {
-        let permit = permit(&self.permits.of(&request).readers, "readers")?;
-        let follow = request.into_inner().follow;
-        let tasks = self.local.member().await?.map(|member| member.tasks.clone());
-        Ok(Response::new(self.local.answer(|sender| async move {
-            let _permit = permit;
-            list::run(tasks, follow, sender).await
-        })))
+        _: Request<v1::ListLocalTasksRequest>,
+    ) -> Result<Response<v1::ListLocalTasksResponse>, Status> {
+        let member = self.local.member().await?;
+        Ok(Response::new(member.map(|it| list::of(&it)).unwrap_or_default()))
     }
 
     async fn signal(

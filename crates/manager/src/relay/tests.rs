@@ -40,12 +40,11 @@ impl Tasks for Fake {
     type LogsStream = Messages<v1::LogsResponse>;
     type ExecStream = Messages<v1::ExecResponse>;
     type StatsStream = Messages<v1::StatsResponse>;
-    type ListStream = Messages<v1::ListLocalTasksResponse>;
 
     async fn list(
         &self,
         _: Request<v1::ListLocalTasksRequest>,
-    ) -> Result<Response<Self::ListStream>, Status> {
+    ) -> Result<Response<v1::ListLocalTasksResponse>, Status> {
         Err(Status::unimplemented("nobody lists here"))
     }
 
