@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
 use sha2::{Digest, Sha256};
-use swarm_net::{MacAddress, Mode, netns};
+use swarm_net::{Attached, MacAddress, Mode, netns};
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, NetworkAttachmentConfig};
 use swarm_proto::{DecodeError, field};
@@ -14,8 +14,8 @@ use tracing::warn;
 
 use super::owner::Owner;
 use super::{ContainerError, Parts, links, peers, records};
-use crate::executor::ExecError;
-use crate::executor::plain::{ConnectOptions, NetworkOf, OnBridge};
+use crate::executor::plain::{ConnectOptions, NetworkOf};
+use crate::executor::{ExecError, config};
 use crate::network::{Member, mac_of};
 
 /// The network that a container has without others. It is no object that others could join.
@@ -88,12 +88,10 @@ impl Owner {
             aliases: self.aliases_of_links(),
             is_starting: phase == Phase::Created,
         };
-        let (ports, on_bridge) = executor.connect_plain(&self.task, options).await?;
+        let attached = executor.connect_plain(&self.task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;
-        self.live.endpoints = self.endpoints(on_bridge).await?;
-        (self.live.ports, self.live.hosts) = (ports, hosts);
-        self.live.address = text(on_bridge.address);
-        self.live.gateway = text(on_bridge.gateway);
+        self.live.endpoints = self.endpoints(attached.as_ref()).await?;
+        (self.live.ports, self.live.hosts) = (config::bound(&self.task, attached.as_ref()), hosts);
         Ok(())
     }
 
@@ -110,14 +108,18 @@ impl Owner {
     }
 
     /// The links of the container, which has just been connected.
-    async fn endpoints(&self, on_bridge: OnBridge) -> Result<Vec<ContainerEndpoint>, ExecError> {
+    async fn endpoints(
+        &self,
+        attached: Option<&Attached>,
+    ) -> Result<Vec<ContainerEndpoint>, ExecError> {
         let (networks, mut attachments) = (&self.parts.networks, self.task.networks.iter());
         let mut endpoints = Vec::new();
         for wanted in self.networks() {
             let chosen = mac_of(&wanted).ok().flatten();
             let (id, address, prefix, gateway, chosen) = if wanted.network == BRIDGE {
                 let prefix = networks.subnet().await?.prefix();
-                (None, on_bridge.address, prefix, on_bridge.gateway, chosen)
+                let Some(attached) = attached else { continue };
+                (None, attached.address, prefix, attached.gateway, chosen)
             } else {
                 let Some(attachment) = attachments.next() else { break };
                 let (id, own) = (attachment.network, attachment.addresses.first());
@@ -138,7 +140,7 @@ impl Owner {
                 mac_address: chosen.unwrap_or(MacAddress::of(address)).to_string(),
                 address: address.to_string(),
                 prefix_length: prefix.into(),
-                gateway: text(gateway),
+                gateway: gateway.map(|it| it.to_string()).unwrap_or_default(),
             });
         }
         Ok(endpoints)
@@ -294,8 +296,4 @@ impl Owner {
 fn not_running(parent: TaskId) -> ExecError {
     let why = format!("cannot join network of a non running container: {}", parent.to_hex());
     ExecError::Spec { field: "Network", why }
-}
-
-fn text(address: Option<IpAddr>) -> String {
-    address.map(|it| it.to_string()).unwrap_or_default()
 }

@@ -99,8 +99,6 @@ pub(super) struct Live {
     pub(super) pid: u32,
     /// How often the process has ended.
     pub(super) exits: u64,
-    pub(super) address: String,
-    pub(super) gateway: String,
     pub(super) ports: Vec<PortConfig>,
     pub(super) endpoints: Vec<ContainerEndpoint>,
     /// The lines that its `/etc/hosts` has for its links.
@@ -380,8 +378,6 @@ impl Owner {
                 finished_at_ns: self.record.finished_at_ns,
                 restarts: self.record.restarts,
                 request: self.record.request.clone(),
-                address: self.live.address.clone(),
-                gateway: self.live.gateway.clone(),
                 endpoints: self.live.endpoints.clone(),
                 files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),
                 netns: once_started(self.parts.networks.netns(task.id)),

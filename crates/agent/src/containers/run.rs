@@ -170,7 +170,7 @@ impl Owner {
         self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
         self.note_end(self.record.exit_code, self.record.out_of_memory);
         self.live.exits += 1;
-        (self.live.pid, self.live.address) = (0, String::new());
+        self.live.pid = 0;
         self.task.networks.clear();
         self.live.endpoints.clear();
         let request = self.record.request.as_ref();

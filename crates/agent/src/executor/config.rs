@@ -189,7 +189,7 @@ pub(super) fn networks(task: &Task) -> Vec<NetworkAttachment> {
 }
 
 /// The published ports of a task with the port numbers that were chosen. Empty without a network.
-pub(super) fn bound(task: &Task, attached: Option<&Attached>) -> Vec<PortConfig> {
+pub(crate) fn bound(task: &Task, attached: Option<&Attached>) -> Vec<PortConfig> {
     let mut ports = ports(task);
     let Some(attached) = attached else { return ports };
     if attached.gateway.is_none() {

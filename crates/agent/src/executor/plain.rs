@@ -1,14 +1,12 @@
 //! Containers that belong to no service. They start more than once, and are connected at each start.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
 use swarm_proto::v1::CreateContainerRequest;
 use swarm_runtime::{Error, Network};
-use swarm_types::spec::service::PortConfig;
 use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
@@ -22,13 +20,6 @@ pub(crate) struct NetworkOf {
     pub(crate) container: TaskId,
     /// The directory of its files.
     pub(crate) files: PathBuf,
-}
-
-/// The addresses of a container and of this node on the bridge between them.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OnBridge {
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) gateway: Option<IpAddr>,
 }
 
 /// The last port of each range, by its first port.
@@ -87,13 +78,13 @@ impl Containerd {
         self.runtime.create(&config).await.map_err(|error| host_options::refusal("prepare", error))
     }
 
-    /// Connects a container to the networks of `task`, also while it runs. Returns its ports, and its
-    /// address on `bridge` or else its first one. [`super::Executor::wait`] releases them.
+    /// Connects a container to the networks of `task`, also while it runs. Returns `None` on the host's
+    /// network. [`super::Executor::wait`] releases its ports and addresses.
     pub(crate) async fn connect_plain(
         &self,
         task: &Task,
         options: ConnectOptions<'_>,
-    ) -> Result<(Vec<PortConfig>, OnBridge), ExecError> {
+    ) -> Result<Option<Attached>, ExecError> {
         let config = config::container(task, &self.node)?;
         let ConnectOptions { ranges, bridge, hosts, aliases, is_starting } = options;
         let connected = match config::place(task)? {
@@ -115,13 +106,7 @@ impl Containerd {
             resolv::spare_edits(&dir, &mut wanted);
         }
         files::renew(&dir, &wanted).map_err(local("connect"))?;
-        let on_bridge = OnBridge {
-            address: connected
-                .as_ref()
-                .and_then(|it| if bridge.is_some() { it.attached.address } else { it.address }),
-            gateway: connected.as_ref().and_then(|it| it.attached.gateway),
-        };
-        Ok((config::bound(task, connected.as_ref().map(|it| &it.attached)), on_bridge))
+        Ok(connected.map(|it| it.attached))
     }
 
     /// Lets a container that has ended start again.
