@@ -87,7 +87,7 @@ impl Owner {
     async fn start_process(&mut self) -> Result<(), ExecError> {
         let deadline = Instant::now() + CONTAINERD_RESTART;
         loop {
-            match self.parts.executor.start_plain(self.id()).await {
+            match self.parts.executor.start_process(self.id()).await {
                 Err(ExecError::Away(_)) if Instant::now() < deadline => sleep(RETRY).await,
                 started => return started.map(|pid| self.live.pid = pid),
             }

@@ -112,9 +112,33 @@ impl Containerd {
         };
         Ok(files::wanted(spec, config.hostname.as_deref(), connected, node))
     }
-}
 
-impl Containerd {
+    /// Gives a new container its network namespace, and writes its files in `/etc`.
+    pub(super) async fn add_network(
+        &self,
+        task: &Task,
+        config: &mut ContainerConfig,
+        connected: Option<&Connected>,
+    ) -> Result<(), ExecError> {
+        let wanted = self.wanted_files(task, config, connected).await?;
+        if !wanted.is_empty() {
+            let written = files::write(&self.files.join(task.id.as_str()), &wanted);
+            config.files = written.map_err(local("prepare"))?;
+        }
+        if let Some(connected) = connected {
+            config.network = Network::Netns(connected.attached.netns.clone());
+        }
+        Ok(())
+    }
+
+    /// Starts a container that is connected, unless it runs. Returns 0 if its process has ended.
+    pub(crate) async fn start_process(&self, task: TaskId) -> Result<Pid, ExecError> {
+        match self.runtime.start(task.as_str()).await {
+            Err(Error::AlreadyRan { .. }) => Ok(0),
+            started => started.map_err(|error| read("start", error)),
+        }
+    }
+
     async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
         let mut config = config::container(task, &self.node)?;
         let field = "TaskTemplate";
@@ -126,17 +150,10 @@ impl Containerd {
         }
         let payloads = self.payloads.files(task, &self.node)?;
         let connected = self.attach(task).await?;
-        let wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
-        if !wanted.is_empty() {
-            let written = files::write(&self.files.join(task.id.as_str()), &wanted);
-            config.files = written.map_err(local("prepare"))?;
-        }
+        self.add_network(task, &mut config, connected.as_ref()).await?;
         config.files.retain(|file| payloads.iter().all(|it| it.target != file.target));
         config.files.extend(payloads);
         let attached = connected.map(|it| it.attached);
-        if let Some(attached) = &attached {
-            config.network = Network::Netns(attached.netns.clone());
-        }
         self.create(spec, &config).await?;
         let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
         Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings })
@@ -202,10 +219,7 @@ impl Executor for Containerd {
         if config::has_fixed_ports(task) {
             self.attach(task).await?;
         }
-        match self.runtime.start(task.id.as_str()).await {
-            Err(Error::AlreadyRan { .. }) => Ok(0),
-            started => started.map_err(|error| read("start", error)),
-        }
+        self.start_process(task.id).await
     }
 
     async fn client_arrived(&self, task: TaskId) {

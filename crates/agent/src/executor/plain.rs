@@ -1,4 +1,4 @@
-//! Containers that belong to no service. They start more than once, and are connected at each start.
+//! The steps that only users' containers have: they start more than once, and are connected at each start.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
 use swarm_proto::v1::CreateContainerRequest;
-use swarm_runtime::{Error, Network};
+use swarm_runtime::Network;
 use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
 use super::containerd::{Containerd, local, read};
-use super::{ExecError, Pid, files, host_options, resolv};
+use super::{ExecError, files, host_options, resolv};
 use crate::network::Connected;
 
 /// A container whose network, host name and files in `/etc` another container shares.
@@ -54,26 +54,14 @@ impl Containerd {
             config.network = Network::Netns(netns(shared.container).unwrap_or_default());
             config.hostname = config.hostname.and(files::hostname(&shared.files));
             config.files = files::existing(&shared.files);
-            return self
-                .runtime
-                .create(&config)
-                .await
-                .map_err(|error| host_options::refusal("prepare", error));
-        }
-        let connected = match config::place(task)? {
-            NetworkMode::Host => None,
-            NetworkMode::Own(_) => {
+        } else {
+            let connected = matches!(config::place(task)?, NetworkMode::Own(_)).then(|| {
                 let netns = netns(task.id).unwrap_or_default();
-                config.network = Network::Netns(netns.clone());
                 let attached = Attached { netns, address: None, gateway: None, ports: Vec::new() };
-                Some(Connected { attached, address: None, has_names: false, links: Vec::new() })
-            }
-        };
-        // The next start writes the addresses into them.
-        let wanted = self.wanted_files(task, &config, connected.as_ref()).await?;
-        if !wanted.is_empty() {
-            let written = files::write(&self.files.join(task.id.as_str()), &wanted);
-            config.files = written.map_err(local("prepare"))?;
+                Connected { attached, address: None, has_names: false, links: Vec::new() }
+            });
+            // The next start writes the addresses into its files.
+            self.add_network(task, &mut config, connected.as_ref()).await?;
         }
         self.runtime.create(&config).await.map_err(|error| host_options::refusal("prepare", error))
     }
@@ -113,13 +101,5 @@ impl Containerd {
     pub(crate) async fn allow_start(&self, task: TaskId) -> Result<(), ExecError> {
         let allowed = self.runtime.allow_start(task.as_str()).await;
         allowed.map_err(|error| read("start", error))
-    }
-
-    /// Starts a container that is connected, unless it runs. Returns 0 if its process has ended.
-    pub(crate) async fn start_plain(&self, task: TaskId) -> Result<Pid, ExecError> {
-        match self.runtime.start(task.as_str()).await {
-            Err(Error::AlreadyRan { .. }) => Ok(0),
-            started => started.map_err(|error| read("start", error)),
-        }
     }
 }
