@@ -156,7 +156,9 @@ impl Containerd {
         let attached = connected.map(|it| it.attached);
         self.create(spec, &config).await?;
         let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
-        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings })
+        let image_id = self.runtime.image_id_of(task.id.as_str()).await;
+        let image_id = image_id.map_err(|error| read("prepare", error))?;
+        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings, image_id })
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.

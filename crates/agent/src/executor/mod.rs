@@ -84,6 +84,8 @@ pub(crate) struct Prepared {
     pub(crate) ports: Vec<PortConfig>,
     /// Problems that do not stop the task, for the user.
     pub(crate) warnings: Vec<String>,
+    /// Digest of the container's image.
+    pub(crate) image_id: String,
 }
 
 /// How a container's first process ended.

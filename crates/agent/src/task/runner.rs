@@ -287,7 +287,8 @@ impl<E: Executor> Runner<E> {
         match call {
             Call::Prepare => match self.executor.prepare(task).await {
                 Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
-                    status.container = Some(self.container(0));
+                    let image_id = prepared.image_id;
+                    status.container = Some(ContainerStatus { image_id, ..self.container(0) });
                     status.ports = prepared.ports;
                     status.warning = prepared.warnings.join("; ");
                 }),
@@ -481,7 +482,9 @@ impl<E: Executor> Runner<E> {
     }
 
     fn container(&self, pid: Pid) -> ContainerStatus {
-        ContainerStatus { id: self.task.to_string(), pid, ..ContainerStatus::default() }
+        let image_id = self.status.container.as_ref().map(|it| it.image_id.clone());
+        let (id, image_id) = (self.task.to_string(), image_id.unwrap_or_default());
+        ContainerStatus { id, pid, image_id, ..ContainerStatus::default() }
     }
 
     /// Writes exit code and time of the process into `status`, if they are known.

@@ -44,7 +44,13 @@ mirror!(TaskStatus {
     unready: same,
     warning: same,
 } as { at_ns = at: time, applied_at_ns = applied_at: time });
-mirror!(ContainerStatus { id: same, pid: same, exit_code: same, out_of_memory: same });
+mirror!(ContainerStatus {
+    id: same,
+    pid: same,
+    exit_code: same,
+    out_of_memory: same,
+    image_id: same
+});
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
 
 /// With a template of its own.

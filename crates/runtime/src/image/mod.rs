@@ -236,6 +236,17 @@ impl Runtime {
         })
     }
 
+    /// The digest of the image that a container was made of, and that it holds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when there is no such container.
+    pub fn image_id_of<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<String, Error>> {
+        Box::pin(async move {
+            Ok(self.container(container).await?.labels.remove(IMAGE).unwrap_or_default())
+        })
+    }
+
     /// The defaults of the image that a container was made of, also after its name has moved or gone.
     ///
     /// # Errors

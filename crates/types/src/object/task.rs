@@ -243,6 +243,12 @@ impl Task {
         }
     }
 
+    /// The digest of the image that its container was made from, once there is a container.
+    #[must_use]
+    pub fn image_id(&self) -> Option<&str> {
+        self.status.container.as_ref().map(|it| it.image_id.as_str()).filter(|it| !it.is_empty())
+    }
+
     /// The labels of its container: those of the spec, and those that Docker adds for a service.
     #[must_use]
     pub fn container_labels(&self) -> BTreeMap<String, String> {
@@ -304,6 +310,8 @@ pub struct ContainerStatus {
     pub exit_code: Option<i32>,
     /// True when the kernel killed one of its processes for lack of memory.
     pub out_of_memory: bool,
+    /// Digest of the image that it was made from; empty if unknown.
+    pub image_id: String,
 }
 
 /// A task's addresses on a network.

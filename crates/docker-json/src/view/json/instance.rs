@@ -20,7 +20,7 @@ use crate::view::short_name;
 pub struct Instance<'a> {
     pub local: &'a LocalTask,
     pub spec: ContainerSpec,
-    /// Without `options` and `notation`. For a task it has only the ports and volumes of the image.
+    /// Without `options` and `notation`. For a task it has only the id, ports and volumes of the image.
     pub settings: CreateContainerRequest,
     pub(super) options: HostOptions,
     pub(super) notation: Notation,
@@ -37,6 +37,7 @@ impl<'a> Instance<'a> {
             CreateContainerRequest {
                 exposed_ports: image.exposed_ports.keys().cloned().collect(),
                 volumes: image.volumes.keys().cloned().collect(),
+                image_id: local.task.image_id().unwrap_or_default().to_owned(),
                 ..CreateContainerRequest::default()
             }
         });
@@ -68,7 +69,9 @@ impl<'a> Instance<'a> {
 pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
     let (task, id) = (&it.local.task, it.image_id(around));
     let is_id = id.trim_start_matches("sha256:").starts_with(&it.spec.image);
-    let has_moved = !is_id && image_id(&it.spec.image, &around.images) != id;
+    let named = image_id(&it.spec.image, &around.images);
+    // A caller may see a task, but none of the node's images.
+    let has_moved = !is_id && named != id && (it.local.container.is_some() || !named.is_empty());
     // Docker's list has less of each network than `inspect`.
     let brief = |(name, it)| {
         (

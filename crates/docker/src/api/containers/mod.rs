@@ -147,7 +147,8 @@ async fn instances<'a>(client: &Client, all: &'a [LocalTask]) -> Vec<Instance<'a
 
 /// The image that has the defaults of a task's container.
 fn task_image(local: &LocalTask) -> Option<&str> {
-    local.task.spec().container().filter(|_| local.container.is_none()).map(|it| it.image.as_str())
+    let spec = local.task.spec().container().filter(|_| local.container.is_none())?;
+    Some(local.task.image_id().unwrap_or(&spec.image))
 }
 
 /// The defaults of an image; empty if this node does not have the image.

@@ -71,7 +71,7 @@ fields! {
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus { state, at, message, err, container, ports, applied_at, unready, warning }
-    ContainerStatus { id, pid, exit_code, out_of_memory }
+    ContainerStatus { id, pid, exit_code, out_of_memory, image_id }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }
     Secret { id, meta, spec, internal }
