@@ -33,6 +33,7 @@ pub(super) fn clean_status(status: &mut TaskStatus) {
     shorten(&mut status.ports);
     if let Some(container) = &mut status.container {
         clean(&mut container.id, MAX_NAME_CHARS);
+        clean(&mut container.image_id, MAX_NAME_CHARS);
     }
 }
 
