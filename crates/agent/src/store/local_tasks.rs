@@ -154,7 +154,7 @@ impl LocalTasks {
                 is_changed |= apply(tasks, change);
                 match (tasks.get(id), before) {
                     (Some(now), before) => {
-                        self.advanced(before.as_ref().map_or(Stage::Absent, Stage::of), &now.task)
+                        self.advanced(before.as_ref().map_or(Stage::Absent, Stage::of), &now.task);
                     }
                     (None, Some(before)) => self.removed(&before),
                     (None, None) => {}
@@ -206,10 +206,11 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
         Change::Target(id, StoredTarget::Pursue(target)) => {
             let mut task = without_credentials(target);
             let known = tasks.get(id).filter(|known| !known.is_leaving);
+            // Only this node knows the process of a task that is starting.
+            let is_starting = |it: &Task| it.status.state == TaskState::Starting;
             if let Some(LocalTask { task: known, .. }) = known
-                // Only this node knows the process of a task that is starting.
                 && (known.status.state > task.status.state
-                    || known.status.state == task.status.state && known.status.state == TaskState::Starting)
+                    || is_starting(known) && is_starting(&task))
             {
                 (task.status, task.ran_at) = (known.status.clone(), known.ran_at);
             }
