@@ -1,0 +1,40 @@
+"""usage: compare.py RESULTS LIBRARY...
+
+Prints how many of the tests that Docker passed Swarm passed too, and fails below the aim. Only the tests that ran on
+Swarm count, so that a selection can be compared with an earlier run of all tests.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+AIM_PERCENT = 98
+
+
+def read(engine, library):
+    files = Path(sys.argv[1], engine, library).glob("*/tests.jsonl")
+    lines = (json.loads(line) for file in files for line in file.open())
+    return {test: (outcome, cause) for test, outcome, cause in lines}
+
+
+wanted = passed = 0
+for library in sys.argv[2:]:
+    docker, swarm = read("docker", library), read("swarm", library)
+    if not swarm.keys() <= docker.keys():
+        sys.exit(f"{library}: some tests have not run on Docker: run again without --reuse")
+    builds = [test for test in swarm if docker[test][0] == "build"]
+    counted = sorted(test for test in swarm if docker[test][0] == "passed")
+    failed = [test for test in counted if swarm[test][0] != "passed"]
+    print(
+        f"{library}: {len(swarm)} tests, {len(builds)} build an image, {len(counted)} passed on Docker, "
+        f"{len(counted) - len(failed)} of these on Swarm"
+    )
+    for test in failed:
+        print(f"  {test.split('/')[-1]}\n      {swarm[test][1][:300]}")
+    wanted += len(counted)
+    passed += len(counted) - len(failed)
+
+if wanted == 0:
+    sys.exit("no test passed on Docker")
+print(f"Swarm passed {passed} of {wanted}: {100 * passed / wanted:.1f} %; the aim is {AIM_PERCENT} %")
+sys.exit(100 * passed < AIM_PERCENT * wanted)
