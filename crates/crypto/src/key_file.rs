@@ -70,7 +70,7 @@ pub enum KeyFileError {
         found: u32,
     },
     /// The keys in it are under an unlock key.
-    #[error("key file {} is locked; run `swarm unlock` with the unlock key", path.display())]
+    #[error("key file {} is locked", path.display())]
     Locked {
         /// The file.
         path: PathBuf,

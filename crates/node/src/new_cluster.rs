@@ -160,7 +160,8 @@ impl NetworkSettings {
         let warning = |(pool, route)| {
             format!(
                 "this host has a route to {route}, which covers the address pool {pool}: tasks may \
-                 not reach hosts there; `swarm init --default-addr-pool` sets another pool"
+                 not reach hosts there; for another pool, run `swarm leave --force`, then `swarm \
+                 init --default-addr-pool SUBNET`"
             )
         };
         pools.map(warning).collect()

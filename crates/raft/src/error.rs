@@ -30,8 +30,8 @@ pub enum OpenError {
         /// Its directory.
         dir: PathBuf,
     },
-    /// The cluster was never completely made. Make it again.
-    #[error("the cluster in {} was never completely founded; run `swarm init` again", dir.display())]
+    /// The cluster was never completely made.
+    #[error("the cluster in {} was never completely founded", dir.display())]
     Unfinished {
         /// Its directory.
         dir: PathBuf,

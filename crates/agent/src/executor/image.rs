@@ -2,18 +2,12 @@
 
 use swarm_runtime::{Auth, Error, RegistryError, Runtime};
 use swarm_types::Sensitive;
+use swarm_types::image::ImageRef;
 use swarm_types::text::with_causes;
 use tracing::{info, warn};
 
 use super::containerd::read;
 use super::{ExecError, config};
-
-/// Advice for a service without credentials.
-const LOGIN: &str = "if it is private, run `swarm login`, then deploy with \
-                     `--with-registry-auth`";
-/// Advice for a service whose credentials the registry rejects.
-const NEW_LOGIN: &str = "the login of the service has expired or has no access: run `swarm login`, then \
-                         deploy with `--with-registry-auth`";
 
 /// Pulls an image unless the node has it. `login` has the form of `X-Registry-Auth`.
 pub(crate) async fn fetch_image(
@@ -70,8 +64,19 @@ pub(super) fn unpulled(image: &str, has_login: bool, error: Error) -> ExecError 
         Error::Registry(denied @ RegistryError::Denied { .. }) => ExecError::NoLogin {
             image: image.to_owned(),
             why: denied.to_string(),
-            remedy: if has_login { NEW_LOGIN } else { LOGIN },
+            remedy: login_advice(image, has_login),
         },
         error => ExecError::NoImage { image: image.to_owned(), source: Box::new(error) },
     }
+}
+
+/// Names the registry, because `swarm login` alone logs in to Docker Hub.
+fn login_advice(image: &str, has_login: bool) -> String {
+    let image = image.parse::<ImageRef>().ok();
+    let registry = image.as_ref().map_or("REGISTRY", ImageRef::domain);
+    let cause = match has_login {
+        true => "the login of the service has expired or has no access:",
+        false => "if it is private,",
+    };
+    format!("{cause} run `swarm login {registry}`, then deploy with `--with-registry-auth`")
 }

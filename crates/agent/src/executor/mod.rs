@@ -157,7 +157,7 @@ pub(crate) enum ExecError {
         /// The registry's message.
         why: String,
         /// How to give the nodes a login.
-        remedy: &'static str,
+        remedy: String,
     },
     /// The task asks for something this version cannot do.
     #[error("not supported yet: {field}")]

@@ -87,7 +87,8 @@ pub fn plan_rollback(
         if present.zip(spec.as_ref()).is_some_and(|(it, spec)| rewrites_data(view, it, spec)) {
             release.objects.warnings.push(format!(
                 "service {name} returns to an earlier image, but its volume keeps what the newer \
-                 one wrote: if the service cannot read that, run `swarm volume restore`"
+                 one wrote: if the service cannot read that, restore an earlier backup with `swarm \
+                 volume restore --snapshot ID VOLUME`"
             ));
         }
         let (keeps_scale, failure_action) = (earlier.keeps_scale, FailureAction::Continue);

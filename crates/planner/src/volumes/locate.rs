@@ -131,8 +131,8 @@ fn check_restores(volume: &Volume) -> Result<(), Fault> {
     let Some(failed) = failed else { return Ok(()) };
     let (name, kind) = (volume.name(), failed.kind.as_str());
     let message = format!(
-        "volume {name} has no data, because its {kind} failed: {}; run `swarm volume {kind} {name}` \
-         again, or start empty with `swarm volume reset {name}`",
+        "volume {name} has no data, because its {kind} failed: {}; run `swarm volume {kind} --node \
+         NODE {name}` again, or start empty with `swarm volume reset {name}`",
         failed.error
     );
     Err(Fault { state: VolumeState::Lost, message })

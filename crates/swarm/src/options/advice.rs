@@ -11,7 +11,7 @@ use crate::flags::grammar;
 /// Placeholders that stand for commands or flags, each with the values that the code gives it.
 const CHOICES: [(&str, &[&str]); 6] = [
     ("service {list}", &["service ps", "service logs"]),
-    ("volume {kind}", &["volume move", "volume restore", "volume import", "volume failover"]),
+    ("volume {kind}", &["volume restore", "volume import"]),
     (
         "swarm {kind} create",
         &["swarm network create", "swarm secret create", "swarm config create"],

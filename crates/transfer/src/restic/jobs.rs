@@ -192,7 +192,7 @@ impl Repository {
         }
         let reason = format!(
             "{snapshot:.12} has only {files} of {expected} files, because its backup failed; choose \
-             an older one with `swarm volume restore --snapshot`"
+             an older one with `swarm volume restore --snapshot ID VOLUME`"
         );
         Err(Error::invalid("snapshot", reason))
     }

@@ -29,7 +29,8 @@ fn denied_pull_names_registry_auth_flag() {
     let message = |has_login| unpulled("r.example/web:1", has_login, denied()).in_full();
 
     let start = "no such image: r.example/web:1: https://r.example denies manifest 1: 401: ";
-    assert!(message(false).starts_with(&format!("{start}if it is private, run `swarm login`")));
+    let advice = "if it is private, run `swarm login r.example`";
+    assert!(message(false).starts_with(&format!("{start}{advice}")));
     assert!(
         message(true).contains("has expired") && message(true).ends_with("`--with-registry-auth`")
     );
