@@ -41,12 +41,22 @@ impl Repository {
     /// When `restic` fails.
     #[track_caller]
     pub fn restore(&self, volume: &str, snapshot: &str, target: &Path) {
+        let target = target.display().to_string();
+        self.restic(volume, &["--no-lock", "restore", snapshot, "--target", &target]);
+    }
+
+    /// Runs plain `restic` on the backups of a volume.
+    ///
+    /// # Panics
+    ///
+    /// When `restic` fails.
+    #[track_caller]
+    pub fn restic(&self, volume: &str, arguments: &[&str]) {
         let path = format!("volumes/{volume}");
         let derive = format!("printf %s {path} | openssl dgst -sha256 -hmac {PASSWORD} -r");
         let digest = run(Command::new("sh").args(["-c", &derive]));
         let mut restic = Command::new("restic");
         restic.env("RESTIC_PASSWORD", digest.split(' ').next().unwrap_or_default());
-        restic.args(["--no-cache", "--no-lock", "--repo"]).arg(self.dir.join(path));
-        run(restic.args(["restore", snapshot, "--target"]).arg(target));
+        run(restic.args(["--no-cache", "--repo"]).arg(self.dir.join(path)).args(arguments));
     }
 }

@@ -78,23 +78,26 @@ fn all_nodes_get_the_images_that_up_builds() {
     fs::set_permissions(at("bin/docker"), Permissions::from_mode(0o755)).unwrap();
     let path = std::env::var("PATH").unwrap();
     let socket = cluster.status("m1")["Socket"].as_str().unwrap().to_owned();
-    let up = |options: &[&str]| {
+    let swarm = |arguments: &[&str]| {
         let mut command = Command::new(program());
-        command.args(["up", "-p", "shop"]).args(options).current_dir(dir.path());
+        command.args(arguments).current_dir(dir.path());
         command.env("SWARM_SOCKET", &socket).env("DOCKER_CONFIG", plugins());
         command.env("PATH", format!("{}:{path}", at("bin").display())).env("REST", &path);
         let output = command.env("ARCHIVE", at("image.tar")).output().unwrap();
-        Ran::new(format!("swarm up {}", options.join(" ")), &output)
+        Ran::new(format!("swarm {}", arguments.join(" ")), &output)
     };
+    let up = |words: &[&str]| swarm(&[words, &["-p", "shop"]].concat());
 
-    let missing = up(&[]);
+    let missing = up(&["up"]);
     assert!(missing.refusal().contains("docker buildx create --use"), "{missing}");
-    for version in ["VERSION=1", "VERSION=2"] {
+    let unnamed = swarm(&["stack", "deploy", "-c", "compose.yaml", "shop"]);
+    assert_eq!(swarm(&["build"]).advice("up"), unnamed.advice("up"));
+    for (version, advising) in [("VERSION=1", missing), ("VERSION=2", unnamed)] {
         let cmd = ["sleep", "1000000"].map(str::to_owned).to_vec();
         let config = Config { cmd, env: vec![version.to_owned()], ..Config::default() };
         let image = testbed::busybox("shop-web:latest", &config, Layers::Plain);
         image.write(Format::DockerArchive, fs::File::create(at("image.tar")).unwrap()).unwrap();
-        let _ = up(&["--build"]).ok();
+        let _ = advising.follow("up --build", up).ok();
         for node in ["m1", "w1"] {
             let docker = Docker::at(&cluster.dir().join(node).join("run/docker.sock"));
             until("each node runs the new image", || {

@@ -69,9 +69,9 @@ fn import_migrates_stack_with_its_data() {
 
     // A missing secret, an invalid file, a taken port or name and a volume with data are refused
     // before the service stops.
-    let refused = import(&[]);
+    let missing = import(&[]);
     let hint = "secret shop_key does not exist here: pass --secrets";
-    assert!(refused.refusal().contains(hint), "{refused}");
+    assert!(missing.refusal().contains(hint), "{missing}");
     fs::write(path("files/shop.yml"), "services: {db: {image: busybox:test, nope: 1}}").unwrap();
     let refused = import(&["--secrets", "--image", "busybox:test"]);
     assert!(refused.refusal().contains("nope"), "{refused}");
@@ -94,6 +94,11 @@ fn import_migrates_stack_with_its_data() {
         let _ = new.swarm(&[kind, "rm", name]).ok();
     }
     fs::remove_file(path("files/shop.yml")).unwrap();
+    // The secret that the advised command creates serves as well.
+    let _ = new.swarm(&["secret", "rm", "shop_key"]).ok();
+    let key = path("key.txt").display().to_string();
+    let create = |words: &[&str]| new.swarm(&[&words[..words.len() - 1], &[key.as_str()]].concat());
+    let _ = missing.follow("secret create", create).ok();
     let _ = new.swarm(&["volume", "create", "shop_data"]).ok();
     fs::write(directory(&new.swarm(&inspect)).join("word"), "in the way").unwrap();
     let refused = import(&[]);

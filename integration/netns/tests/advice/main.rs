@@ -3,7 +3,12 @@
 
 #![cfg(test)]
 
+mod clock;
+mod copies;
 mod dev;
+mod disk;
+mod hints;
+mod images;
 mod nodes;
 mod restore;
 mod services;
@@ -13,15 +18,13 @@ mod volumes;
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use netns_test::Cluster;
-use node_test::{Ran, program};
+use node_test::{Node, Ran, program, until};
+use testbed::{Config, Format, Layers, busybox};
 
-/// Longer than a minute, which a schedule may take to be due.
-const DEADLINE: Duration = Duration::from_secs(75);
-const PAUSE: Duration = Duration::from_millis(200);
 /// Creates a service whose tasks start and stop quickly.
 const CREATE: &str = "service create -d --network host --stop-signal KILL --restart-delay 0s";
 const SLEEP: &str = "busybox:test sleep 1000000";
@@ -49,6 +52,11 @@ impl Rig {
     }
 
     fn with_input(&self, node: &str, line: &str, input: Stdio) -> Ran {
+        output(self.command(node, line).stdin(input))
+    }
+
+    /// The command line for a node, not started.
+    fn command(&self, node: &str, line: &str) -> Command {
         let mut command = if node == HOST {
             let mut command = Command::new(program());
             command.env("SWARM_CONFIG", self.path("config")).env_remove("SWARM_SOCKET");
@@ -56,8 +64,13 @@ impl Rig {
         } else {
             self.0.command(&["exec", node, "--", "swarm"])
         };
-        let output = command.args(line.split_whitespace()).stdin(input).output().unwrap();
-        Ran::new(format!("{node}: swarm {line}"), &output)
+        command.args(line.split_whitespace()).env("DOCKER_CONFIG", self.path("docker"));
+        command
+    }
+
+    /// The socket of a node's daemon.
+    fn socket(&self, node: &str) -> String {
+        self.0.status(node)["Socket"].as_str().unwrap().to_owned()
     }
 
     /// A path that all nodes can use, and that is removed with the cluster.
@@ -86,15 +99,7 @@ impl Rig {
     /// Repeats a command until its result is as wanted.
     #[track_caller]
     fn until(&self, node: &str, line: &str, is_wanted: impl Fn(&Ran) -> bool) -> Ran {
-        let start = Instant::now();
-        loop {
-            let ran = self.on(node, line);
-            if is_wanted(&ran) {
-                return ran;
-            }
-            assert!(start.elapsed() < DEADLINE, "not as wanted within {DEADLINE:?}: {ran}");
-            std::thread::sleep(PAUSE);
-        }
+        repeat(|| self.on(node, line), is_wanted)
     }
 
     /// Repeats `line` until it advises a command that contains `part`, and runs that on the same node.
@@ -108,6 +113,45 @@ impl Rig {
     #[track_caller]
     fn run_advised(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
         self.on(node, &advised(advising, part, values))
+    }
+
+    /// Runs the advised command that contains `part` on m1 until it succeeds. It may be a chain with `&&`.
+    #[track_caller]
+    fn run_chain(&self, advising: &Ran, part: &str) {
+        for line in advised(advising, part, &[]).split(" && swarm ") {
+            self.retry("m1", line);
+        }
+    }
+
+    /// Loads a second image, `busybox:next`, into every node.
+    fn load_next_image(&self) {
+        let config = Config { env: vec!["NEXT=1".to_owned()], ..Config::default() };
+        let (image, path) =
+            (busybox("busybox:next", &config, Layers::Plain), self.path("next.tar"));
+        image.write(Format::DockerArchive, fs::File::create(&path).unwrap()).unwrap();
+        let _ = self.0.dev(&["image", "load", &path]).ok();
+    }
+
+    /// The file `row` in the copy of a volume on a node.
+    fn row(&self, node: &str, volume: &str) -> PathBuf {
+        self.0.volume_dir(node).join(volume).join("_data/row")
+    }
+
+    /// The ids of the snapshots of a volume, oldest first.
+    #[track_caller]
+    fn snapshots(&self, volume: &str) -> Vec<String> {
+        let listed = self.on("m1", &format!("volume snapshots --format {{{{.ID}}}} {volume}"));
+        listed.ok().lines().map(str::to_owned).collect()
+    }
+
+    /// Waits for the first standby copy of a volume, and returns the name of that copy.
+    #[track_caller]
+    fn take_standby(&self, volume: &str) -> String {
+        self.run(&format!("volume update --label-add swarm.volume.standby=1h {volume}"));
+        until("the volume has a standby copy", || {
+            let status = self.0.volume_status(volume);
+            status["Standby"]["Name"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())
+        })
     }
 
     /// Waits until the task of a service runs on a node whose name starts with `node`.
@@ -146,6 +190,26 @@ impl Rig {
         let line = format!("join --token {} {}:2377", token.ok(), self.0.address("m1"));
         let _ = self.on(node, &line).ok();
     }
+}
+
+fn output(command: &mut Command) -> Ran {
+    let output = command.output().unwrap();
+    Ran::new(format!("{command:?}"), &output)
+}
+
+/// Runs a command line on a node that is no part of a [`Rig`].
+#[track_caller]
+fn on(node: &Node, line: &str) -> Ran {
+    node.swarm(&Vec::from_iter(line.split_whitespace()))
+}
+
+/// Repeats a command until its result is as wanted.
+#[track_caller]
+fn repeat(command: impl Fn() -> Ran, is_wanted: impl Fn(&Ran) -> bool) -> Ran {
+    until("the command has the wanted result", || match command() {
+        ran if is_wanted(&ran) => Ok(ran),
+        ran => Err(ran.to_string()),
+    })
 }
 
 /// The advised command line that contains `part`. `values` replace its words.

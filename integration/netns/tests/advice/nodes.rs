@@ -1,8 +1,9 @@
 //! Advice about nodes and managers.
 
 use netns_test::Cluster;
+use node_test::Node;
 
-use crate::Rig;
+use crate::{Rig, advised, on};
 
 #[test]
 fn advice_about_nodes_ends_the_problem() {
@@ -15,6 +16,7 @@ fn advice_about_nodes_ends_the_problem() {
             ("member of another cluster", member_of_another_cluster),
             ("manager of another cluster", manager_of_another_cluster),
             ("invalid token", invalid_token),
+            ("own address", own_address),
             ("backup on a worker", backup_on_a_worker),
             ("worker as leader", worker_as_leader),
             ("last manager", last_manager),
@@ -33,6 +35,74 @@ fn advice_ends_the_loss_of_the_majority() {
 
         let _ = rig.on("m2", update).ok();
     }
+}
+
+#[test]
+fn advice_about_managers_ends_the_problem() {
+    let rig = Rig(Cluster::of(3, 0));
+    manager_too_many(&rig);
+    host_name_in_use(&rig);
+    manager_that_is_still_counted(&rig);
+}
+
+#[test]
+fn advice_of_init_avoids_a_route_of_the_host() {
+    let node = Node::start();
+    node.netns().ip("link add vpn type veth peer name peer");
+    node.netns().ip("link set peer up");
+    node.netns().ip("link set vpn up");
+    node.netns().ip("route add 10.0.0.0/8 dev vpn");
+    let warned = on(&node, "init");
+
+    let _ = on(&node, &advised(&warned, "leave", &[])).ok();
+    let again = on(&node, &advised(&warned, "--default-addr-pool", &[("SUBNET", "172.28.0.0/16")]));
+
+    assert!(again.code == Some(0) && !again.stderr.contains("has a route"), "{again}");
+}
+
+/// m3 is no member from here on.
+fn manager_too_many(rig: &Rig) {
+    let refused = rig.on("m1", "init --force-new-cluster");
+
+    let _ = rig.run_advised("m1", &refused, "node demote", &[("demote", "demote m3")]).ok();
+    rig.retry("m3", "leave");
+    rig.retry("m1", &advised(&refused, "node rm", &[("rm", "rm m3")]));
+
+    assert_eq!(rig.on("m1", "node ls").rows().len(), 2);
+}
+
+fn host_name_in_use(rig: &Rig) {
+    rig.join("m3");
+    let _ = rig.on("m3", "leave").ok();
+    rig.join("m3");
+    let doctor = rig.until("m1", "doctor", |ran| ran.advice("node rm").is_some());
+
+    rig.run_chain(&doctor, "node rm");
+
+    rig.until("m1", "doctor", |ran| !ran.stdout.contains("m3"));
+}
+
+/// Of two managers, one leaves while the other is off.
+fn manager_that_is_still_counted(rig: &Rig) {
+    let _ = rig.0.dev(&["kill", "m1"]).ok();
+    let left = rig.on("m2", "leave --force");
+    let _ = rig.0.dev(&["start", "m1"]).ok();
+
+    rig.retry("m1", &advised(&left, "--force-new-cluster", &[]));
+
+    rig.retry("m1", "update --task-history-limit 2");
+}
+
+fn own_address(rig: &Rig) {
+    let _ = rig.on("w1", "leave --force").ok();
+    let token = rig.on("m1", "join-token -q worker");
+    let refused =
+        rig.on("w1", &format!("join --token {} {}:2377", token.ok(), rig.0.address("w1")));
+
+    let printed = rig.run_advised("m1", &refused, "join-token", &[]);
+
+    let join = printed.ok().lines().find_map(|it| it.trim().strip_prefix("swarm "));
+    let _ = rig.on("w1", join.unwrap_or_else(|| panic!("{printed}"))).ok();
 }
 
 fn node_with_a_volume(rig: &Rig) {

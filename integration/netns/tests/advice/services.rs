@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use netns_test::Cluster;
+use testbed::{Format, Layers, busybox_archive};
+
 use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
@@ -18,8 +21,37 @@ fn advice_about_services_ends_the_problem() {
             ("settings of a forced cluster", settings_of_a_forced_cluster),
             ("short disconnect", short_disconnect),
             ("no autolock", no_autolock),
+            ("repeated update", repeated_update),
+            ("rotation during a pause", rotation_during_a_pause),
+            ("paused job", paused_job),
+            ("rebalance without a dry run", rebalance_without_a_dry_run),
         ],
     );
+}
+
+#[test]
+fn advice_ends_a_blocked_drain() {
+    let rig = Rig(Cluster::up(2));
+    let archive = rig.path("busybox.tar");
+    fs::write(&archive, busybox_archive(Format::DockerArchive, Layers::Plain)).unwrap();
+    let load = |node: &str| rig.on(node, &format!("image load -i {archive}"));
+    let _ = load("w1").ok();
+    rig.run("node update --availability pause w2");
+    rig.run(&format!(
+        "{CREATE} --name web --constraint node.role==worker --restart-max-attempts 1 \
+         --update-monitor 100ms --no-resolve-image {SLEEP}"
+    ));
+    rig.runs("web", "w1");
+    rig.run("node update --availability active w2");
+    let blocked = rig.on("m1", "node drain w1");
+    assert!(blocked.refusal().contains("still serves on w1"), "{blocked}");
+    let _ = load("w2").ok();
+
+    assert!(rig.run_advised("m1", &blocked, "service ps", &[]).ok().contains("w2"));
+    let _ = rig.run_advised("m1", &blocked, "update --force", &[]).ok();
+
+    rig.run("node drain w1");
+    rig.runs("web", "w2");
 }
 
 fn run_of_a_service(rig: &Rig) {
@@ -122,4 +154,52 @@ fn settings_of_a_forced_cluster(rig: &Rig) {
     rig.follow("m1", "init --force-new-cluster --task-history-limit 7", "update", &values);
     let format = "{{.Swarm.Cluster.Spec.Orchestration.TaskHistoryRetentionLimit}}";
     assert_eq!(rig.on("m1", &format!("info --format {format}")).ok(), "7");
+}
+
+/// Creates a service with a config of the same name, and pauses an update to an image that no node has.
+/// Returns the command of that update.
+fn pause_update(rig: &Rig, name: &str, image: &str) -> String {
+    rig.run(&format!("config create {name} {}", rig.write("text", "old")));
+    let monitors = "--update-monitor 1s --rollback-monitor 1s";
+    rig.run(&format!(
+        "{CREATE} --name {name} --config {name} --update-failure-action pause {monitors} {SLEEP}"
+    ));
+    rig.runs(name, "m1");
+    let update = format!("service update --no-resolve-image --image {image} {name}");
+    let paused = rig.on("m1", &update);
+    assert!(paused.refusal().contains("update paused"), "{paused}");
+    update
+}
+
+fn repeated_update(rig: &Rig) {
+    let repeated = rig.on("m1", &pause_update(rig, "retried", "busybox:next"));
+    rig.load_next_image();
+
+    let _ = rig.run_advised("m1", &repeated, "update --force", &[]).ok();
+
+    assert_eq!(rig.on("m1", "exec retried printenv NEXT").ok(), "1");
+}
+
+fn rotation_during_a_pause(rig: &Rig) {
+    pause_update(rig, "rotated", "127.0.0.1:1/missing");
+    let warned = rig.on("m1", &format!("config rotate rotated {}", rig.write("text", "new")));
+
+    let _ = rig.run_advised("m1", &warned, "service rollback", &[]).ok();
+
+    rig.until("m1", "exec rotated cat /rotated", |ran| ran.stdout == "new");
+}
+
+fn paused_job(rig: &Rig) {
+    rig.run("service create --name all --network host --mode global-job busybox:test true");
+    let _ = rig.on("m1", "service update -d --constraint-add node.labels.typo==1 all");
+
+    rig.follow("m1", "doctor", "service rollback all", &[]);
+
+    rig.run("service run all");
+    rig.until("m1", "doctor", |ran| !ran.stdout.contains("job all"));
+}
+
+fn rebalance_without_a_dry_run(rig: &Rig) {
+    rig.follow("m1", "rebalance", "--rebalance", &[]);
+    rig.run("rebalance --dry-run");
 }

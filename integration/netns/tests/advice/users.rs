@@ -25,7 +25,7 @@ fn create(rig: &Rig, name: &str, token: &str) -> String {
 
 /// Creates a user, and a current context of the same name. Returns the used token.
 #[track_caller]
-fn log_in(rig: &Rig, name: &str, role: &str) -> String {
+pub(crate) fn log_in(rig: &Rig, name: &str, role: &str) -> String {
     let token = rig.on("m1", &format!("user create -q {name} --role {role}")).ok().to_owned();
     let _ = rig.on(HOST, &format!("context {}", create(rig, name, &token))).ok();
     let _ = rig.on(HOST, &format!("context use {name}")).ok();

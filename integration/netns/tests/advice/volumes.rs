@@ -113,6 +113,14 @@ fn excluded_node(rig: &Rig) {
 
     rig.run(update);
     rig.runs("pinned", "w2");
+
+    let swap = "--constraint-rm node.hostname==w2 --constraint-add node.hostname==w1";
+    let update = format!("service update -d {swap} --replicas 1 pinned");
+    let refused = rig.on("m1", &update);
+    rig.run("service scale pinned=0");
+    rig.retry("m1", &advised(&refused, "volume reset", &[]));
+    rig.run(&update);
+    rig.runs("pinned", "w1");
 }
 
 fn stale_copy_on_a_manager(rig: &Rig) {

@@ -206,11 +206,18 @@ fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
     disk.await_removal(&late);
     assert_eq!(disk.fill(), [old, late]);
 
-    until("`node ls` names the loaded image", || match node.swarm(&["node", "ls"]) {
-        ran if ran.stderr.contains("nothing uses docker.io/library/built:1:") => Ok(()),
+    let warned = until("`node ls` names the loaded image", || match node.swarm(&["node", "ls"]) {
+        ran if ran.stderr.contains("nothing uses docker.io/library/built:1:") => Ok(ran),
         ran => Err(ran.to_string()),
     });
     // Specs name the digest that the tag had, so the node has these images under no tag.
     let (present, previous) = (full("web:<none>"), full("web:<none>"));
     assert_eq!(disk.images(), [present, previous, "built:1".to_owned()]);
+
+    let remove = |words: &[&str]| node.swarm(&[words, &["docker.io/library/built:1"]].concat());
+    let _ = warned.follow("image rm", remove).ok();
+    until("less than 80 % are in use", || match statvfs(&disk.root).unwrap() {
+        found if found.blocks_free() * 5 > found.blocks() => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
 }
