@@ -1,13 +1,15 @@
 //! Advice about copies of volumes after a fault, or after a change of the cluster.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 use netns_test::{Cluster, Repository};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use node_test::Ran;
 
-use crate::{CREATE, Rig, SLEEP, advised};
+use crate::{CREATE, HOST, Rig, SLEEP, advised};
 
 #[test]
 fn advice_about_copies_ends_the_problem() {
@@ -59,7 +61,14 @@ fn slow_move(rig: &Rig) {
     rig.start("slow", "w1");
     fs::write(rig.row("w1", "slow"), vec![1; 64 << 20]).unwrap();
     rig.run("volume update --label-add swarm.volume.rate-limit=1m slow");
-    let waited = rig.on("m1", "volume move --timeout 1s slow w2");
+    let mut moving = rig.command(HOST, "volume move slow w2");
+    moving.env("SWARM_SOCKET", rig.socket("m1")).stderr(Stdio::piped());
+    let mut moving = moving.spawn().unwrap();
+    let mut lines = BufReader::new(moving.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("copying")));
+    kill(Pid::from_raw(moving.id().try_into().unwrap()), Signal::SIGINT).unwrap();
+    let mut waited = Ran::new("the move".to_owned(), &moving.wait_with_output().unwrap());
+    waited.stderr = lines.collect();
 
     let _ = rig.run_advised("m1", &waited, "volume cancel", &[]).ok();
 
@@ -96,7 +105,7 @@ fn damage(rig: &Rig, repository: &Repository, name: &str) -> String {
     };
     let first = save("first").remove(0);
     save("second");
-    let count = ["tag", "--remove", "swarm.files=1", "--add", "swarm.files=9", "latest"];
+    let count = ["tag", "--remove", "swarm.files=2", "--add", "swarm.files=9", "latest"];
     repository.restic(name, &count);
     first
 }
@@ -147,6 +156,13 @@ fn newer_copy(rig: &Rig) {
     rig.retry("m1", &advised(&doctor, "volume adopt newer w2", &[]));
 
     has_row(rig, "w2", "newer", "later");
+
+    // The other volumes wait for the former manager.
+    let is_waiting = |ran: &Ran| ran.stdout.contains("has not reported since the restore");
+    let mut doctor = rig.until("m1", "doctor", is_waiting);
+    doctor.stdout = doctor.stdout.split_once("start these nodes").unwrap().1.to_owned();
+    rig.run_chain(&doctor, "node rm");
+    rig.until("m1", "doctor", |ran| !is_waiting(ran));
 }
 
 fn copies_of_another_cluster(rig: &Rig) {

@@ -10,7 +10,7 @@ use crate::users::log_in;
 use crate::{CREATE, HOST, Rig, advised, output};
 
 /// In place of `ssh`: runs the command on this machine.
-const SSH: &str = "#!/bin/sh\nwhile [ \"$1\" != -- ]; do shift; done\nexec sh -c \"$3\"\n";
+const SSH: &str = "#!/bin/sh\nwhile [ \"$1\" != -- ]; do shift; done\nshift 2\nexec \"$@\"\n";
 /// Runs its arguments with a `/run` in which `$TARGET` is the default socket.
 const AS_DEFAULT: &str = "mount -t tmpfs none /run; mkdir /run/swarm
     ln -s \"$TARGET\" /run/swarm/swarm.sock; exec \"$@\"";

@@ -51,7 +51,7 @@ fn advice_of_restore_uses_copies_and_backups_that_are_left() {
     follow("volume failover", &[]);
     has_row("w2", "standby");
 
-    follow("volume adopt copied", &[]);
+    follow("adopt --force copied", &[]);
     has_row("w2", "copied");
 
     follow("NODE left", &[("NODE", "w2")]);

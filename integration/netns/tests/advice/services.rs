@@ -43,14 +43,14 @@ fn advice_ends_a_blocked_drain() {
     ));
     rig.runs("web", "w1");
     rig.run("node update --availability active w2");
-    let blocked = rig.on("m1", "node drain w1");
+    let blocked = rig.on("m1", "node update --availability drain w1");
     assert!(blocked.refusal().contains("still serves on w1"), "{blocked}");
     let _ = load("w2").ok();
 
     assert!(rig.run_advised("m1", &blocked, "service ps", &[]).ok().contains("w2"));
     let _ = rig.run_advised("m1", &blocked, "update --force", &[]).ok();
 
-    rig.run("node drain w1");
+    rig.run("node update --availability drain w1");
     rig.runs("web", "w2");
 }
 

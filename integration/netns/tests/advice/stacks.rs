@@ -185,7 +185,8 @@ fn start_migration(rig: &Rig, stack: &str) -> String {
         format!("stack deploy -c {} {stack}", rig.write("migration.yaml", &text))
     };
     rig.run(&(deploy("sleep 1000000", "worker") + " --detach"));
-    rig.runs(&format!("{stack}_migrate"), "w1");
+    let ps = format!("service ps --format {{{{.CurrentState}}}} {stack}_migrate");
+    rig.until("m1", &ps, |ran| ran.stdout.starts_with("Running"));
     deploy("true", "manager")
 }
 

@@ -160,7 +160,9 @@ fn surviving_copy(
     }
     if let Some(Node { id, description, .. }) = holders().next() {
         let host = &description.hostname;
-        return Some(format!("{host} has a copy; to use it, run `swarm volume adopt {name} {id}`"));
+        return Some(format!(
+            "{host} has a copy; to use it, run `swarm volume adopt --force {name} {id}`"
+        ));
     }
     let standby = listed.volume.activity.standby_unless_older();
     let standby = standby.filter(|_| listed.standby_problem.is_empty())?;
@@ -183,7 +185,7 @@ async fn running_node(listed: &ClusterVolume, nodes: &[Node]) -> Option<String> 
     timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
     Some(format!(
         "its node {} still answers at {address}; run `swarm leave --force` and `swarm join` there, \
-         then `swarm volume adopt {} NODE`",
+         then `swarm volume adopt --force {} NODE`",
         node.description.hostname,
         listed.volume.name()
     ))
