@@ -12,7 +12,7 @@ pub struct ExecConfig {
     pub privileged: bool,
     pub tty: bool,
     /// Rows and columns.
-    pub console_size: Vec<u32>,
+    pub console_size: Vec<u16>,
     pub attach_stdin: bool,
     pub attach_stderr: bool,
     pub attach_stdout: bool,
@@ -34,7 +34,7 @@ pub struct ExecCreated {
 pub struct ExecStart {
     pub detach: bool,
     /// Rows and columns.
-    pub console_size: Vec<u32>,
+    pub console_size: Vec<u16>,
 }
 
 /// `GET /exec/{id}/json`

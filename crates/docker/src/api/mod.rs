@@ -20,6 +20,7 @@ pub(crate) mod volumes;
 use std::sync::Arc;
 
 use axum::extract::State;
+use serde::Serialize;
 use swarm_client::Client;
 use swarm_types::spec::Annotations;
 use swarm_types::{Principal, Timestamp};
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::Node;
+use crate::http::reply::{self, Outcome};
 use crate::view::filter::Filters;
 
 /// The state of one connection.
@@ -66,6 +68,10 @@ impl Api {
 
 /// The first argument of every call.
 pub(crate) type Shared = State<Arc<Api>>;
+
+fn list_of(items: impl Iterator<Item = impl Serialize>) -> Outcome {
+    reply::json(&items.collect::<Vec<_>>())
+}
 
 /// Whether the filters of a list hold for an object with a name and labels.
 fn annotated(id: &str, annotations: &Annotations, filters: &Filters) -> bool {

@@ -5,7 +5,7 @@ use swarm_client::{Consistency, Removal};
 use swarm_types::Node;
 use swarm_types::spec::node::Membership;
 
-use super::{Shared, list as list_of};
+use super::{Shared, list_of};
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};

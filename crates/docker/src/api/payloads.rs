@@ -6,7 +6,7 @@ use swarm_client::{Consistency, PayloadApi};
 use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Config, Secret};
 
-use super::{Shared, annotated, list as list_of};
+use super::{Shared, annotated, list_of};
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};

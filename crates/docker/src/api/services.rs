@@ -8,7 +8,7 @@ use swarm_types::apparmor;
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 
-use super::{Api, Shared, list as list_of};
+use super::{Api, Shared, list_of};
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;

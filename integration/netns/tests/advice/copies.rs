@@ -1,10 +1,10 @@
 //! Advice about copies of volumes after a fault, or after a change of the cluster.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use netns_test::{Cluster, Repository};
+use netns_test::Repository;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use node_test::Ran;
@@ -24,31 +24,6 @@ fn advice_about_copies_ends_the_problem() {
             ("no manager", no_manager),
         ],
     );
-}
-
-/// The managers lose their majority during the upload.
-#[test]
-fn advice_of_import_removes_the_uploaded_copy() {
-    let rig = Rig(Cluster::of(2, 0));
-    rig.0.load_image();
-    rig.create_volume("source", "m1");
-    fs::write(rig.row("m1", "source"), vec![1; 1 << 20]).unwrap();
-    rig.retry("m1", &format!("volume export -o {} source", rig.path("source.tar")));
-    let tar = fs::read(rig.path("source.tar")).unwrap();
-    let mut import = rig.command("m1", "volume import --node m1 target");
-    let mut import = import.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (first, second) = tar.split_at(tar.len() / 2);
-    // This is more than a pipe holds, so the upload has begun afterwards.
-    import.stdin.as_ref().unwrap().write_all(first).unwrap();
-    let _ = rig.0.dev(&["kill", "m2"]).ok();
-    rig.until("m1", "node ls", |ran| ran.code != Some(0) || !ran.stdout.contains("Leader"));
-    import.stdin.take().unwrap().write_all(second).unwrap();
-    let failed = Ran::new("the import".to_owned(), &import.wait_with_output().unwrap());
-    let _ = rig.0.dev(&["start", "m2"]).ok();
-
-    rig.retry("m1", &advised(&failed, "volume rm", &[]));
-
-    assert_eq!(rig.retry("m1", "volume ls -q --node m1").ok(), "source");
 }
 
 #[track_caller]

@@ -181,7 +181,7 @@ pub(crate) fn spawn(api: &Arc<Api>, work: impl Future<Output = ()> + Send + 'sta
 }
 
 /// `ConsoleSize`: lines, then characters per line.
-fn size(console_size: &[u32]) -> Option<TerminalSize> {
+fn size(console_size: &[u16]) -> Option<TerminalSize> {
     match *console_size {
         [rows, columns] if rows > 0 => Some(TerminalSize { rows, columns }),
         _ => None,
