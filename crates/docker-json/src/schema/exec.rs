@@ -33,6 +33,7 @@ pub struct ExecCreated {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ExecStart {
     pub detach: bool,
+    pub tty: bool,
     /// Rows and columns.
     pub console_size: Vec<u16>,
 }

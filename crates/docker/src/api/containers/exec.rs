@@ -83,6 +83,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
         command,
         stdout: body.attach_stdout,
         stderr: body.attach_stderr,
+        is_raw: false,
         detach_keys,
         pid: 0,
         stage: Stage::Created,
@@ -98,7 +99,7 @@ pub(crate) async fn start(
     hijack: Hijack,
     body: Json,
 ) -> Outcome {
-    let ExecStart { detach, console_size } = decode(&body.0)?;
+    let ExecStart { detach, tty, console_size } = decode(&body.0)?;
     let mut command = api.execs.with(&id, |it| {
         let before = it.clone();
         if it.stage == Stage::Created {
@@ -113,7 +114,6 @@ pub(crate) async fn start(
         if detach {
             return Err(ApiError::new(StatusCode::CONFLICT, text));
         }
-        let tty = command.command.tty;
         let connection = hijack.take(stream::content_type(tty, version));
         spawn(&api, async move {
             if let Ok(connection) = connection.await {
@@ -123,6 +123,7 @@ pub(crate) async fn start(
         return hijack::no_answer().await;
     }
     command.command.size = size(&console_size).or(command.command.size);
+    command.is_raw = tty;
     command.command.stdin &= !detach;
     if detach {
         let (output, input) = begin(&api, &command).await?;
@@ -130,7 +131,7 @@ pub(crate) async fn start(
         await_exit(&api, command, output);
         return reply::done();
     }
-    let connection = hijack.take(stream::content_type(command.command.tty, version));
+    let connection = hijack.take(stream::content_type(tty, version));
     // Clients lose output that comes together with the head of the answer, so the command starts
     // after that.
     let session = api.clone();
@@ -204,7 +205,7 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
     let Connection { mut reader, mut writer } = connection;
     let (mut output, input) = match begin(api, &command).await {
         Ok(started) => started,
-        Err(error) => return refuse(writer, command.command.tty, error.message).await,
+        Err(error) => return refuse(writer, command.is_raw, error.message).await,
     };
     let detached = async {
         let detaches = command.command.stdin && listen(&mut reader, &command, &input).await;
@@ -255,17 +256,17 @@ async fn speak(api: &Api, command: &Command, output: &mut Exec, to: &mut Writer)
 
 /// The next output that the caller asked for; `None` when the command has ended.
 async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::Bytes> {
-    let tty = command.command.tty;
+    let is_raw = command.is_raw;
     loop {
         match output.next().await {
             Ok(Some(ExecOutput::Started)) => {
                 let _ = api.execs.with(&command.id, |it| it.pid = output.pid());
             }
-            Ok(Some(ExecOutput::Stdout(data))) if command.stdout || tty => {
-                return Some(stream::frame(tty, Channel::Stdout, &data));
+            Ok(Some(ExecOutput::Stdout(data))) if command.stdout || command.command.tty => {
+                return Some(stream::frame(is_raw, Channel::Stdout, &data));
             }
             Ok(Some(ExecOutput::Stderr(data))) if command.stderr => {
-                return Some(stream::frame(tty, Channel::Stderr, &data));
+                return Some(stream::frame(is_raw, Channel::Stderr, &data));
             }
             Ok(Some(ExecOutput::Stdout(_) | ExecOutput::Stderr(_))) => {}
             Ok(Some(ExecOutput::Exit { code, why })) => {
@@ -279,13 +280,13 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
                 if why.is_empty() {
                     return None;
                 }
-                return Some(stream::frame(tty, Channel::Stdout, (why + "\r\n").as_bytes()));
+                return Some(stream::frame(is_raw, Channel::Stdout, (why + "\r\n").as_bytes()));
             }
             Ok(None) => return None,
             Err(error) => {
                 api.execs.ended(&command.id, 1);
                 let text = format!("{error}\r\n");
-                return Some(stream::frame(tty, Channel::Stderr, text.as_bytes()));
+                return Some(stream::frame(is_raw, Channel::Stderr, text.as_bytes()));
             }
         }
     }

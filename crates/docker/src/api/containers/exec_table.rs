@@ -31,6 +31,8 @@ pub(super) struct Command {
     pub(super) command: ExecCommand,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
+    /// Whether its output has no frames. As in Docker, `Tty` of the start decides that.
+    pub(super) is_raw: bool,
     /// The keys with which its user leaves it; empty for the default.
     pub(super) detach_keys: Vec<u8>,
     /// Its process id on its node; 0 before its start.
@@ -173,6 +175,7 @@ mod tests {
             id: id.to_owned(),
             command,
             stdout: false,
+            is_raw: false,
             stderr: false,
             detach_keys: Vec::new(),
             pid: 0,
