@@ -48,6 +48,8 @@ impl Networks {
 
     /// Waits until the kernel has the addresses of a task.
     async fn await_networks(&self, task: TaskId, request: &AttachRequest) -> Result<(), ExecError> {
+        // A running `apply` may be removing a network that `applied` still has. It holds this lock.
+        drop(self.shared.names.lock().await);
         let mut applied = self.shared.applied.subscribe();
         let local = self.shared.local.used();
         // The ports that are published for the task arrive together with its address. Other nodes
