@@ -44,7 +44,7 @@ pub struct Creation {
 /// An empty `name` lets the node choose one.
 pub fn plain(body: &Value, name: &str) -> Result<Creation> {
     let (config, beside_config) = decode_noting_unknown::<Config>(body)?;
-    let (create, beside_create) = decode_noting_unknown::<Create>(body)?;
+    let (create, beside_create) = decode_create(body)?;
     if config.image.is_empty() {
         return Err(
             InvalidValue::from("config cannot be empty in order to create a container").into()
@@ -100,6 +100,19 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
         has_wide_mac_address,
         warnings,
     })
+}
+
+/// As in Docker, a body without `HostConfig` may have the fields of that at its top.
+fn decode_create(body: &Value) -> Result<(Create, Vec<String>)> {
+    let (mut create, mut unknown) = decode_noting_unknown::<Create>(body)?;
+    let mut fields = body.as_object().into_iter().flatten();
+    if !fields.any(|(key, value)| key.eq_ignore_ascii_case("HostConfig") && !value.is_null()) {
+        let (host, beside_host) = decode_noting_unknown::<HostConfig>(body)?;
+        create.host_config = host;
+        unknown.retain(|field| field.contains('.') || beside_host.contains(field));
+        unknown.extend(beside_host.into_iter().filter(|field| field.contains('.')));
+    }
+    Ok((create, unknown))
 }
 
 fn warnings(unknown: impl Iterator<Item = String>, host: &HostConfig) -> Vec<String> {
