@@ -107,6 +107,7 @@ fn node_routes() -> Vec<Route> {
         get("/plugins/{name}/json", system::plugin).differs("no plugin is found"),
         delete("/plugins/{name}", system::plugin).differs("no plugin is found"),
         refused("GET", "/plugins/privileges", "Swarm has no plugins"),
+        refused("POST", "/plugins/create", "Swarm has no plugins"),
         refused("POST", "/plugins/pull", "Swarm has no plugins"),
         refused("POST", "/build", build::SETUP),
         post("/build/prune", system::prune_builds).differs("there are no builds to remove"),

@@ -38,6 +38,13 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
             ReadError::Unsupported { field: "ClusterVolumeSpec".to_owned(), hint: "" }.into()
         );
     }
+    if !matches!(body.driver.as_str(), "" | "local") {
+        let Create { name, driver, .. } = body;
+        let text = format!(
+            "create {name}: error looking up volume plugin {driver}: plugin {driver:?} not found"
+        );
+        return Err(ApiError::new(axum::http::StatusCode::NOT_FOUND, text));
+    }
     let wanted = LocalVolume {
         name: body.name,
         driver: body.driver,

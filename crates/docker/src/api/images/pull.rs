@@ -29,6 +29,11 @@ use crate::view::repository;
 
 /// Progress messages that wait for a slow client; further ones are dropped.
 pub(super) const STEPS: usize = 64;
+/// Go's names of systems and architectures, and the aliases that Docker takes.
+const PLATFORM_WORDS: &str = "aix android darwin dragonfly freebsd hurd illumos ios js linux macos \
+    nacl netbsd openbsd plan9 solaris windows zos 386 i386 amd64 x86_64 x86-64 amd64p32 arm armel \
+    armhf armbe arm64 aarch64 arm64be loong64 mips mipsle mips64 mips64le mips64p32 mips64p32le ppc \
+    ppc64 ppc64le riscv riscv64 s390 s390x sparc sparc64 wasm";
 
 pub(crate) async fn create(
     State(api): Shared,
@@ -39,6 +44,7 @@ pub(crate) async fn create(
     if query.text("fromImage").is_empty() && !query.text("fromSrc").is_empty() {
         return import(&api, &query, body).await;
     }
+    check_platform(query.text("platform"))?;
     let (image, tag) = (query.text("fromImage"), query.text("tag"));
     let (wanted, auth) = (reference(image, tag)?, login(&headers));
     let mut shown = wanted.to_string();
@@ -71,6 +77,16 @@ pub(crate) async fn create(
         };
         sender.send_json(&Message::status(format!("Status: {status} for {shown}"))).await;
     }))
+}
+
+/// A platform of one word must be a known system or architecture.
+fn check_platform(platform: &str) -> Result<(), ApiError> {
+    let is_known = PLATFORM_WORDS.split(' ').any(|word| word.eq_ignore_ascii_case(platform));
+    if is_known || platform.is_empty() || platform.contains('/') {
+        return Ok(());
+    }
+    let text = format!("{platform:?}: unknown operating system or architecture: invalid argument");
+    Err(ApiError::invalid(text))
 }
 
 /// What the pulls of one request have in common.
