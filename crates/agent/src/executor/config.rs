@@ -237,7 +237,8 @@ pub(super) fn wrong(field: &'static str, why: &dyn ToString) -> ExecError {
 }
 
 fn refuse_unsupported(task: &Task) -> Result<(), ExecError> {
-    let spec = ServiceSpec { task: task.spec().clone(), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec { task: task.spec().clone(), ..ServiceSpec::default() };
+    spec.task.log_driver = spec.task.log_driver.take().map(with_file_size);
     let ours = |field: &str| {
         field.starts_with("TaskTemplate.") && !OF_MANAGERS.iter().any(|of| field.starts_with(of))
     };
@@ -295,9 +296,18 @@ pub(crate) fn resources(task: &TaskSpec, spec: &ContainerSpec) -> Resources {
     }
 }
 
+/// Docker starts a container with `max-file` alone. It keeps that many files of the default size here.
+fn with_file_size(mut driver: Driver) -> Driver {
+    if matches!(driver.name.as_str(), "" | "json-file") && driver.options.contains_key("max-file") {
+        let size = driver.options.entry("max-size".to_owned());
+        size.or_insert_with(|| LogFiles::DEFAULT.max_bytes.to_string());
+    }
+    driver
+}
+
 /// Where the output goes, and the log server that gets it as well.
 fn log_of(task: &TaskSpec) -> Result<(Log, Option<Driver>), ExecError> {
-    let driver = task.log_driver.clone().unwrap_or_default();
+    let driver = with_file_size(task.log_driver.clone().unwrap_or_default());
     let files =
         |files: LogFiles| Log::Files { max_bytes: files.max_bytes, max_files: files.max_files };
     match log::driver(&driver) {
