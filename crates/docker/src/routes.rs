@@ -133,7 +133,8 @@ fn swarm_routes() -> Vec<Route> {
         get("/services", services::list),
         post("/services/create", services::create)
             .differs("refuses to publish a port that a process of a node uses"),
-        get("/services/{id}", services::inspect).differs("defaults are always filled in"),
+        get("/services/{id}", services::inspect)
+            .differs("the defaults of `TaskTemplate` are always filled in"),
         delete("/services/{id}", services::remove),
         post("/services/{id}/update", services::update).differs("as `POST /services/create`"),
         get("/services/{id}/logs", logs::of_service),

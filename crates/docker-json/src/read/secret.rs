@@ -1,7 +1,7 @@
 //! Secrets and configs.
 
-use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use base64::{DecodeError, Engine};
 use swarm_types::Sensitive;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
@@ -29,7 +29,14 @@ pub fn config(spec: Spec) -> Result<ConfigSpec, ReadError> {
 }
 
 fn data(text: &str) -> Result<Vec<u8>, ReadError> {
-    let invalid =
-        |_| ReadError::Invalid { field: "Data".to_owned(), expected: "base64".to_owned() };
-    STANDARD.decode(text).map_err(invalid)
+    STANDARD.decode(text).map_err(|error| {
+        let is_foreign = |it: u8| !it.is_ascii_alphanumeric() && !b"+/=".contains(&it);
+        let offset = text.bytes().position(is_foreign).unwrap_or(match error {
+            DecodeError::InvalidByte(offset, _) => offset,
+            _ => text.len() - text.len() % 4,
+        });
+        ReadError::Refused(
+            format!("invalid JSON: illegal base64 data at input byte {offset}").into(),
+        )
+    })
 }

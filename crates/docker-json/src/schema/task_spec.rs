@@ -92,7 +92,6 @@ pub struct RestartPolicy {
     pub condition: String,
     pub delay: Option<Nanos>,
     pub max_attempts: u64,
-    #[serde(serialize_with = "omit_empty")]
     pub window: Nanos,
 }
 

@@ -47,7 +47,8 @@ pub(crate) async fn init(State(api): Shared, body: Json) -> Outcome {
     let body: Init = decode(&body.0)?;
     let (advertise, listen) = (body.advertise_addr, listen(body.listen_addr));
     let data_path = body.data_path_addr;
-    if body.force_new_cluster {
+    // Without a cluster there is nothing to take over, and Docker founds one as usual.
+    if body.force_new_cluster && api.client.info().await?.state != LocalState::Inactive {
         if body.data_path_port != 0 {
             let hint = " (a forced new cluster keeps its port)";
             return Err(ReadError::Unsupported { field: "DataPathPort".to_owned(), hint }.into());
@@ -112,12 +113,17 @@ pub(crate) async fn leave(State(api): Shared, query: Query) -> Outcome {
 pub(crate) async fn update(State(api): Shared, query: Query, body: Json) -> Outcome {
     let version = query.version()?;
     let mut spec = read::cluster(decode(&body.0)?);
+    let rotates_key = query.strict_flag("rotateManagerUnlockKey")?;
     let rotated = [
         (query.strict_flag("rotateWorkerToken")?, Rotated::Token(NodeRole::Worker)),
         (query.strict_flag("rotateManagerToken")?, Rotated::Token(NodeRole::Manager)),
-        (query.strict_flag("rotateManagerUnlockKey")?, Rotated::UnlockKey),
+        // A spec that turns autolock off discards the key, so none is left to rotate.
+        (rotates_key && spec.autolock, Rotated::UnlockKey),
     ];
     let mut cluster = api.client.cluster().await?;
+    if rotates_key && !spec.autolock && !cluster.spec.autolock {
+        return Err(ApiError::invalid("cannot rotate because autolock is not turned on"));
+    }
     // Docker's clients do not know these settings.
     spec.raft.election_timeout = cluster.spec.raft.election_timeout;
     spec.node_stop_grace = cluster.spec.node_stop_grace;

@@ -7,6 +7,7 @@ use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Config, Secret};
 
 use super::{Shared, annotated, list_of};
+use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
@@ -76,6 +77,11 @@ pub(crate) async fn update<P: Resource>(
     let version = query.version()?;
     let present: P = api.client.payload(&name).await?;
     let spec = P::READ(decode(&body.0)?)?;
+    if spec.annotations().name != present.spec().annotations().name {
+        // Clients compare the whole text.
+        let text = "rpc error: code = InvalidArgument desc = only updates to Labels are allowed";
+        return Err(ApiError::invalid(text));
+    }
     // An update changes only the labels. New data needs a rotation.
     let mut labels = spec.clone();
     labels.copy_data(present.spec());

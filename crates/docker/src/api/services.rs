@@ -35,7 +35,11 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     let with_status = query.strict_flag("status")?;
     let rows = api.client.services(Consistency::Linearizable).await?.value;
     list_of(rows.iter().filter(|row| matches(row, &filters)).map(|row| {
-        if with_status { json::service_with_status(row) } else { json::service(&row.service) }
+        if with_status {
+            json::service_with_status(row)
+        } else {
+            json::service_as_stored(&row.service)
+        }
     }))
 }
 
@@ -48,9 +52,11 @@ fn matches(row: &ServiceRow, filters: &Filters) -> bool {
         && filters.labels("label", &spec.annotations.labels)
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+    let view =
+        if query.strict_flag("insertDefaults")? { json::service } else { json::service_as_stored };
     let service = api.client.service(&name, Consistency::Linearizable).await?.value;
-    reply::json(&json::service(&service))
+    reply::json(&view(&service))
 }
 
 pub(crate) async fn create(State(api): Shared, headers: HeaderMap, body: Json) -> Outcome {

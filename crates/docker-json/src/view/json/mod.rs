@@ -37,7 +37,7 @@ pub use node_info::info;
 pub use node_network::{node_network_id, node_networks};
 pub use payload::{config, secret};
 pub(crate) use service::spec as service_spec;
-pub use service::{service, service_with_status};
+pub use service::{service, service_as_stored, service_with_status};
 pub use surroundings::{NetworkNames, Surroundings};
 pub use task::{task, tasks};
 pub use volume::volume;

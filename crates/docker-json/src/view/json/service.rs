@@ -20,14 +20,20 @@ pub fn service(service: &Service) -> Value {
     encode(&typed(service))
 }
 
-/// The service with the numbers of its tasks.
+/// The service with `UpdateConfig` and `RollbackConfig` only if its spec has them.
+pub fn service_as_stored(service: &Service) -> Value {
+    encode(&docker::Service { spec: spec(&service.spec), ..typed(service) })
+}
+
+/// The service as stored, with the numbers of its tasks.
 pub fn service_with_status(row: &ServiceRow) -> Value {
     let status = docker::ServiceStatus {
         running: row.job.map_or(row.running, |job| job.running),
         desired: row.concurrent(),
         completed: row.job.map_or(0, |job| job.completed),
     };
-    encode(&docker::Service { status: Some(status), ..typed(&row.service) })
+    let spec = spec(&row.service.spec);
+    encode(&docker::Service { spec, status: Some(status), ..typed(&row.service) })
 }
 
 fn typed(service: &Service) -> docker::Service {
