@@ -7,7 +7,8 @@ use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::broadcast::error::RecvError;
 use tonic::{Request, Response, Status};
 
-use crate::tasks::Answers;
+use crate::tasks::permits::PermitsByRole;
+use crate::tasks::{Answers, permit};
 use crate::{LocalNode, Membership};
 
 /// Characters of a program's name that events show.
@@ -17,7 +18,7 @@ const MAX_EXEC_ID: usize = 64;
 
 /// The events of the node.
 #[derive(Debug)]
-pub(crate) struct Events(pub(crate) LocalNode);
+pub(crate) struct Events(pub(crate) LocalNode, pub(crate) PermitsByRole);
 
 #[tonic::async_trait]
 impl events_server::Events for Events {
@@ -27,14 +28,20 @@ impl events_server::Events for Events {
         &self,
         request: Request<v1::ListLocalEventsRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
+        let permit = permit(&self.1.of(&request).readers, "readers")?;
         let v1::ListLocalEventsRequest { since_ns, follow } = request.into_inner();
         let (mut events, mut later) = self.0.runtime.events().subscribe(since_ns.map(Timestamp));
         Ok(Response::new(self.0.answer(|sender| async move {
+            let _permit = permit;
             // An error of the sender means that the caller is gone.
             while sender.send(Ok(to_proto(events))).await.is_ok() && follow {
                 events = match later.recv().await {
                     Ok(event) => vec![event],
-                    Err(RecvError::Lagged(_)) => Vec::new(),
+                    Err(RecvError::Lagged(_)) => {
+                        return Err(Status::resource_exhausted(
+                            "too far behind the events: ask again",
+                        ));
+                    }
                     Err(RecvError::Closed) => break,
                 };
             }

@@ -41,6 +41,7 @@ use crate::files::Files;
 pub use crate::host_check::HostCheck;
 use crate::images::Store;
 pub use crate::membership::{Member, Membership};
+use crate::tasks::permits::PermitsByRole;
 pub use crate::tasks::usage::UsageHistory;
 use crate::tasks::{Callers, Tasks};
 use crate::volumes::Volumes;
@@ -83,7 +84,7 @@ impl LocalNode {
         to.add_service(images)
             .add_service(TasksServer::new(Tasks::new(self.clone(), Callers::Users)))
             .add_service(VolumesServer::new(Volumes(self.clone())))
-            .add_service(EventsServer::new(Events(self.clone())))
+            .add_service(EventsServer::new(Events(self.clone(), PermitsByRole::default())))
             .add_service(FilesServer::new(Files::new(self.clone())))
             .add_service(AttachmentsServer::new(ContainerAttachments(self.clone())))
     }

@@ -81,8 +81,10 @@ impl Containers {
             add_mount(request, spec, mount, Form::Inherited);
         }
         // Without the label, an inherited socket of the API would have an admin's rights.
-        if let Some(role) = theirs.labels.get(container_api::LABEL) {
-            spec.labels.entry(container_api::LABEL.to_owned()).or_insert_with(|| role.clone());
+        // A task can have its role from a label of its service.
+        let own = theirs.labels.get(container_api::LABEL).filter(|_| other.service().is_none());
+        if let Some(role) = own.map(String::as_str).or(theirs.api_role.map(|_| "read")) {
+            spec.labels.entry(container_api::LABEL.to_owned()).or_insert_with(|| role.to_owned());
         }
         Ok(())
     }
@@ -105,11 +107,8 @@ impl Containers {
         task: &Task,
         spec: &ContainerSpec,
     ) -> Result<Vec<Mount>, ContainerError> {
-        let image = self.0.parts.executor.runtime.find_image(&spec.image).await?;
-        let declared = image
-            .into_iter()
-            .flat_map(|it| it.config.volumes)
-            .filter(|path| clean_target(path).is_some());
+        let image = self.0.parts.executor.runtime.image_config_of(task.id.as_str()).await?;
+        let declared = image.volumes.into_iter().filter(|path| clean_target(path).is_some());
         let mut mounts = spec.mounts.clone();
         for target in declared {
             if mounts.iter().all(|it| clean_target(&it.target) != clean_target(&target)) {
@@ -117,7 +116,9 @@ impl Containers {
             }
         }
         for mount in &mut mounts {
-            if let Some(tracked) = task.volumes.iter().find(|it| it.mount.target == mount.target) {
+            let target = clean_target(&mount.target);
+            let mut tracked = task.volumes.iter();
+            if let Some(tracked) = tracked.find(|it| clean_target(&it.mount.target) == target) {
                 mount.source.clone_from(&tracked.mount.name);
             }
             if mount.source.contains("{{") || mount.target.contains("{{") {

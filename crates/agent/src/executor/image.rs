@@ -47,7 +47,7 @@ pub(super) async fn refresh_image(
         warn!(image, platform, ?error, "the task uses an image of another platform");
         return Some(format!(
             "this node has {image} for {platform}, which is not its platform: remove it with \
-             `swarm image rm`, or load the right one"
+             `swarm image rm --force {image}`, or load the right one"
         ));
     }
     let error = error?;

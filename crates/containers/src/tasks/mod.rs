@@ -11,7 +11,7 @@ mod list;
 mod load;
 mod logs;
 mod metrics;
-mod permits;
+pub(crate) mod permits;
 mod port;
 mod remote;
 mod remote_logs;

@@ -10,13 +10,13 @@ use super::{MAX_CONCURRENT_EXECS, MAX_CONCURRENT_READERS};
 
 /// Viewers and deployers have their own permits, so that they cannot lock admins out.
 #[derive(Debug, Default)]
-pub(super) struct PermitsByRole {
+pub(crate) struct PermitsByRole {
     of_admins: Permits,
     of_others: Permits,
 }
 
 impl PermitsByRole {
-    pub(super) fn of<T>(&self, request: &Request<T>) -> &Permits {
+    pub(crate) fn of<T>(&self, request: &Request<T>) -> &Permits {
         match request.extensions().get::<Arc<Caller>>() {
             Some(caller) if !caller.is_admin() => &self.of_others,
             _ => &self.of_admins,
@@ -26,9 +26,9 @@ impl PermitsByRole {
 
 /// The calls that may still begin.
 #[derive(Debug)]
-pub(super) struct Permits {
-    pub(super) execs: Arc<Semaphore>,
-    pub(super) readers: Arc<Semaphore>,
+pub(crate) struct Permits {
+    pub(crate) execs: Arc<Semaphore>,
+    pub(crate) readers: Arc<Semaphore>,
 }
 
 impl Default for Permits {

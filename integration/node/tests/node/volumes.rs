@@ -66,7 +66,7 @@ fn invalid_volume_is_rejected_without_leftovers() {
     let node = Node::start();
 
     for (arguments, why) in [
-        (&["a/b"][..], "a name has"),
+        (&["a/b"][..], "includes invalid characters"),
         (&["--driver", "nfs", "data"], "only local"),
         (&["--opt", "colour=red", "data"], "colour"),
     ] {

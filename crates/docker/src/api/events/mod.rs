@@ -129,7 +129,11 @@ fn is_denied(error: &ClientError) -> bool {
 
 impl From<LocalEvent> for Event {
     fn from(LocalEvent { kind, action, id, attributes, at_ns, .. }: LocalEvent) -> Self {
-        let id = if kind == "network" && id == "bridge" { node_network_id(&id).unwrap_or(id) } else { id };
+        let id = if kind == "network" && id == "bridge" {
+            node_network_id(&id).unwrap_or(id)
+        } else {
+            id
+        };
         Self { kind, action, id, attributes, scope: "local", at: Timestamp(at_ns) }
     }
 }
