@@ -214,7 +214,10 @@ impl ser::SerializeMap for Object {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let key = std::mem::take(&mut self.key);
-        self.insert(key, value.serialize(Encoder)?);
+        // A label with this key would hide all labels.
+        if key != OMITTED {
+            self.insert(key, value.serialize(Encoder)?);
+        }
         Ok(())
     }
 

@@ -269,7 +269,8 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outc
         api.client.remove_bridge_network(network.id).await.map_err(in_use)?;
         return reply::no_content();
     }
-    let is_of_node = predefined(&api).await?.iter().any(|it| it.name == name || it.id == name);
+    let of_node = json::node_networks(api.started, "", "");
+    let is_of_node = of_node.iter().any(|it| it.name == name || it.id == name);
     let network = match api.client.network(&name, Consistency::Linearizable).await {
         Ok(network) => network.value,
         Err(_) if is_of_node => {

@@ -124,11 +124,6 @@ pub(crate) async fn run(
 
 async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = FilterArgs::new(args.filters).of(&["all", "label", "label!"])?;
-    // Docker keeps only a volume that has all of these labels, which few users expect.
-    anyhow::ensure!(
-        filters.values("label!").nth(1).is_none(),
-        "several label! filters would remove a volume that has only one of the labels: give one"
-    );
     let all = args.all || filters.flag("all")?.unwrap_or(false);
     if !args.force {
         let which = if all { "all" } else { "anonymous" };

@@ -16,9 +16,15 @@ impl FilterArgs {
         Self { filters }
     }
 
-    /// Returns the filters. Fails if one has a key that is not in `keys`.
+    /// Returns the filters. Fails if one has a key that is not in `keys`, or if `label!` is repeated.
     pub(crate) fn of(&self, keys: &[&str]) -> anyhow::Result<Filters> {
-        Ok(Filters::new(self.filters.iter().cloned(), keys)?)
+        let filters = Filters::new(self.filters.iter().cloned(), keys)?;
+        // Docker's prune keeps only an object that has all of these labels, which few users expect.
+        anyhow::ensure!(
+            filters.values("label!").nth(1).is_none(),
+            "several label! filters would remove an object that has only one of the labels: give one"
+        );
+        Ok(filters)
     }
 }
 
