@@ -245,3 +245,30 @@ fn wall_clock_that_is_set_back_repeats_no_run() {
 
     assert_eq!(runs_within(&mut world, job, 180), [180]);
 }
+
+#[test]
+fn update_of_a_scheduled_job_is_refused_if_its_new_constraints_leave_no_node() {
+    let (typo, any) = ("node.labels.typo==1", "node.labels.typo!=1");
+    for mode in MODES {
+        let mut world = cluster();
+        let job = create(&mut world, mode, &[(SCHEDULE_LABEL, "0 3 * * *")]);
+        let view = world.view();
+        let with = |constraint: &str| {
+            let mut spec = view.service(&job).expect("it exists").spec.clone();
+            spec.task.placement.constraints = vec![constraint.to_owned()];
+            spec
+        };
+        let mut unscheduled = with(typo);
+        unscheduled.annotations.labels.clear();
+
+        for (old, new, is_refused) in [
+            (any, with(typo), true),
+            (typo, with(typo), false),
+            (typo, with(any), false),
+            (any, unscheduled, false),
+        ] {
+            let checked = swarm_planner::check_scheduled_job(&view, &with(old), &new);
+            assert_eq!(checked.is_err(), is_refused, "{old}: {checked:?}");
+        }
+    }
+}

@@ -38,6 +38,8 @@ fn containers_off_refuses_new_containers_and_privileged_commands() {
     // Containers that run already are left alone.
     assert_eq!(docker.run(&["ps", "--format", "{{.Names}} {{.State}}"]).ok(), "kept running");
     assert_eq!(docker.run(&["exec", "kept", "echo", "inside"]).ok(), "inside");
-    refused(docker.run(&["exec", "--privileged", "kept", "true"]));
+    // As in Docker, the reason why a command does not start is its output.
+    let exec = docker.run(&["exec", "--privileged", "kept", "true"]);
+    assert!(exec.code == Some(126) && exec.stdout.contains("containers = \"off\""), "{exec}");
     let _ = docker.run(&["rm", "-f", "kept"]).ok();
 }

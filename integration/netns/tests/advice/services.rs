@@ -177,7 +177,10 @@ fn repeated_update(rig: &Rig) {
 
     let _ = rig.run_advised("m1", &repeated, "update --force", &[]).ok();
 
-    assert_eq!(rig.on("m1", "exec retried printenv NEXT").ok(), "1");
+    assert_eq!(
+        rig.on("m1", "exec retried env").ok().lines().filter(|it| *it == "NEXT=1").count(),
+        1
+    );
 }
 
 fn rotation_during_a_pause(rig: &Rig) {

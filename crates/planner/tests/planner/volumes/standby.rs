@@ -156,3 +156,18 @@ fn restore_of_a_group_leaves_out_a_volume_that_has_only_dumps() {
         "volume wal shares services with pg, and keeps its present data",
     );
 }
+
+#[test]
+fn newer_backup_is_preferred_to_a_standby_copy_while_the_clock_is_ahead() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.world.clock_ahead = 3600 * SECOND;
+    rig.label("pg", STANDBY_LABEL, "24h").expect("it is valid");
+    rig.finish();
+    assert!(rig.activity("pg").standby_unless_older().is_some());
+
+    rig.wait(60 * SECOND);
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+
+    assert_eq!(rig.activity("pg").standby_unless_older(), None);
+}
