@@ -68,7 +68,7 @@ fn container_gets_a_socket_of_its_own_with_the_rights_of_its_spec() {
         ["s_admin", "s_viewer", "s_deployer", "s_web"].map(|name| Tool::find(&host, name));
 
     attacks_on_the_file_stay_in_the_container(&node, &host, &admin);
-    inherited_socket_keeps_its_role(&host);
+    inherited_socket_has_limited_rights(&host, &deployer);
     invalid_labels_and_other_ways_to_the_node_are_refused(&node, &host);
     connections_are_bounded_for_each_socket(&viewer, &admin);
     sockets_survive_the_daemon_and_the_holder(&node, &[&admin, &viewer]);
@@ -115,19 +115,22 @@ fn attacks_on_the_file_stay_in_the_container(node: &Node, host: &Docker, other: 
     assert!(!own.exists());
 }
 
-fn inherited_socket_keeps_its_role(host: &Docker) {
+/// `task` has its role from a label of its service.
+fn inherited_socket_has_limited_rights(host: &Docker, task: &Tool) {
     let sleep = ["busybox:test", "sleep", "100000"];
     let reader =
         ["create", "--name", "lender", "-l", "swarm.api=read", "-v", "/var/run/docker.sock:/d"];
     let _ = host.run(&[&reader[..], &sleep].concat()).ok();
-    let heir = ["run", "-d", "--name", "heir", "--volumes-from", "lender"];
-    let _ = host.run(&[&heir[..], &sleep].concat()).ok();
 
-    let refused =
-        Tool::find(host, "heir").docker().ask("POST", "/volumes/create", r#"{"Name":"new"}"#);
-
-    assert_eq!(refused.status, 403, "{refused:?}");
-    let _ = host.run(&["rm", "-f", "heir", "lender"]).ok();
+    for source in ["lender", &task.id] {
+        let heir = ["run", "-d", "--name", "heir", "--volumes-from", source];
+        let _ = host.run(&[&heir[..], &sleep].concat()).ok();
+        let refused =
+            Tool::find(host, "heir").docker().ask("POST", "/volumes/create", r#"{"Name":"new"}"#);
+        assert_eq!(refused.status, 403, "{source}: {refused:?}");
+        let _ = host.run(&["rm", "-f", "heir"]).ok();
+    }
+    let _ = host.run(&["rm", "lender"]).ok();
 }
 
 fn invalid_labels_and_other_ways_to_the_node_are_refused(node: &Node, host: &Docker) {
