@@ -3,12 +3,17 @@
 
 #![cfg(test)]
 
+mod attachments;
 mod clock;
+mod compose_keys;
 mod copies;
+mod daemon;
 mod dev;
 mod disk;
 mod hints;
 mod images;
+mod imports;
+mod managers;
 mod nodes;
 mod restore;
 mod services;
