@@ -289,7 +289,8 @@ pub enum MembershipError {
     /// They may be committed.
     #[error(
         "the manager of node {node} holds newer data than the one that leads, which seems to be of \
-         an older backup: run `swarm init --force-new-cluster` on the one whose data is to be kept"
+         an older backup: run `swarm init --force-new-cluster` on the one whose data is to be kept; \
+         if that is not the leader, stop the leader first"
     )]
     Ahead {
         /// Its node.
