@@ -124,10 +124,10 @@ fn scheduled_job_runs_when_due_and_on_demand() {
     assert!(doctor.stdout.contains("the cluster's clock is 1"), "{doctor}");
     // Shown times follow the wall clock, too.
     let _ = node.swarm(&["network", "create", "later"]).ok();
-    let job = &node.swarm(&["service", "inspect", "job"]).objects()[0];
-    let network = &node.swarm(&["network", "inspect", "later"]).objects()[0];
-    for shown in [&job["UpdatedAt"], &network["Created"]] {
-        let shown: jiff::Timestamp = shown.as_str().unwrap().parse().unwrap();
+    let updated = node.swarm(&["service", "inspect", "--format", "{{.UpdatedAt}}", "job"]);
+    let created = node.swarm(&["network", "inspect", "--format", "{{.Created}}", "later"]);
+    for shown in [updated, created] {
+        let shown: jiff::Timestamp = shown.ok().parse().unwrap();
         assert!(shown.duration_since(jiff::Timestamp::now()).as_secs().abs() < 600, "{shown}");
     }
     node.set_clock(Duration::from_secs(2 * 3600));
