@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 use swarm_client::ServiceRow;
+use swarm_types::Service;
 use swarm_types::spec::service::{
     EndpointSpec, PortConfig, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use swarm_types::spec::task::{
     GenericResource, Limits, Placement, PlacementPreference, Resources, TaskSpec,
 };
-use swarm_types::{Service, Timestamp};
 
 use super::container::container;
 use super::words;
@@ -62,7 +62,7 @@ fn typed(service: &Service) -> docker::Service {
         status: None,
         job_status: service.job.as_ref().map(|job| docker::JobStatus {
             job_iteration: ObjectVersion { index: job.iteration },
-            last_execution: Time(Some(job.last_execution).filter(|at| *at != Timestamp::default())),
+            last_execution: Time(job.started_at()),
         }),
     }
 }
