@@ -41,7 +41,9 @@ fn advice_ends_a_join_whose_answer_is_lost() {
 
     let listed = rig.run_advised("m1", &joined, "node ls", &[]);
     assert_eq!(listed.rows().len(), 2, "{listed}");
-    let _ = rig.run_advised("w1", &joined, "leave --force", &[]).ok();
+    // The answers are still lost, so the command also warns that the managers may count this node.
+    let left = rig.run_advised("w1", &joined, "leave --force", &[]);
+    assert!(left.stdout.contains("Node left the swarm."), "{left}");
 
     assert_eq!(rig.on("w1", "info --format {{.Swarm.LocalNodeState}}").ok(), "inactive");
 }
