@@ -89,7 +89,7 @@ impl Containers {
         Ok(())
     }
 
-    /// The plain container, or the one of `tasks`, with this name or start of an id.
+    /// Finds the source of `--volumes-from` by name or id prefix, among plain containers and `tasks`.
     fn source(&self, name: &str, tasks: &[Task]) -> Result<Task, ContainerError> {
         let plain = self.list().into_iter().filter_map(|it| Task::try_from(it.task?).ok());
         let all: BTreeMap<TaskId, Task> =

@@ -1,4 +1,4 @@
-//! The events of a user's container, with those of its networks and volumes.
+//! Events of a plain container, including its network connections and volume mounts.
 //!
 //! The owner collects them in [`super::owner::Live`], and publishes them together with its next view.
 //! So a client that reacts to an event finds the container in that state.
@@ -88,7 +88,7 @@ impl Owner {
         except: &[ContainerEndpoint],
     ) -> Vec<Event> {
         let event = |it: &ContainerEndpoint| {
-            // `bridge` is no object, so its name stands for its id.
+            // The network `bridge` has no stored id, so the event carries its name.
             let id: Option<NetworkId> = field::id(&it.network_id, "network_id").ok();
             let is_local = id.is_none_or(|id| self.parts.networks.is_local(id));
             let id = id.map_or_else(|| it.network.clone(), |id| id.to_string());

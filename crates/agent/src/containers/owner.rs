@@ -338,7 +338,7 @@ impl Owner {
         }
     }
 
-    /// Shows users how it is, and what has happened to it.
+    /// Publishes the container's present state and its pending events.
     pub(super) fn publish(&mut self) {
         let events = std::mem::take(&mut self.live.events);
         let phase = self.record.phase();
@@ -382,7 +382,7 @@ impl Owner {
                 files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),
                 netns: once_started(self.parts.networks.netns(task.id)),
             };
-            // While the view is locked, so that no client sees one without the other.
+            // The view is still locked, so a client that gets an event also finds the new state.
             for event in events {
                 self.parts.events().publish(event);
             }
