@@ -97,7 +97,7 @@ impl Runtime {
         let made = digest(&bytes);
         let layers: Vec<&str> = manifest.layers.iter().map(|it| it.digest.as_str()).collect();
         store.document(&made, &bytes, &manifest_labels(config, &layers)).await?;
-        store.unpack(&manifest.layers, &diff_ids, |_, _| {}).await?;
+        store.unpack(&manifest.layers, &diff_ids).await?;
         let name = name.unwrap_or_else(|| format!("{NAMELESS}@{made}"));
         let size = bytes.len() as u64;
         let named = Named { name: &name, media_type: &media_type, digest: &made, size, origin: "" };

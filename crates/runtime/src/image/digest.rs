@@ -117,8 +117,14 @@ impl Runtime {
                 return Ok(false);
             }
             let remote = Remote::open(&image, auth, self.options.registries())?;
-            let found = tokio::time::timeout(CHECK_TIMEOUT, pull::current(&remote, &image)).await;
-            Ok(found.map_err(|_| no_answer(image.domain(), CHECK_TIMEOUT))??.digest != pulled)
+            let current = async {
+                match remote.digest(image.tag().unwrap_or("latest")).await {
+                    Some(digest) => Ok(digest),
+                    None => pull::current(&remote, &image).await.map(|found| found.digest),
+                }
+            };
+            let found = tokio::time::timeout(CHECK_TIMEOUT, current).await;
+            Ok(found.map_err(|_| no_answer(image.domain(), CHECK_TIMEOUT))?? != pulled)
         })
     }
 

@@ -1,21 +1,21 @@
-//! Downloads an image from a registry: manifest, layers in parallel, then unpacking in order.
+//! Downloads an image from a registry: the manifest, then the layers, which `layers` unpacks as they arrive.
 //!
 //! If several callers want the same image, one downloads it and the others wait for the result. A
 //! lease protects the downloaded parts. After a cancelled or failed pull the lease remains, and the
 //! next pull continues with these parts.
 
 mod fetch;
+mod layers;
 mod present;
 mod resolve;
 
-use futures::TryStreamExt;
 use swarm_types::image::ImageRef;
 use tokio::time::Instant;
 
 use super::shared::Pulled;
 use super::store::{Named, Store, manifest_labels};
 use super::{Image, Record};
-use crate::archive::{Compression, Descriptor, check_config};
+use crate::archive::{Compression, check_config};
 use crate::reference;
 use crate::registry::Remote;
 use crate::{Auth, Error, Platform, RegistryError, Runtime, lease};
@@ -131,8 +131,8 @@ impl Runtime {
         let lease = lease::take(&self.link, name).await?;
         let stored = async {
             lease::adopt(&self.link, &lease, name).await?;
-            if let Some(digest) = image.digest()
-                && let Some(record) = self.present(digest, platform, name, &lease).await?
+            if let Some(digest) = self.expected_digest(&remote, image, name).await?
+                && let Some(record) = self.present(&digest, platform, name, &lease).await?
             {
                 return Ok(record);
             }
@@ -192,26 +192,13 @@ impl Store<'_> {
         for layer in layers {
             Compression::of_media_type(&layer.media_type)?;
         }
-        let mut different: Vec<&Descriptor> = layers.iter().collect();
-        different.sort_by(|one, other| one.digest.cmp(&other.digest));
-        different.dedup_by(|one, other| one.digest == other.digest);
-        let reports: Vec<Report<'_>> =
-            different.into_iter().map(|layer| Report::new(layer, progress)).collect();
-        futures::stream::iter(reports.iter().map(Ok))
-            .try_for_each_concurrent(MAX_CONCURRENT_LAYERS, |report| self.fetch(remote, report))
-            .await?;
-
         let diff_ids = &found.config.rootfs.diff_ids;
+        self.layers(remote, layers, diff_ids, progress).await?;
         let config = &found.manifest.config.digest;
         self.document(config, &found.config_bytes, &self.config_labels(diff_ids)).await?;
         let digests: Vec<&str> = layers.iter().map(|layer| layer.digest.as_str()).collect();
         let labels = manifest_labels(config, &digests);
         self.document(&found.document.digest, &found.document.bytes, &labels).await?;
-        self.unpack(layers, diff_ids, |layer, done| {
-            let phase = if done { Phase::Done } else { Phase::Unpacking };
-            Report::new(layer, progress).whole(phase);
-        })
-        .await?;
         self.name(Named {
             name,
             media_type: &found.document.media_type,

@@ -61,7 +61,7 @@ impl<'a> Store<'a> {
         for bundle in bundles {
             self.blobs(bundle).await?;
             let layers: Vec<Descriptor> = bundle.layers.iter().map(described).collect();
-            self.unpack(&layers, &bundle.diff_ids, |_, _| {}).await?;
+            self.unpack(&layers, &bundle.diff_ids).await?;
         }
         let mut records = Vec::new();
         for bundle in bundles {
@@ -132,15 +132,28 @@ impl<'a> Store<'a> {
         Labels::from([(format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter), top)])
     }
 
-    /// Unpacks the layers in order. Calls `report` before (`false`) and after (`true`) each layer.
+    /// Unpacks the layers in order.
     pub(super) async fn unpack(
         &self,
         layers: &[Descriptor],
         diff_ids: &[String],
+    ) -> Result<(), Error> {
+        self.unpack_from(0, layers, diff_ids, |_, _| {}).await
+    }
+
+    /// As [`Self::unpack`], when the layers before the index `first` are unpacked under this lease.
+    /// Calls `report` before (`false`) and after (`true`) each layer.
+    pub(super) async fn unpack_from(
+        &self,
+        first: usize,
+        layers: &[Descriptor],
+        diff_ids: &[String],
         report: impl Fn(&Descriptor, bool),
     ) -> Result<(), Error> {
-        let mut parent = String::new();
-        for ((name, layer), diff_id) in chain(diff_ids).into_iter().zip(layers).zip(diff_ids) {
+        let names = chain(diff_ids);
+        let below = first.checked_sub(1).and_then(|below| names.get(below));
+        let mut parent = below.cloned().unwrap_or_default();
+        for ((name, layer), diff_id) in names.into_iter().zip(layers).zip(diff_ids).skip(first) {
             let _turn = self.shared.layers.lock(&name).await;
             if !self.hold(&name).await? {
                 report(layer, false);

@@ -101,9 +101,10 @@ impl RegistryHost {
         self.endpoint.is_mirror
     }
 
-    /// Gets `/v2/<path>`, with credentials when they are asked for.
-    pub(super) async fn get(
+    /// Requests `/v2/<path>`, with credentials when they are asked for.
+    pub(super) async fn ask(
         &self,
+        method: Method,
         path: &str,
         headers: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
@@ -112,7 +113,7 @@ impl RegistryHost {
             url = format!("{url}?ns={}", self.domain);
         }
         let url = self.url(&url)?;
-        self.request(path, (Method::GET, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
+        self.request(path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
     }
 
     /// Makes a request, with credentials when they are asked for. `path` names it in errors, `fill` adds

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, LINK, RANGE};
-use reqwest::{Response, StatusCode};
+use reqwest::{Method, Response, StatusCode};
 use swarm_types::image::ImageRef;
 
 pub use auth::Auth;
@@ -130,7 +130,7 @@ impl Remote {
     pub(crate) async fn manifest_once(&self, which: &str) -> Result<Document, RegistryError> {
         let is_digest = which.contains(':');
         let path = format!("{}/manifests/{which}", self.repository);
-        let response = self.get(&path, !is_digest, 0).await?;
+        let response = self.ask(Method::GET, &path, !is_digest, 0).await?;
         let media_type = response.headers().get(CONTENT_TYPE);
         let media_type = media_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
@@ -140,6 +140,15 @@ impl Remote {
             return Err(mismatch(&path, digest, which));
         }
         Ok(Document { media_type, digest, bytes })
+    }
+
+    /// The digest of a tag by one HEAD. `None` if the registry refuses or names no digest: a GET then
+    /// finds the digest or the reason, which the answer to a HEAD has no body for.
+    pub(crate) async fn digest(&self, tag: &str) -> Option<String> {
+        let path = format!("{}/manifests/{tag}", self.repository);
+        let response = self.ask(Method::HEAD, &path, true, 0).await.ok()?;
+        let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
+        crate::archive::hex(digest).is_ok().then(|| digest.to_owned())
     }
 
     /// A small blob, whole.
@@ -168,20 +177,26 @@ impl Remote {
         offset: u64,
     ) -> Result<(Response, u64), RegistryError> {
         let path = format!("{}/blobs/{digest}", self.repository);
-        let response = self.get(&path, false, offset).await?;
+        let response = self.ask(Method::GET, &path, false, offset).await?;
         let begins = if response.status() == StatusCode::PARTIAL_CONTENT { offset } else { 0 };
         Ok((response, begins))
     }
 
     /// The first host that has it answers. A mirror that fails is only passed over.
-    async fn get(&self, path: &str, resolve: bool, from: u64) -> Result<Response, RegistryError> {
+    async fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        resolve: bool,
+        from: u64,
+    ) -> Result<Response, RegistryError> {
         let headers = |request: reqwest::RequestBuilder| match from {
             0 => request.header(ACCEPT, MANIFESTS),
             from => request.header(ACCEPT, MANIFESTS).header(RANGE, format!("bytes={from}-")),
         };
         let mut failure: Option<(bool, RegistryError)> = None;
         for host in self.hosts.iter().filter(|host| host.resolves() || !resolve) {
-            match host.get(path, headers).await {
+            match host.ask(method.clone(), path, headers).await {
                 Ok(response) => return Ok(response),
                 Err(other) => {
                     tracing::debug!(failure = %other, path, "a host does not serve it");
@@ -234,7 +249,7 @@ pub(crate) async fn tags(
     let bad = |why: String| RegistryError::Document { what: list.clone(), why };
     let (mut tags, mut path) = (Vec::new(), list.clone());
     while tags.len() <= MAX_TAGS {
-        let response = registry.get(&path, |request| request).await?;
+        let response = registry.ask(Method::GET, &path, |request| request).await?;
         let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
         let next = link.and_then(next_page).map(|query| format!("{list}?{query}"));
         let bytes = host::bounded(response, MAX_MANIFEST_BYTES, &list).await?;
@@ -268,7 +283,8 @@ mod tests {
         let settings = Settings { own: dir.path(), docker: dir.path() };
         let remote = Remote::open(&image, &Auth::default(), settings).unwrap();
 
-        let refused = remote.get("web/manifests/1", true, 0).await.unwrap_err().to_string();
+        let refused =
+            remote.ask(Method::GET, "web/manifests/1", true, 0).await.unwrap_err().to_string();
 
         for url in ["https://127.0.0.1:1 cannot be reached", "nor http://127.0.0.1:1: "] {
             assert!(refused.contains(url), "{refused}");

@@ -29,7 +29,7 @@ pub(super) async fn reach(
     let mut silent: Option<RegistryError> = None;
     for endpoint in hosts::endpoints(domain, settings)?.into_iter().filter(|it| !it.is_mirror) {
         let host = RegistryHost::for_uploads(endpoint, domain, scope, auth)?;
-        match host.get("", |request| request).await {
+        match host.ask(Method::GET, "", |request| request).await {
             Ok(_) => return Ok(host),
             // The next one may be the same registry in plain text.
             Err(failure @ RegistryError::Unreachable { .. }) => {

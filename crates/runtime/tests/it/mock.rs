@@ -10,7 +10,10 @@ use tokio::task::JoinHandle;
 /// A request, as far as registries look at it.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordedRequest {
+    pub(crate) is_head: bool,
     pub(crate) path: String,
+    /// The header `X-Key`.
+    pub(crate) key: Option<String>,
     pub(crate) authorization: Option<String>,
     /// First byte that is wanted.
     pub(crate) from: usize,
@@ -88,7 +91,9 @@ impl Content {
         let Some((kind, bytes)) = self.0.get(&request.path) else { return Reply::status(404) };
         let status = if request.from > 0 { 206 } else { 200 };
         let body = bytes[request.from.min(bytes.len())..].to_vec();
-        Reply { status, body, ..Reply::default() }.with("Content-Type", kind)
+        Reply { status, body, ..Reply::default() }
+            .with("Content-Type", kind)
+            .with("Docker-Content-Digest", crate::pulls::digest(bytes))
     }
 }
 
@@ -154,7 +159,7 @@ async fn serve(
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
-        if !head.starts_with(&b"GET "[..head.len().min(4)]) {
+        if ![b"GET ", b"HEAD"].iter().any(|it| head.starts_with(&it[..head.len().min(4)])) {
             return None;
         }
     }
@@ -168,6 +173,8 @@ async fn serve(
     let range = header("range");
     let from = range.and_then(|range| range[6..].trim_end_matches('-').parse().ok());
     let request = RecordedRequest {
+        is_head: head.starts_with("HEAD"),
+        key: header("x-key"),
         path: path.trim_start_matches("/v2/").to_owned(),
         authorization: header("authorization"),
         from: from.unwrap_or(0),
@@ -181,6 +188,7 @@ async fn serve(
     }
     text += "Connection: close\r\n\r\n";
     stream.write_all(text.as_bytes()).await.ok()?;
+    let length = if request.is_head { 0 } else { length };
     stream.write_all(&reply.body[..reply.cut.unwrap_or(length).min(length)]).await.ok()?;
     if reply.hang {
         stream.flush().await.ok()?;

@@ -33,7 +33,7 @@ fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
     for word in ["Downloading", "Download complete", "Pull complete", &image.digest()] {
         assert!(pulled.stderr.contains(word), "{word}: {pulled}");
     }
-    assert!(again.ok() == name && again.stderr.contains("Already exists"), "{again}");
+    assert!(again.ok() == name && !again.stderr.contains("Download"), "{again}");
     assert!(unknown.refusal().contains("has no web/manifests/2"), "{unknown}");
     let format = ["image", "ls", "--format", "{{.Repository}}:{{.Tag}} {{.Digest}}"];
     assert_eq!(node.swarm(&format).ok(), format!("{name} {}", image.digest()));

@@ -2,12 +2,36 @@
 //! are a service's digest after its tag was pulled, or after the image was loaded from an archive.
 
 use containerd_client::services::v1::Image as Record;
+use swarm_types::image::ImageRef;
 
 use super::{Named, Store};
 use crate::image::DIGEST;
+use crate::image::store::chain;
+use crate::reference::repository;
+use crate::registry::Remote;
 use crate::{Error, Platform, Runtime, content, lease};
 
 impl Runtime {
+    /// The digest that a reference means, if that is known without a GET, which Docker Hub counts as
+    /// a pull. A tag costs one HEAD, and only if this node has pulled from that repository.
+    pub(super) async fn expected_digest(
+        &self,
+        remote: &Remote,
+        image: &ImageRef,
+        name: &str,
+    ) -> Result<Option<String>, Error> {
+        if let Some(digest) = image.digest() {
+            return Ok(Some(digest.to_owned()));
+        }
+        let was_pulled = self.records().await?.iter().any(|record| {
+            record.labels.contains_key(DIGEST) && repository(&record.name) == repository(name)
+        });
+        if !was_pulled {
+            return Ok(None);
+        }
+        Ok(remote.digest(image.tag().unwrap_or("latest")).await)
+    }
+
     /// Makes a record of that name for the image with that digest; `None` when it is not here.
     pub(super) async fn present(
         &self,
@@ -24,7 +48,12 @@ impl Runtime {
         });
         for target in targets {
             // The digest of an index stands for the images of all its platforms.
-            if !self.facts(&target.digest).await?.is_some_and(|it| it.document.is_for(platform)) {
+            let facts = self.facts(&target.digest).await?;
+            let Some(facts) = facts.filter(|it| it.document.is_for(platform)) else { continue };
+            // After a change of the snapshotter, a pull must unpack the image again.
+            if let Some(top) = chain(&facts.document.rootfs.diff_ids).pop()
+                && self.layer_size(&top).await?.is_none()
+            {
                 continue;
             }
             // The image's record may be removed at any time. After this call the lease protects the
