@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::path::Path as FilePath;
 
+use swarm_types::health::{RESTART_LABEL, restart_labels};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 
 use crate::ClientHost;
@@ -66,6 +67,10 @@ pub(crate) fn stack(
     let mut stack = convert::stack(&config, disabled, name, host)?;
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
         converted.uses_local_files = uses_local_files(service);
+        let spec = &mut converted.spec;
+        if restart_labels(&spec.annotations, &spec.task).next().is_none() {
+            spec.annotations.labels.insert(RESTART_LABEL.to_owned(), false.to_string());
+        }
         if is_never_restarted(service) {
             converted.spec.task.restart = RestartPolicy {
                 condition: RestartCondition::None,

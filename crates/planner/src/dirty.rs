@@ -204,8 +204,7 @@ impl Dirty {
                 &service.spec.annotations.name
             }
             Event::Updated { old: Object::Task(old), new: Object::Task(new) }
-                if (old.status.state, old.status.unready)
-                    != (new.status.state, new.status.unready) =>
+                if old.status.progress() != new.status.progress() =>
             {
                 &new.template.service_annotations.name
             }
@@ -334,7 +333,7 @@ impl Dirty {
             let runs = takes_over(TaskState::Running);
             (task.desired, is_ready, runs, state.is_terminal(), state.min(TaskState::Assigned))
         };
-        if step(old) != step(new) {
+        if step(old) != step(new) || old.status.unhealthy != new.status.unhealthy {
             self.task(new);
         }
         self.capacity_changed |= old.may_run() && !new.may_run();

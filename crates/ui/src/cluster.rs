@@ -283,7 +283,7 @@ fn looks(tasks: &HashMap<TaskId, Task>, now: Timestamp) -> Vec<(&Task, Look)> {
         }
         Some(match state {
             _ if !task.wanted() => Look::Stopping,
-            TaskState::Running if task.status.unready => Look::Unhealthy,
+            _ if task.status.unready || task.status.unhealthy => Look::Unhealthy,
             TaskState::Running if now.since(task.ran_at) >= RECOVERY => Look::Running,
             TaskState::Running if !replaces_failed() => Look::Running,
             _ if replaces_failed() => Look::Failing,

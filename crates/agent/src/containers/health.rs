@@ -13,7 +13,7 @@ use super::Parts;
 use super::owner::{ContainerView, Owner};
 use crate::events;
 use crate::executor::Executor;
-use crate::task::health::{Health, HealthState};
+use crate::task::health::Health;
 use crate::task::watch::show_health;
 
 /// Pause before the health check is read again after an error.
@@ -59,8 +59,7 @@ async fn probe(parts: Arc<Parts>, task: Task, view: Arc<watch::Sender<ContainerV
         }
     };
     // It was paused.
-    let healthy = known == Some(HealthState::Healthy);
-    let health = if healthy { Health::HEALTHY } else { Health::STARTING };
+    let health = Health::resumed(known.unwrap_or_default(), &check);
     show_health(&parts.executor, task.id, &check, health, |state, probe| {
         let Some(view) = sender.upgrade() else { return };
         view.send_modify(|it| {

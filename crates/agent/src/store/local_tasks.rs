@@ -164,19 +164,6 @@ impl LocalTasks {
         });
     }
 
-    /// Stores the process id of a started container. Managers learn it only after the first
-    /// successful health check.
-    pub(crate) fn started(&self, id: TaskId, pid: u32) {
-        self.all.send_if_modified(|tasks| {
-            let Some(LocalTask { task, .. }) = tasks.get_mut(&id) else { return false };
-            let before = Stage::of(task);
-            let Some(container) = &mut task.status.container else { return false };
-            container.pid = pid;
-            self.advanced(before, task);
-            true
-        });
-    }
-
     /// Stores the health of a container. Readers are notified when its state changes, not after
     /// each probe.
     pub(crate) fn set_health(
@@ -206,11 +193,8 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
         Change::Target(id, StoredTarget::Pursue(target)) => {
             let mut task = without_credentials(target);
             let known = tasks.get(id).filter(|known| !known.is_leaving);
-            // Only this node knows the process of a task that is starting.
-            let is_starting = |it: &Task| it.status.state == TaskState::Starting;
             if let Some(LocalTask { task: known, .. }) = known
-                && (known.status.state > task.status.state
-                    || is_starting(known) && is_starting(&task))
+                && known.status.progress() > task.status.progress()
             {
                 (task.status, task.ran_at) = (known.status.clone(), known.ran_at);
             }
@@ -307,7 +291,7 @@ mod tests {
 
         tasks.follow(&[Change::Target(task.id, StoredTarget::Pursue(Box::new(task.clone())))]);
         tasks.follow(&[status(TaskState::Ready, 0, None), status(TaskState::Starting, 0, None)]);
-        tasks.started(task.id, 7);
+        tasks.follow(&[status(TaskState::Starting, 7, None)]);
         for state in [HealthState::Starting, HealthState::Healthy, HealthState::Healthy] {
             tasks.set_health(task.id, (state, 0), None);
         }

@@ -1,7 +1,7 @@
 //! The events of a task's container, which passes each stage once.
 
 use swarm_runtime::Event;
-use swarm_types::{Task, TaskState};
+use swarm_types::Task;
 
 use super::LocalTasks;
 use crate::events;
@@ -22,7 +22,7 @@ impl Stage {
         match (container, task.status.state) {
             (None, _) => Self::Absent,
             (_, state) if state.is_terminal() => Self::Ended,
-            (Some(it), state) if it.pid > 0 || state == TaskState::Running => Self::Started,
+            _ if task.status.has_process() => Self::Started,
             _ => Self::Created,
         }
     }

@@ -21,8 +21,8 @@ pub(super) fn describe(exit: Exit, memory_limit: u64) -> String {
     }
 }
 
-/// Why a task was ended after its health check failed. `code` is the exit code of the task, `why`
-/// the message of the health check.
+/// The error of a task whose health check fails. `code` is the exit code of the task, 0 while it
+/// runs. `why` is the message of the health check.
 pub(super) fn describe_unhealthy(code: i32, why: &str) -> String {
     let mut text = match code {
         0 => UNHEALTHY.to_owned(),

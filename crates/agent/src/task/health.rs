@@ -1,8 +1,8 @@
 //! Evaluates health checks by Docker's rules. Pure: no clock, no container.
 //!
 //! A container is starting until one probe succeeds. Within the start period failures do not count,
-//! and probes run more often. After `retries` failures in a row the container is unhealthy, and the
-//! task ends.
+//! and probes run more often. After `retries` failures in a row the container is unhealthy, until
+//! a probe succeeds again.
 
 use std::time::Duration;
 
@@ -84,9 +84,9 @@ pub(crate) const TIMED_OUT: i32 = -1;
 pub(crate) enum Verdict {
     /// No change.
     Same,
-    /// The first success.
+    /// The first success, or the first one of an unhealthy container.
     Healthy,
-    /// Too many failures in a row.
+    /// The failure that makes the container unhealthy.
     Unhealthy,
 }
 
@@ -111,9 +111,18 @@ pub(crate) struct Health {
 
 impl Health {
     /// The state before the first successful probe.
-    pub(crate) const STARTING: Self = Self { starting: true, failures: 0 };
+    const STARTING: Self = Self { starting: true, failures: 0 };
     /// The state of an adopted container, which was healthy before.
-    pub(crate) const HEALTHY: Self = Self { starting: false, failures: 0 };
+    const HEALTHY: Self = Self { starting: false, failures: 0 };
+
+    /// The health of a container whose last known state is `state`.
+    pub(crate) const fn resumed(state: HealthState, check: &Check) -> Self {
+        match state {
+            HealthState::Starting => Self::STARTING,
+            HealthState::Healthy => Self::HEALTHY,
+            HealthState::Unhealthy => Self { starting: false, failures: check.retries },
+        }
+    }
 
     /// Time between two probes, in a container of that age.
     pub(crate) fn pause(self, check: &Check, age: Duration) -> Duration {
@@ -124,13 +133,13 @@ impl Health {
     pub(crate) fn take(&mut self, check: &Check, age: Duration, probed: &Probed) -> Verdict {
         match probed {
             Probed::Passed { .. } => {
-                let first = self.starting;
+                let first = self.starting || self.failures >= check.retries;
                 *self = Self::HEALTHY;
                 if first { Verdict::Healthy } else { Verdict::Same }
             }
             Probed::Failed { .. } if !self.is_young(check, age) => {
-                self.failures += 1;
-                if self.failures >= check.retries { Verdict::Unhealthy } else { Verdict::Same }
+                self.failures = self.failures.saturating_add(1);
+                if self.failures == check.retries { Verdict::Unhealthy } else { Verdict::Same }
             }
             Probed::Failed { .. } | Probed::Unasked { .. } => Verdict::Same,
         }
@@ -215,6 +224,17 @@ mod tests {
         assert_eq!(take(Probed::Unasked { why: String::new() }), Verdict::Same);
         assert_eq!(take(failed()), Verdict::Same);
         assert_eq!(take(failed()), Verdict::Unhealthy);
+    }
+
+    #[test]
+    fn unhealthy_container_changes_only_at_its_next_success() {
+        let check = check(2, 0);
+        let mut health = Health::resumed(HealthState::Unhealthy, &check);
+
+        assert_eq!(health.take(&check, SECOND, &failed()), Verdict::Same);
+        assert_eq!(health.summary(&check), (HealthState::Unhealthy, 3));
+        assert_eq!(health.take(&check, SECOND, &well()), Verdict::Healthy);
+        assert_eq!(health.take(&check, SECOND, &well()), Verdict::Same);
     }
 
     #[test]

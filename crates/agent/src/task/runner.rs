@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::adoption::Adoption;
+use super::health::HealthState;
 use super::step::{self, Call, CallOutcome, Step};
 use super::target::{FailureReason, Target, TaskAction, Work, grace, memory_limit, wanted};
-use super::watch::{Age, Seen, until_ended, until_healthy};
+use super::watch::{Age, Seen, until_changed};
 use super::{client, ending};
 use crate::backoff::Backoff;
 use crate::executor::{ExecError, Executor, Exit, Pid};
@@ -239,6 +240,10 @@ impl<E: Executor> Runner<E> {
             }
             None => match step::next(self.status.state, wanted(task)) {
                 Step::Call(Call::Stop) if self.is_serving() => TaskAction::Deregister,
+                // The task waits for its first passed health check.
+                Step::Call(Call::Start) if self.status.has_process() => {
+                    TaskAction::Step(Step::Call(Call::Wait))
+                }
                 next => TaskAction::Step(next),
             },
         }
@@ -301,17 +306,21 @@ impl<E: Executor> Runner<E> {
                     })
                 }
             },
-            Call::Start => match self.start(task).await {
-                Ok((pid, Seen::Healthy)) => self.apply_outcome(CallOutcome::Started, |status| {
-                    status.container = Some(self.container(pid));
-                }),
-                Ok((_, Seen::Exited(exit))) => self.ended(task, exit),
-                Ok((_, Seen::Unhealthy { why })) => Done::Failing(FailureReason::Unhealthy { why }),
-                Err(error) => self.refused("start", error),
-            },
+            Call::Start => {
+                self.start(task).await.unwrap_or_else(|error| self.refused("start", error))
+            }
             Call::Wait => match self.watch(task).await {
                 Ok(Seen::Exited(exit)) => self.ended(task, exit),
-                Ok(Seen::Healthy) => Done::Again("watch", ExecError::Gone),
+                Ok(Seen::Healthy) if self.status.state == TaskState::Running => {
+                    self.revised(|status| (status.unhealthy, status.err) = (false, String::new()))
+                }
+                Ok(Seen::Healthy) => self.apply_outcome(CallOutcome::Started, |_| {}),
+                Ok(Seen::Unhealthy { why }) if task.template.keeps_unhealthy() => {
+                    self.revised(|status| {
+                        status.unhealthy = true;
+                        status.err = ending::describe_unhealthy(0, &why);
+                    })
+                }
                 Ok(Seen::Unhealthy { why }) => Done::Failing(FailureReason::Unhealthy { why }),
                 Err(error @ (ExecError::Gone | ExecError::Unattended)) => {
                     self.refused("wait for", error)
@@ -331,16 +340,27 @@ impl<E: Executor> Runner<E> {
     async fn watch(&self, task: &Task) -> Result<Seen, ExecError> {
         let check = self.executor.check(task).await?;
         self.adoption.done(self.task);
-        let ended = until_ended(&*self.executor, &self.store.tasks, task, check, self.age());
-        client::while_attached(&*self.executor, task, ended).await
+        let known = match self.status.state {
+            _ if self.status.unhealthy => HealthState::Unhealthy,
+            TaskState::Running => HealthState::Healthy,
+            _ => HealthState::Starting,
+        };
+        let tasks = &self.store.tasks;
+        let changed = until_changed(&*self.executor, tasks, task, check, (known, self.age()));
+        client::while_attached(&*self.executor, task, changed).await
     }
 
-    async fn start(&self, task: &Task) -> Result<(Pid, Seen), ExecError> {
+    /// Starts the process. A task with a health check stays STARTING, and reports its process.
+    async fn start(&self, task: &Task) -> Result<Done, ExecError> {
         client::arrived(&*self.executor, task).await?;
         let pid = self.executor.start(task).await?;
-        let tasks = &self.store.tasks;
-        tasks.started(self.task, pid);
-        Ok((pid, until_healthy(&*self.executor, tasks, task, self.age()).await?))
+        let note = |status: &mut TaskStatus| status.container = Some(self.container(pid));
+        Ok(match self.executor.check(task).await? {
+            // An earlier call has started the process, and the process has ended since.
+            Some(_) if pid == 0 => self.ended(task, self.executor.wait(task).await?),
+            Some(_) => self.revised(note),
+            None => self.apply_outcome(CallOutcome::Started, note),
+        })
     }
 
     fn ended(&self, task: &Task, exit: Exit) -> Done {
@@ -445,8 +465,17 @@ impl<E: Executor> Runner<E> {
             err: String::new(),
             applied_at: Timestamp::default(),
             unready: false,
+            unhealthy: false,
             ..self.status.clone()
         };
+        note(&mut status);
+        Done::Entered(Box::new(status))
+    }
+
+    /// A status with the same state and time.
+    fn revised(&self, note: impl FnOnce(&mut TaskStatus)) -> Done {
+        let revision = self.status.revision.saturating_add(1);
+        let mut status = TaskStatus { revision, ..self.status.clone() };
         note(&mut status);
         Done::Entered(Box::new(status))
     }

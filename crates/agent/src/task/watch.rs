@@ -15,7 +15,7 @@ use crate::store::{LocalTasks, ProbeRecord};
 pub(crate) enum Seen {
     /// The process ended by itself.
     Exited(Exit),
-    /// The first probe succeeded, or the container has no health check.
+    /// A starting or unhealthy container has passed a probe, or has no health check.
     Healthy,
     /// Too many probes failed.
     Unhealthy {
@@ -42,33 +42,20 @@ impl Age {
     }
 }
 
-/// Waits until a new container is healthy, or until it ends.
-pub(crate) async fn until_healthy<E: Executor>(
-    executor: &E,
-    tasks: &LocalTasks,
-    task: &Task,
-    age: Age,
-) -> Result<Seen, ExecError> {
-    let Some(check) = executor.check(task).await? else { return Ok(Seen::Healthy) };
-    let show = |current, record| tasks.set_health(task.id, current, record);
-    let mut health = Health::STARTING;
-    let probing = probe(executor, task.id, &check, (&mut health, age), &show);
-    first(executor, task, probing).await
-}
-
-/// Waits until a running container ends or becomes unhealthy.
-pub(crate) async fn until_ended<E: Executor>(
+/// Waits until a running container ends, or until its health differs from `known`.
+pub(crate) async fn until_changed<E: Executor>(
     executor: &E,
     tasks: &LocalTasks,
     task: &Task,
     check: Option<Check>,
-    age: Age,
+    (known, age): (HealthState, Age),
 ) -> Result<Seen, ExecError> {
     match check {
-        None => executor.wait(task).await.map(Seen::Exited),
+        None if known == HealthState::Healthy => executor.wait(task).await.map(Seen::Exited),
+        None => Ok(Seen::Healthy),
         Some(check) => {
             let show = |current, record| tasks.set_health(task.id, current, record);
-            let mut health = Health::HEALTHY;
+            let mut health = Health::resumed(known, &check);
             let probing = probe(executor, task.id, &check, (&mut health, age), &show);
             first(executor, task, probing).await
         }

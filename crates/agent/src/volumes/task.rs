@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_proto::{field, v1};
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Status};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
-use swarm_types::{Task, TaskId, TaskState};
+use swarm_types::{Task, TaskId};
 use tokio::time::timeout;
 use tonic::Code;
 use tracing::warn;
@@ -119,10 +119,7 @@ impl NodeVolumes {
         let running: Vec<(TaskId, Copies)> = {
             let (tasks, started) = (self.tasks.subscribe(), self.started());
             let tasks = tasks.borrow();
-            let running = tasks
-                .values()
-                .map(|it| &it.task)
-                .filter(|it| it.status.state == TaskState::Running);
+            let running = tasks.values().map(|it| &it.task).filter(|it| it.status.has_process());
             let assigned = |task| {
                 copies(task).into_iter().map(|(name, it)| (name.to_owned(), it.clone())).collect()
             };

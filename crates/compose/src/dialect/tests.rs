@@ -184,3 +184,19 @@ networks: {n: {ipam: {config: [{subnet: 10.5.0.0/24}]}}}";
         assert_eq!(spec.task.networks[0].addresses, expected);
     }
 }
+
+#[test]
+fn unhealthy_tasks_are_kept_unless_a_label_says_otherwise() {
+    for (dialect, text, expected) in [
+        (Dialect::Compose, "", true),
+        (Dialect::Compose, "labels: [swarm.health.restart=true]", false),
+        (Dialect::Compose, "deploy: {labels: [swarm.health.restart=true]}", false),
+        (Dialect::Stack, "", false),
+        (Dialect::Stack, "labels: [swarm.health.restart=false]", true),
+        (Dialect::Stack, "deploy: {labels: [swarm.health.restart=false]}", true),
+    ] {
+        let file = format!("services: {{a: {{image: a, {text}}}}}");
+        let stack = read_as(&file, dialect).unwrap().stack("shop", &client()).unwrap();
+        assert_eq!(stack.services[0].spec.keeps_unhealthy(), expected, "{dialect:?} {text}");
+    }
+}

@@ -10,7 +10,7 @@ use swarm_types::{Service, Task, TaskState};
 /// Number of tasks of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TaskCounts {
-    /// Number of running tasks. For a job, completed tasks count too.
+    /// Number of running tasks that are not unhealthy. For a job, completed tasks count too.
     pub(crate) running: u64,
     /// Of these, the ones that an update does not have to replace.
     pub(crate) updated: u64,
@@ -22,7 +22,7 @@ impl TaskCounts {
     pub(crate) fn of(snapshot: &Snapshot, service: &Service) -> Self {
         let is_job = service.job.is_some();
         let counts = |task: &&Arc<Task>| match task.status.state {
-            TaskState::Running => true,
+            TaskState::Running => !task.status.unhealthy,
             TaskState::Complete => is_job,
             _ => false,
         };

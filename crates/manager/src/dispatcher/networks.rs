@@ -25,8 +25,9 @@ const MAX_TASKS: usize = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct NetworkTables {
     tables: BTreeMap<NetworkId, Table>,
-    /// Running tasks with an order to stop, by service.
-    leaving: BTreeMap<ServiceId, BTreeSet<TaskId>>,
+    /// Running tasks that are unhealthy or have an order to stop, by service. They serve only while
+    /// their service has no healthy task.
+    reserves: BTreeMap<ServiceId, BTreeSet<TaskId>>,
 }
 
 /// A network. Its versions are log indexes.
@@ -60,7 +61,7 @@ impl NetworkTables {
         for (network, key) in tasks.chain(nodes).chain(services) {
             tables.refresh(view, network, key, view.applied());
         }
-        view.tasks().for_each(|task| tables.follow_leaving(task));
+        view.tasks().for_each(|task| tables.follow_reserve(task));
         for table in tables.tables.values_mut() {
             table.changes.clear();
         }
@@ -72,6 +73,8 @@ impl NetworkTables {
     pub(crate) fn note(&mut self, batch: &Batch, view: &Snapshot) -> BTreeSet<NetworkId> {
         let mut keys = BTreeSet::new();
         let mut changed = BTreeSet::new();
+        // Services that may have lost their last healthy task, or got their first one.
+        let mut services = BTreeSet::new();
         for event in &batch.events {
             for object in [event.before(), event.after()].into_iter().flatten() {
                 match object {
@@ -85,21 +88,18 @@ impl NetworkTables {
                 Event::Updated { old: Object::Task(old), new: Object::Task(new) }
                     if is_serving(old) != is_serving(new) =>
                 {
-                    self.follow_leaving(new);
-                    // A stopping task that kept serving as the last one may leave the load
-                    // balancing now.
-                    let leaving = new.service().and_then(|service| self.leaving.get(&service));
-                    let leaving = leaving.into_iter().flatten().filter_map(|task| view.task(task));
-                    keys.extend(leaving.flat_map(|task| task_keys(task)));
+                    self.follow_reserve(new);
+                    services.extend(new.service());
                 }
                 Event::Updated { new: Object::Task(task), .. }
-                | Event::Removed(Object::Task(task)) => self.follow_leaving(task),
+                | Event::Removed(Object::Task(task)) => self.follow_reserve(task),
                 Event::Updated { old: Object::Node(old), new: Object::Node(new) }
                     if data_path_addr(old) != data_path_addr(new)
                         || old.may_run_tasks() != new.may_run_tasks()
                         || old.status.host_stops != new.status.host_stops =>
                 {
                     keys.extend(view.tasks_on_node(&new.id).flat_map(|task| task_keys(task)));
+                    services.extend(view.tasks_on_node(&new.id).filter_map(|task| task.service()));
                 }
                 Event::Updated { old: Object::Service(old), new: Object::Service(new) }
                     if old.endpoint.ports != new.endpoint.ports =>
@@ -119,6 +119,8 @@ impl NetworkTables {
                 _ => {}
             }
         }
+        let reserves = services.iter().filter_map(|service| self.reserves.get(service)).flatten();
+        keys.extend(reserves.filter_map(|task| view.task(task)).flat_map(|task| task_keys(task)));
         for (network, key) in keys {
             if self.refresh(view, network, key, batch.index) {
                 changed.insert(network);
@@ -145,15 +147,15 @@ impl NetworkTables {
         }
     }
 
-    fn follow_leaving(&mut self, task: &Task) {
+    fn follow_reserve(&mut self, task: &Task) {
         let Some(service) = task.service() else { return };
-        if task.status.state == TaskState::Running && !task.wanted() {
-            self.leaving.entry(service).or_default().insert(task.id);
-        } else if let Some(leaving) = self.leaving.get_mut(&service)
-            && leaving.remove(&task.id)
-            && leaving.is_empty()
+        if task.status.state == TaskState::Running && (!task.wanted() || task.status.unhealthy) {
+            self.reserves.entry(service).or_default().insert(task.id);
+        } else if let Some(reserves) = self.reserves.get_mut(&service)
+            && reserves.remove(&task.id)
+            && reserves.is_empty()
         {
-            self.leaving.remove(&service);
+            self.reserves.remove(&service);
         }
     }
 
@@ -395,15 +397,16 @@ fn task_endpoint(
     }
     let is_ingress = view.ingress().is_some_and(|ingress| ingress.id == network);
     let state = task.status.state;
-    let is_led_to =
-        !task.status.unready && !node.status.host_stops && (task.wanted() || is_last(view, task));
+    let may_serve = || task.wanted() || task.desired == TaskState::Shutdown && is_last(view, task);
+    let is_led_to = !task.status.unready && !node.status.host_stops && may_serve();
+    let runs = is_led_to && state == TaskState::Running;
     Some(v1::NetworkEndpoint {
         address: address.to_string(),
         node_addr: data_path_addr(node),
         task: field::put_id(task.id),
         service: task.service().map(field::put_id).unwrap_or_default(),
         names,
-        serving: is_led_to && state == TaskState::Running,
+        serving: runs && (!task.status.unhealthy || is_last(view, task)),
         running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
         stack: task.template.service_annotations.stack().to_owned(),
         ports: if is_ingress { mesh_ports(view, task) } else { Vec::new() },
@@ -411,15 +414,13 @@ fn task_endpoint(
 }
 
 fn is_serving(task: &Task) -> bool {
-    task.wanted() && task.status.state == TaskState::Running && !task.status.unready
+    task.wanted() && task.status.is_healthy()
 }
 
-/// Whether a stopping task is the last serving one of its service. In that case it keeps receiving
-/// requests until it has stopped. Checks at most [`MAX_TASKS`] tasks.
+/// Whether the service of a stopping or unhealthy task has no healthy task. In that case the task keeps
+/// receiving requests. Checks at most [`MAX_TASKS`] tasks.
 fn is_last(view: &Snapshot, task: &Task) -> bool {
-    let Some(service) = task.service().filter(|_| task.desired == TaskState::Shutdown) else {
-        return false;
-    };
+    let Some(service) = task.service() else { return false };
     let is_there = |other: &Task| {
         let node = other.node.and_then(|node| view.node(&node));
         node.is_some_and(|node| node.may_run_tasks() && !node.status.host_stops)

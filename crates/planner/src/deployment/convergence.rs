@@ -40,7 +40,10 @@ pub fn service_progress(
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
     let later = LaterChanges::of(view, service, cursor.index);
-    let verdict = health.verdict(&cursor.failed_tasks, cursor.changed_at, now);
+    let verdict = match health.verdict(&cursor.failed_tasks, cursor.changed_at, now) {
+        pending @ Verdict::Pending(_) => health.overdue(cursor.changed_at, now).unwrap_or(pending),
+        verdict => verdict,
+    };
     let is_reachable = networks_applied && !has_no_node;
     let (state, failure) = match outcome((view, service), (verdict, is_reachable), &later, cursor) {
         None => (ConvergenceState::Pending, String::new()),

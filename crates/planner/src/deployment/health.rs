@@ -16,9 +16,11 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
+use swarm_types::text::format_duration;
 use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
 
 use super::jobs;
+use super::rollback_rules::progress_deadline;
 use crate::orchestrate::{global_slots, is_over, replaced_tasks, unmet_dependency};
 
 /// Number of failed tasks in one slot after which a service has failed. With the default restart
@@ -234,6 +236,22 @@ impl<'v> Health<'v> {
         }
     }
 
+    /// The failure of a service with a task that has been unhealthy for the progress deadline, counted from
+    /// `since` at the earliest. A deployment has a deadline of its own.
+    pub(super) fn overdue(&self, since: Timestamp, now: Timestamp) -> Option<Verdict> {
+        let mut tasks = self.slots.iter().flat_map(|slot| &slot.fresh);
+        let task = tasks.find(|task| {
+            let is_late = || {
+                now.since(task.status.applied_at.max(since)) >= progress_deadline(self.view, task)
+            };
+            task.wanted() && task.status.unhealthy && is_late()
+        })?;
+        let limit = format_duration(progress_deadline(self.view, task));
+        let message = format!("a task has been unhealthy for {limit}: {}", ending(task));
+        let is_judged = !self.must_complete && !self.service.is_updating();
+        is_judged.then_some(Verdict::Failed(FailureReason::DeadlineExceeded, message))
+    }
+
     /// What a service that is not healthy waits for, for people.
     pub(super) fn waits_for(&self) -> String {
         if self.is_unplaced {
@@ -363,7 +381,7 @@ fn slot_key(task: &Task) -> String {
 }
 
 fn runs(task: &Task) -> bool {
-    task.wanted() && task.status.state == TaskState::Running && !task.status.unready
+    task.wanted() && task.status.is_healthy()
 }
 
 fn failed(last: &Task, count: u64) -> String {

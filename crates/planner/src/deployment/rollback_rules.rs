@@ -1,9 +1,12 @@
-//! Who decides on the rollback of a service, and when its data forbids one.
+//! Who decides on the rollback of a service, how long an unhealthy task delays it, and when the service's
+//! data forbids one.
+
+use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::Service;
 use swarm_types::object::deployment::{DeployAction, DeploymentState, Workload};
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::{Service, Task, defaults};
 
 use super::{jobs, newest};
 
@@ -23,6 +26,14 @@ pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
                     || entry.workload == Workload::OneShot
                     || keeps_data)
         })
+}
+
+/// How long a new task may be unhealthy: the progress deadline of the deployment that is active in its
+/// stack, or else the default one.
+pub(crate) fn progress_deadline(view: &Snapshot, task: &Task) -> Duration {
+    let deployment = newest(view, task.template.service_annotations.stack());
+    let active = deployment.filter(|it| it.status.state.is_active());
+    active.map_or(defaults::PROGRESS_DEADLINE, |it| it.progress_deadline)
 }
 
 /// Whether a task may have written to a `single` volume with another image than that of `earlier`.

@@ -57,14 +57,10 @@ fn is_met(view: &Snapshot, dependency: &Dependency) -> bool {
     match dependency.condition {
         // A short task can end before a manager sees it in state RUNNING.
         DependencyCondition::Started => tasks.any(|task| match task.status.state {
-            TaskState::Running => task.wanted(),
             TaskState::Complete | TaskState::Failed => task.desired < TaskState::Remove,
-            _ => false,
+            _ => task.wanted() && task.status.has_process(),
         }),
-        // A task is only reported as RUNNING after its first successful health check.
-        DependencyCondition::Healthy => tasks.any(|task| {
-            task.wanted() && task.status.state == TaskState::Running && !task.status.unready
-        }),
+        DependencyCondition::Healthy => tasks.any(|task| task.wanted() && task.status.is_healthy()),
         DependencyCondition::Completed => !rolled_back(service) && has_completed(view, service),
     }
 }

@@ -70,19 +70,20 @@ pub(super) fn progress(
         let task = first(builder, desired, slot, since)?;
         // The deadline does not apply to a task that waits for another service.
         let may_be_late = task.wanted() && builder.held_back(desired.service.id).is_none();
-        let limit = deadline(task, builder.now).filter(|_| may_be_late);
+        let limit = deadline(builder.view, task, builder.now).filter(|_| may_be_late);
         let missed = limit.filter(|at| *at <= builder.now);
         if let Some(at) = limit.filter(|_| missed.is_none()) {
             builder.wake(desired.service.id, at);
         }
-        // If no old task was serving, a late task is not a failure.
-        let in_vain = missed.is_some() && took_over(builder, desired, slot);
+        // If no old task was serving, a task that could not start yet is not a failure.
+        let is_unhealthy = task.status.unhealthy;
+        let in_vain = missed.is_some() && (is_unhealthy || took_over(builder, desired, slot));
         if ends && let Some(last) = slot.newest() {
             return Some(run(builder, slot, last));
         }
         let failed = in_vain || has_failed(desired, slot, task, config.monitor);
         let arrived = arrived(task).or(missed);
-        Some(First { task: task.id, arrived, failed, waits: missed.is_some() })
+        Some(First { task: task.id, arrived, failed, waits: missed.is_some() && !is_unhealthy })
     });
     let is_exhausted = slot.wanted().next().is_none();
     let mut old = slot.wanted().chain(slot.newest().filter(|_| is_exhausted));
@@ -103,7 +104,7 @@ pub(super) fn progress(
         busy: is_unserved || is_busy(builder, desired, slot, occupants),
         paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|it| it.serves()),
         first,
-        rank: (slot.wanted().any(|task| task.status.state == TaskState::Running), slot.number),
+        rank: (slot.wanted().any(|task| task.status.is_healthy()), slot.number),
     }
 }
 
@@ -200,6 +201,11 @@ pub(super) fn is_busy(
 ) -> bool {
     let new = occupants.current.filter(|new| !new.status.state.is_terminal());
     let Some(new) = new else { return false };
+    // A task that becomes unhealthy after its replacement has ended does not delay a drain.
+    let has_taken_over = occupants.outgoing.is_none() && new.status.state == TaskState::Running;
+    if new.status.unhealthy && has_taken_over && !desired.service.is_updating() {
+        return false;
+    }
     let old = match occupants.outgoing {
         Some(old) => old.serves().then_some(old.task),
         None => last_served(builder, slot, new),
@@ -207,7 +213,7 @@ pub(super) fn is_busy(
     let Some(old) = old else { return false };
     // A task that must leave does not wait for a successor without a node.
     let is_homeless = new.status.state < TaskState::Assigned && !new.status.err.is_empty();
-    let limit = deadline(new, builder.now);
+    let limit = deadline(builder.view, new, builder.now);
     let missed = limit.is_some_and(|at| at <= builder.now);
     if missed || is_homeless && occupants.outgoing.is_some_and(|it| it.has_to_leave()) {
         return false;

@@ -125,13 +125,14 @@ fn take_over(
         Step::Wait => {
             // A task that could stay does not wait for a node without room.
             let is_move = new.is_move && old.tenure == Tenure::Stays;
-            let cancel_at = succession::deadline(new, now).filter(|_| is_move);
+            let cancel_at = succession::deadline(builder.view, new, now).filter(|_| is_move);
             if cancel_at.is_some_and(|at| at <= now) {
                 return stop(builder, new, Reason::Superseded, Vec::new());
             }
             let good_at = succession::good_at(new, monitor);
             let waits = progress > New::Unplaced && old.outlasts_failures(builder);
-            let given_up = succession::departure(new, now).filter(|_| old.has_to_leave() && !waits);
+            let given_up = succession::departure(builder.view, new, now)
+                .filter(|_| old.has_to_leave() && !waits);
             if given_up.is_some_and(|at| at <= now) {
                 return leave(builder, new, old);
             }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use swarm_types::TaskState;
-
 use super::slot::Slot;
 
 /// Splits the slots into those that stay and those that are removed.
 ///
 /// Slots without a node or with more than one task are removed first. Then come slots on the most
-/// loaded node, and there those without a running task, and those with higher numbers. The order is
+/// loaded node, and there those without a healthy task, and those with higher numbers. The order is
 /// total, so every leader makes the same choice.
 pub(super) fn choose(mut slots: Vec<Slot<'_>>, keep: usize) -> (Vec<Slot<'_>>, Vec<Slot<'_>>) {
     if slots.len() <= keep {
@@ -35,5 +33,5 @@ pub(super) fn choose(mut slots: Vec<Slot<'_>>, keep: usize) -> (Vec<Slot<'_>>, V
 }
 
 fn runs(slot: &Slot<'_>) -> bool {
-    slot.wanted().any(|task| task.status.state == TaskState::Running)
+    slot.wanted().any(|task| task.status.is_healthy())
 }

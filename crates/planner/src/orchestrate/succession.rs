@@ -17,8 +17,11 @@
 
 use std::time::Duration;
 
+use swarm_state::Snapshot;
 use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{Task, TaskState, Timestamp};
+
+use crate::deployment::rollback_rules::progress_deadline;
 
 /// How long a new task may wait for a node, since the last change of the reason.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,9 +81,10 @@ pub(super) fn progress(task: &Task, monitor: Duration, now: Timestamp) -> New {
     }
 }
 
-/// When a running task is good.
+/// When a running task is good; `None` while it is unhealthy.
 pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<Timestamp> {
     let runs = task.status.state == TaskState::Running && task.ran_at != Timestamp::default();
+    let runs = runs && !task.status.unhealthy;
     // With a health check, RUNNING is only reported after the first success.
     let watch = if has_health_check(task) { Duration::ZERO } else { monitor };
     runs.then(|| task.ran_at.after(watch))
@@ -92,9 +96,10 @@ pub(crate) fn is_over(at: Timestamp, span: Duration, now: Timestamp) -> bool {
     at <= now || at > now.after(span)
 }
 
-/// When a task that is not READY yet counts as failed; `None` for any other task.
-pub(super) fn deadline(task: &Task, now: Timestamp) -> Option<Timestamp> {
+/// When a task that is unhealthy, or not READY yet, counts as failed; `None` for any other task.
+pub(super) fn deadline(view: &Snapshot, task: &Task, now: Timestamp) -> Option<Timestamp> {
     let limit = match task.status.state {
+        _ if task.status.unhealthy => progress_deadline(view, task),
         state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
         state if state < TaskState::Ready => PREPARATION_TIMEOUT,
         _ => return None,
@@ -108,11 +113,11 @@ fn ends(task: &Task, limit: Duration, now: Timestamp) -> Timestamp {
     if is_over(at, limit, now) { at.min(now) } else { at }
 }
 
-/// When an outgoing task stops waiting for `new`; `None` once `new` is READY.
-pub(super) fn departure(new: &Task, now: Timestamp) -> Option<Timestamp> {
+/// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it is unhealthy.
+pub(super) fn departure(view: &Snapshot, new: &Task, now: Timestamp) -> Option<Timestamp> {
     match new.status.state {
         state if state < TaskState::Assigned => Some(ends(new, DEPARTURE_TIMEOUT, now)),
-        _ => deadline(new, now),
+        _ => deadline(view, new, now),
     }
 }
 

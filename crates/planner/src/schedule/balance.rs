@@ -146,7 +146,7 @@ impl<'v> Balance<'v> {
     /// Whether the task serves on a node that takes tasks, and keeps nothing there.
     fn may_move(&self, task: &Task, node: NodeId) -> bool {
         let spec = task.spec();
-        let serves = task.status.state == TaskState::Running && task.desired == TaskState::Running;
+        let serves = task.status.is_healthy() && task.desired == TaskState::Running;
         let takes = self.view.node(&node).is_some_and(|node| node.takes_tasks());
         let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
         let mut ports = task.template.endpoint.ports.iter().chain(&task.status.ports);

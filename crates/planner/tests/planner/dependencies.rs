@@ -246,3 +246,30 @@ fn the_old_tasks_serve_when_a_migration_fails() {
         (TaskState::Running, old.spec_version())
     );
 }
+
+#[test]
+fn started_needs_a_process_and_healthy_a_passed_check() {
+    use DependencyCondition::{Healthy, Started};
+    for (condition, report, starts) in [
+        (Started, None, false),
+        (Started, Some((TaskState::Starting, false)), true),
+        (Healthy, Some((TaskState::Starting, false)), false),
+        (Healthy, Some((TaskState::Running, true)), false),
+        (Healthy, Some((TaskState::Running, false)), true),
+    ] {
+        let mut world = cluster();
+        let api = world.service_of(1, after(condition));
+        let db = world.service_of(1, named("db"));
+        world.settle();
+        let task = world.wanted_in(db, 1).id;
+        world.report(task, TaskState::Starting);
+        world.settle();
+
+        if let Some(report) = report {
+            world.report_health(task, report);
+        }
+        world.settle();
+
+        assert_eq!(state(&world, api).0 > TaskState::New, starts, "{condition:?} {report:?}");
+    }
+}

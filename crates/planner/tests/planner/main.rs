@@ -10,6 +10,7 @@ mod evict;
 mod explain;
 mod failure;
 mod global;
+mod health;
 mod job_runs;
 mod jobs;
 mod laws;

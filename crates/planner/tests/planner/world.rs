@@ -7,6 +7,7 @@ use swarm_planner::{Dirty, Plan, Scope, plan, round};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
+use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::network::NetworkSpec;
@@ -471,11 +472,22 @@ impl World {
         self.try_report(task, state).expect("the report is taken");
     }
 
+    /// Reports that the process of the task runs in that state, and whether its health check fails.
+    pub(crate) fn report_health(&mut self, task: TaskId, (state, unhealthy): (TaskState, bool)) {
+        let container = Some(ContainerStatus { pid: 7, ..ContainerStatus::default() });
+        let revision = self.task(task).status.revision + 1;
+        let status = TaskStatus { state, container, unhealthy, revision, ..TaskStatus::default() };
+        self.observe(task, status).expect("the report is taken");
+    }
+
     pub(crate) fn try_report(&mut self, task: TaskId, state: TaskState) -> Result<(), Refusal> {
+        self.observe(task, TaskStatus { state, at: self.now, ..TaskStatus::default() })
+    }
+
+    fn observe(&mut self, task: TaskId, status: TaskStatus) -> Result<(), Refusal> {
         let view = self.view();
         let node = view.task(&task).and_then(|task| task.node).expect("the task has a node");
         let session = view.node(&node).and_then(|node| node.session.clone()).expect("a session").id;
-        let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
         let observe = ObserveTask { task, node, session, status };
         self.try_change(Change::ObserveTask(Box::new(observe)))
     }

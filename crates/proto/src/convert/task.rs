@@ -42,6 +42,8 @@ mirror!(TaskStatus {
     container: maybe,
     ports: list,
     unready: same,
+    unhealthy: same,
+    revision: same,
     warning: same,
 } as { at_ns = at: time, applied_at_ns = applied_at: time });
 mirror!(ContainerStatus {

@@ -4,11 +4,12 @@
 
 mod findings;
 mod schedules;
+mod unhealthy;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use swarm_client::Consistency::Stale;
-use swarm_client::{Client, ClientError, LocalState};
+use swarm_client::{Client, ClientError, LocalState, TaskFilter};
 use swarm_types::Timestamp;
 
 use crate::output::{Exit, Printer};
@@ -104,7 +105,9 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     let schedules =
         schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
     let deployments = client.deployments("", Stale).await?.value;
-    Ok(Facts { nodes, managers, cluster_backup: cluster.backup, volumes, schedules, deployments })
+    let tasks = client.tasks(&TaskFilter::default(), Stale).await?.value;
+    let cluster_backup = cluster.backup;
+    Ok(Facts { nodes, managers, cluster_backup, volumes, schedules, deployments, tasks })
 }
 
 /// A fault or warning.

@@ -111,7 +111,9 @@ impl Template {
         if self.spec_version == service.meta.spec_version {
             return SpecDiff::Nothing;
         }
-        if self.endpoint != service.spec.endpoint {
+        if self.endpoint != service.spec.endpoint
+            || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
+        {
             return SpecDiff::More;
         }
         if wanted == found {
@@ -285,8 +287,13 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
     /// When it entered the replicated state, on the proposer's clock.
     pub applied_at: Timestamp,
-    /// True while it runs but must not be sent new connections, because its health check fails.
+    /// True while its node stops it after a failure. It must not be sent new connections.
     pub unready: bool,
+    /// True while its health check fails and its node lets it run, see [`crate::health`]. `err` has the
+    /// output of the check. A task that has never passed its check is still STARTING.
+    pub unhealthy: bool,
+    /// Number of reports that did not change the state: the start of the process, and changes of health.
+    pub revision: u64,
     /// A problem that did not stop the task, for people; empty without one.
     pub warning: String,
 }
@@ -294,8 +301,21 @@ pub struct TaskStatus {
 impl TaskStatus {
     /// Order of the statuses of one task: a later report never goes back.
     #[must_use]
-    pub const fn progress(&self) -> (TaskState, bool) {
-        (self.state, self.unready)
+    pub const fn progress(&self) -> (TaskState, bool, u64) {
+        (self.state, self.unready, self.revision)
+    }
+
+    /// True if the task runs, and passes its health check if it has one.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.state == TaskState::Running && !self.unready && !self.unhealthy
+    }
+
+    /// True if the process of the task runs, healthy or not.
+    #[must_use]
+    pub fn has_process(&self) -> bool {
+        let has_pid = self.container.as_ref().is_some_and(|it| it.pid > 0);
+        self.state == TaskState::Running || self.state == TaskState::Starting && has_pid
     }
 }
 

@@ -8,7 +8,7 @@ use swarm_transfer::restic::{BackupOptions, Keep, Repository};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
 use swarm_types::volume_policy::{BACKUP_SERVICE_LABEL, Retention, VolumePolicy};
-use swarm_types::{IdSource, OperationId, Task, TaskId, TaskState, Volume};
+use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
@@ -102,7 +102,7 @@ fn command_task(
         let stack = task.template.service_annotations.stack();
         service.is_none_or(|it| [it.to_owned(), format!("{stack}_{it}")].contains(&name(task)))
     };
-    let runs = |task: &Task| task.wanted() && task.status.state == TaskState::Running;
+    let runs = |task: &Task| task.wanted() && task.status.has_process();
     let mut tasks = tasks.iter().filter(|it| it.mounts_volume(volume) && runs(it) && is_named(it));
     let Some(first) = tasks.next() else {
         let of_service = service.map(|it| format!(" of service {it}")).unwrap_or_default();

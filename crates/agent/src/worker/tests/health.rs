@@ -1,5 +1,7 @@
 //! Health checks, as the worker acts on them.
 
+use swarm_types::health::RESTART_LABEL;
+
 use super::*;
 use crate::task::health::HealthState;
 
@@ -102,4 +104,55 @@ async fn users_of_the_node_see_the_last_probes() {
     let health = seen().health.unwrap();
     assert_eq!((health.state, health.failing_streak), (HealthState::Healthy, 0));
     assert_eq!((health.log[4].exit_code, health.log[4].output.as_str()), (0, "fine"));
+}
+
+/// A task with Compose's rule for health checks.
+fn kept() -> Task {
+    task(1, |task| {
+        if let TaskRuntime::Container(container) = &mut task.runtime {
+            container.labels.insert(RESTART_LABEL.to_owned(), "false".to_owned());
+        }
+    })
+}
+
+/// Lets the probes have that result until the reported status is `expected`: its state, and whether it is
+/// unhealthy.
+async fn probe_until(
+    bench: &Bench,
+    task: &Task,
+    result: Probed,
+    expected: (TaskState, bool),
+) -> TaskStatus {
+    bench.fake.change(|world| world.probe = Some(result));
+    for _ in 0..10_000 {
+        let before = bench.fake.count("probe", task);
+        bench.fake.until(|world| world.count("probe", task.id) > before).await;
+        let status = bench.reporter.status(task.id);
+        if let Some(status) = status.filter(|it| (it.state, it.unhealthy) == expected) {
+            return status;
+        }
+    }
+    panic!("the status is {:?}", bench.reporter.status(task.id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_task_survives_a_slow_start_failed_checks_and_agent_restarts() {
+    let world = World { probe: Some(failed("not yet")), ..World::default() };
+    let (mut bench, task) = (Bench::new(world), kept());
+    bench.assign(&[&task]).await;
+
+    let slow = probe_until(&bench, &task, failed("not yet"), (TaskState::Starting, true)).await;
+    bench.restart().await;
+    let started = probe_until(&bench, &task, passed(), (TaskState::Running, false)).await;
+    let sick = probe_until(&bench, &task, failed("no"), (TaskState::Running, true)).await;
+    bench.restart().await;
+    let adopted = probe_until(&bench, &task, failed("no"), (TaskState::Running, true)).await;
+    let well = probe_until(&bench, &task, passed(), (TaskState::Running, false)).await;
+
+    assert!(slow.has_process());
+    assert_eq!(sick.err, "dockerexec: unhealthy container: exit 1: no");
+    assert_eq!(adopted, sick);
+    assert_eq!((well.err.as_str(), well.at), ("", started.at));
+    assert!([slow, started, sick, well].is_sorted_by(|a, b| a.progress() < b.progress()));
+    assert_eq!((bench.fake.count("start", &task), bench.fake.count("stop", &task)), (1, 0));
 }

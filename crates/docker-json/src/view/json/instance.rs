@@ -143,12 +143,8 @@ pub fn container_state(local: &LocalTask) -> &'static str {
     }
     let task = &local.task;
     match task.status.state {
-        TaskState::Running => "running",
-        // A task is Starting until the first successful health check of its container. Only the node of the
-        // container knows its process before that.
-        TaskState::Starting if task.status.container.as_ref().is_some_and(|it| it.pid > 0) => {
-            "running"
-        }
+        // A task is Starting until the first successful health check of its container.
+        _ if task.status.has_process() => "running",
         state if state.is_terminal() => "exited",
         _ => "created",
     }
@@ -180,9 +176,9 @@ pub fn health(local: &LocalTask) -> Option<&'static str> {
         };
         return is_checked.then_some(word);
     }
-    is_checked.then_some(match task.status.state {
-        TaskState::Running if !task.status.unready => "healthy",
-        TaskState::Running => "unhealthy",
+    (is_checked || task.status.unhealthy).then_some(match task.status.state {
+        _ if task.status.unhealthy || task.status.unready => "unhealthy",
+        TaskState::Running => "healthy",
         state if state.is_terminal() => return None,
         _ => "starting",
     })

@@ -70,7 +70,7 @@ fields! {
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
-    TaskStatus { state, at, message, err, container, ports, applied_at, unready, warning }
+    TaskStatus { state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning }
     ContainerStatus { id, pid, exit_code, out_of_memory, image_id }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_client::{ClusterVolume, Managers, NodeCheck, Standing, is_stale_copy};
-use swarm_types::Node;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::object::node::NodeState;
 use swarm_types::text::{decimal_size, format_duration};
+use swarm_types::{Node, Task};
 
 use lost::{answer, leaderless};
 
@@ -34,6 +34,7 @@ pub(super) struct Facts {
     pub(super) schedules: super::schedules::Facts,
     /// The newest deployment of each stack.
     pub(super) deployments: Vec<DeploymentView>,
+    pub(super) tasks: Vec<Task>,
 }
 
 /// What is known about a node.
@@ -61,6 +62,11 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             of_node(node, check, clock, &mut add);
             silent_managers(check, facts, &mut add);
             stale_copies(node, facts, &mut add);
+            let id = node.node.as_ref().map(|it| it.id);
+            let tasks = facts.tasks.iter().filter(|task| task.node == id);
+            for (problem, fix) in tasks.filter_map(super::unhealthy::fault) {
+                add(true, problem, &fix);
+            }
         }
     }
     found.extend(between(facts));

@@ -7,6 +7,7 @@ use super::Rule;
 use super::form::{bad_dns_name, bad_label, quote_value, too_long, twice};
 use crate::Timestamp;
 use crate::defaults;
+use crate::health::{RESTART_LABEL, restart_labels};
 use crate::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use crate::schedule::{SCHEDULE_LABEL, Schedule, TIMEOUT_LABEL};
 use crate::spec::service::{
@@ -69,6 +70,16 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
             let label = (defaults::SHARED_NAMES_LABEL.to_owned(), "yes".to_owned());
             spec.annotations.labels.extend([label]);
         },
+    },
+    Rule {
+        id: "health-restart-label",
+        field: "Labels",
+        says: "label swarm.health.restart must be true or false",
+        found: |spec| {
+            let mut values = restart_labels(&spec.annotations, &spec.task);
+            values.find(|value| value.parse::<bool>().is_err()).map(quote_value)
+        },
+        breaks: |spec| drop(spec.annotations.labels.insert(RESTART_LABEL.to_owned(), "no".into())),
     },
     Rule {
         id: "volumes-label",
