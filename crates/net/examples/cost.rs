@@ -80,6 +80,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
         names: Vec::new(),
         serving: true,
         running: true,
+        awaits_health: false,
         stack: String::new(),
         ports: Vec::new(),
     };

@@ -63,6 +63,33 @@ impl ClusterNetwork {
         self.vni >= FIRST_LOCAL
     }
 
+    /// The endpoints to which the virtual addresses lead from `task`, by service.
+    ///
+    /// These are the serving tasks. Without one, they are the running tasks that await their health. A
+    /// task that awaits its health reaches only itself, so that another task cannot pass its check.
+    pub(crate) fn backends(&self, task: &str) -> BTreeMap<&str, Vec<(Ipv4Addr, &Endpoint)>> {
+        let rank = |it: &Endpoint| match it.awaits_health {
+            true if it.task.as_deref() == Some(task) => Some(0),
+            _ if it.serving => Some(1),
+            true if it.running => Some(2),
+            _ => None,
+        };
+        let mut best = BTreeMap::<&str, (u8, Vec<_>)>::new();
+        for (address, endpoint) in &self.endpoints {
+            let Some((service, rank)) = endpoint.service.as_deref().zip(rank(endpoint)) else {
+                continue;
+            };
+            let found = best.entry(service).or_insert((rank, Vec::new()));
+            if rank < found.0 {
+                *found = (rank, Vec::new());
+            }
+            if rank == found.0 {
+                found.1.push((*address, endpoint));
+            }
+        }
+        best.into_iter().map(|(service, (_, endpoints))| (service, endpoints)).collect()
+    }
+
     /// The hardware address that belongs to an address of the network.
     #[must_use]
     pub fn mac(&self, address: Ipv4Addr) -> MacAddress {
@@ -106,6 +133,10 @@ pub struct Endpoint {
     /// Whether the container runs, healthy or not. See [`Endpoint::is_named`].
     #[serde(default)]
     pub running: bool,
+    /// Whether the task follows Compose's rule for health checks, and is starting or unhealthy. See
+    /// [`ClusterNetwork::backends`].
+    #[serde(default)]
+    pub awaits_health: bool,
     /// The stack of the task; empty without one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stack: String,
@@ -200,6 +231,7 @@ mod tests {
             names: vec!["web.1.t".to_owned()],
             serving: true,
             running: true,
+            awaits_health: false,
             stack: "shop".to_owned(),
             ports: vec![MeshPort { protocol: Protocol::Udp, target: 53, published: 5353 }],
         };

@@ -20,9 +20,13 @@ const TABLE: &str = "swarm-vip";
 pub(crate) fn table(task: &str, networks: &[Arc<ClusterNetwork>]) -> Table {
     let mut services = BTreeMap::new();
     for network in networks.iter().filter(|network| !network.ingress) {
-        let mut serving = serving(network);
+        let mut backends = network.backends(task);
         let virtual_ips = network.services.iter().filter_map(|(id, service)| {
-            Some((service.virtual_ip?, serving.remove(id.as_str()).unwrap_or_default()))
+            let backends = backends.remove(id.as_str()).unwrap_or_default();
+            Some((
+                service.virtual_ip?,
+                Vec::from_iter(backends.iter().map(|(address, _)| *address)),
+            ))
         });
         services.extend(virtual_ips);
     }
@@ -68,17 +72,6 @@ pub(crate) fn sample() -> Table {
     Table { family: Family::Inet, name: TABLE, chains }
 }
 
-/// The addresses of serving tasks, by service.
-fn serving(network: &ClusterNetwork) -> BTreeMap<&str, Vec<Ipv4Addr>> {
-    let mut serving: BTreeMap<&str, Vec<Ipv4Addr>> = BTreeMap::new();
-    for (address, endpoint) in network.endpoints.iter().filter(|(_, endpoint)| endpoint.serving) {
-        if let Some(service) = &endpoint.service {
-            serving.entry(service).or_default().push(*address);
-        }
-    }
-    serving
-}
-
 /// The order of the backends differs between tasks. Otherwise the first connection of every task
 /// would go to the same backend.
 fn round(task: &str, address: Ipv4Addr, mut backends: Vec<Ipv4Addr>) -> Vec<Rule> {
@@ -102,6 +95,7 @@ mod tests {
             names: Vec::new(),
             serving,
             running: true,
+            awaits_health: false,
             stack: String::new(),
             ports: Vec::new(),
         };
@@ -143,6 +137,26 @@ mod tests {
         let table = table("a", &[network([true, false])]);
 
         assert_eq!(*rule(&table), Rule(vec![Expr::TranslateTo([10, 0, 1, 3].into())]));
+    }
+
+    #[test]
+    fn task_that_awaits_health_is_reached_by_itself_and_as_the_last_resort() {
+        for (caller, other_serves, runs, expected) in [
+            ("new", true, true, Some(4)),
+            ("new", false, false, Some(4)),
+            ("peer", true, true, Some(3)),
+            ("peer", false, true, Some(4)),
+            ("peer", false, false, None),
+        ] {
+            let mut network = ClusterNetwork::clone(&network([other_serves, false]));
+            let new = network.endpoints.get_mut(&Ipv4Addr::new(10, 0, 1, 4)).unwrap();
+            (new.task, new.awaits_health, new.running) = (Some("new".to_owned()), true, runs);
+
+            let backends = network.backends(caller).remove("web").unwrap_or_default();
+
+            let found = Vec::from_iter(backends.iter().map(|(address, _)| address.octets()[3]));
+            assert_eq!(found, Vec::from_iter(expected), "{caller} {other_serves} {runs}");
+        }
     }
 
     #[test]

@@ -226,6 +226,7 @@ impl LocalNetworks {
             names,
             serving: true,
             running: true,
+            awaits_health: false,
             stack: String::new(),
             ports: Vec::new(),
         };

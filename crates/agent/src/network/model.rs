@@ -97,6 +97,7 @@ fn read_endpoint(endpoint: v1::NetworkEndpoint) -> Result<Endpoint, DecodeError>
         names: endpoint.names,
         serving: endpoint.serving,
         running: endpoint.running,
+        awaits_health: endpoint.awaits_health,
         stack: endpoint.stack,
         ports: endpoint.ports.into_iter().map(read_port).collect::<Result<_, _>>()?,
     })

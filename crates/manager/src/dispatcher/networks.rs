@@ -408,6 +408,7 @@ fn task_endpoint(
         names,
         serving: runs && (!task.status.unhealthy || is_last(view, task)),
         running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
+        awaits_health: task.template.keeps_unhealthy() && !task.status.is_healthy(),
         stack: task.template.service_annotations.stack().to_owned(),
         ports: if is_ingress { mesh_ports(view, task) } else { Vec::new() },
     })

@@ -71,6 +71,7 @@ pub(crate) fn add_task(
         names: vec![format!("{service}.{}", address[3])],
         serving,
         running: serving,
+        awaits_health: false,
         stack: String::new(),
         ports: Vec::new(),
     };
@@ -333,6 +334,27 @@ fn programs_of_a_cluster_find_each_other_before_they_are_healthy() {
     assert_eq!(ask(&back, "db"), answer(&["10.0.1.20", "10.0.1.21"]));
     back.endpoints.get_mut(&[10, 0, 1, 21].into()).unwrap().serving = true;
     assert_eq!(ask(&back, "db"), answer(&["10.0.1.21"]), "a client needs one that serves");
+}
+
+#[test]
+fn names_of_its_service_lead_to_a_task_that_awaits_health() {
+    let mut back = back();
+    back.services.get_mut("id-web").unwrap().aliases = vec!["www".to_owned()];
+    for last in [11, 21] {
+        back.endpoints.get_mut(&[10, 0, 1, last].into()).unwrap().awaits_health = true;
+    }
+
+    for (task, name, expected) in [
+        ("task-11", "web", "10.0.1.11"),
+        ("task-11", "www", "10.0.1.11"),
+        ("task-11", "web.back", "10.0.1.11"),
+        ("task-21", "db", "10.0.1.21"),
+        ("task-21", "web", "10.0.1.2"),
+        ("task-10", "web", "10.0.1.2"),
+    ] {
+        let found = ask_for(task, from_ref(&back), name, RecordType::A);
+        assert_eq!(found, answer(&[expected]), "{task} asks for {name}");
+    }
 }
 
 #[test]

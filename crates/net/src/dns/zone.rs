@@ -28,6 +28,8 @@ pub(super) struct Zone {
     names: HashMap<Ipv4Addr, String>,
     /// The stack of each task that belongs to one.
     stacks: HashMap<String, String>,
+    /// For each task that awaits its health: the names of its service, which lead to its own addresses.
+    own: HashMap<String, Names>,
 }
 
 /// Result of a look-up.
@@ -53,6 +55,7 @@ impl Zone {
             containers: HashMap::new(),
             names: HashMap::new(),
             stacks: HashMap::new(),
+            own: HashMap::new(),
         };
         if !network.ingress {
             zone.add_services(network);
@@ -89,6 +92,14 @@ impl Zone {
             for (name, stack) in scoped(endpoint.names.first(), &endpoint.names, &endpoint.stack) {
                 add(&mut self.containers, name, stack, addresses);
             }
+            let service = endpoint.service.as_ref().and_then(|id| network.services.get(id));
+            let awaiting = endpoint.task.as_ref().filter(|_| endpoint.awaits_health);
+            if let Some((task, service)) = awaiting.zip(service) {
+                let own = self.own.entry(task.clone()).or_default();
+                for (name, stack) in scoped([&service.name], &service.aliases, &service.stack) {
+                    add(own, name, stack, &[*address]);
+                }
+            }
             if let Some(name) = endpoint.names.first() {
                 self.names.insert(*address, format!("{name}.{}", network.name));
             }
@@ -98,10 +109,10 @@ impl Zone {
         }
     }
 
-    /// The addresses of a name in a stack, or in all stacks for `None`. Returns `None` if the name
-    /// is unknown there.
-    fn find(&self, name: &str, stack: Option<&str>) -> Option<Vec<Ipv4Addr>> {
-        [&self.services, &self.containers].into_iter().find_map(|names| {
+    /// The addresses of a name for `task`, in a stack or in all stacks for `None`. Returns `None` if
+    /// the name is unknown there.
+    fn find(&self, task: &str, name: &str, stack: Option<&str>) -> Option<Vec<Ipv4Addr>> {
+        self.own.get(task).into_iter().chain([&self.services, &self.containers]).find_map(|names| {
             let stacks = names.get(name)?;
             match stack {
                 Some(stack) => stacks.get(stack).cloned(),
@@ -161,8 +172,9 @@ pub(super) fn by_name(zones: &[Rc<Zone>], task: &str, name: &str) -> Found {
     }
     let own = zones.iter().find_map(|zone| zone.stacks.get(task)).map(String::as_str);
     for stack in own.map_or([Some(SHARED), None], |own| [Some(own), Some(SHARED)]) {
-        let plain = zones.iter().filter_map(|zone| zone.find(name, stack));
-        let qualified = zones.iter().filter_map(|zone| zone.find(zone.unqualified(name)?, stack));
+        let plain = zones.iter().filter_map(|zone| zone.find(task, name, stack));
+        let qualified =
+            zones.iter().filter_map(|zone| zone.find(task, zone.unqualified(name)?, stack));
         let mut known = plain.chain(qualified).peekable();
         if known.peek().is_some() {
             let found = known.find(|addresses| !addresses.is_empty());

@@ -19,6 +19,7 @@ fn network() -> ClusterNetwork {
         names: Vec::new(),
         serving: false,
         running: false,
+        awaits_health: false,
         stack: String::new(),
         ports: Vec::new(),
     };

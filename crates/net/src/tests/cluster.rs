@@ -240,6 +240,7 @@ pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
         names: Vec::new(),
         serving: true,
         running: true,
+        awaits_health: false,
         stack: String::new(),
         ports: Vec::new(),
     }

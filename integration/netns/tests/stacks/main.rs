@@ -4,6 +4,7 @@
 
 mod deploy;
 mod files;
+mod health;
 mod interrupted;
 mod names;
 mod secrets;

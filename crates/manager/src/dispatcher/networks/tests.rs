@@ -102,7 +102,10 @@ impl Cluster {
     }
 
     async fn report(&mut self, task: TaskId, state: TaskState) {
-        let status = TaskStatus { state, ..TaskStatus::default() };
+        self.observe(task, TaskStatus { state, ..TaskStatus::default() }).await;
+    }
+
+    async fn observe(&mut self, task: TaskId, status: TaskStatus) {
         let (node, session) = (self.world.node, self.session);
         let observe = ObserveTask { task, node, session, status };
         self.world.change(Change::ObserveTask(Box::new(observe))).await;
@@ -174,6 +177,29 @@ async fn a_stopped_daemon_serves_on_until_its_node_is_down() {
         follow(&mut tables, &mut watch, &view).await;
         let update = tables.since(&view, cluster.network, None).unwrap();
         assert_eq!(update.endpoints.first().map(|it| it.serving), serves);
+    }
+}
+
+#[tokio::test]
+async fn unhealthy_task_serves_only_while_no_task_is_healthy() {
+    let mut cluster = cluster().await;
+    let tasks = [cluster.task(1, "10.0.1.2/24").await, cluster.task(2, "10.0.1.3/24").await];
+    for task in tasks {
+        cluster.report(task, TaskState::Running).await;
+    }
+    let (snapshot, mut watch) = cluster.world.core.raft.watch();
+    let mut tables = NetworkTables::of(&snapshot);
+
+    let steps = [(0, true, [false, true]), (1, true, [true, true]), (0, false, [true, false])];
+    for (revision, (task, unhealthy, [one, two])) in (1..).zip(steps) {
+        let state = TaskState::Running;
+        let status = TaskStatus { state, unhealthy, revision, ..TaskStatus::default() };
+        cluster.observe(tasks[task], status).await;
+        let view = cluster.world.core.raft.snapshot();
+        follow(&mut tables, &mut watch, &view).await;
+
+        let update = tables.since(&view, cluster.network, None).unwrap();
+        assert_eq!(endpoints(&update), [("10.0.1.2", one), ("10.0.1.3", two)], "{revision}");
     }
 }
 
