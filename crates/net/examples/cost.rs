@@ -74,6 +74,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
     let address = |number: u32| Ipv4Addr::from(0x0a01_0100 + number);
     let endpoint = |number: u32| Endpoint {
         node_addr: Ipv4Addr::UNSPECIFIED,
+        ipv6: None,
         mac: None,
         task: Some(format!("c{number}")),
         service: Some("web".to_owned()),
@@ -87,6 +88,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
     let service = NetworkService {
         name: "web".to_owned(),
         virtual_ip: Some(Ipv4Addr::new(10, 1, 0, 2)),
+        virtual_ipv6: None,
         aliases: Vec::new(),
         stack: String::new(),
     };
@@ -101,6 +103,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
         encrypted: false,
         ingress: false,
         ipv6: false,
+        ipv6_gateway: None,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: (0..count).map(|number| (address(number), endpoint(number))).collect(),

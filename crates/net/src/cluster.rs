@@ -5,9 +5,9 @@
 //! [`Endpoint::serving`] is true.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnetwork::Ipv4Network;
+use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
 use swarm_types::defaults;
 use swarm_types::spec::service::Protocol;
@@ -44,13 +44,17 @@ pub struct ClusterNetwork {
     /// Whether published ports take clients with IPv6. Only the ingress network can have this.
     #[serde(default)]
     pub ipv6: bool,
+    /// [`ClusterNetwork::gateway`] for IPv6, with the prefix length of the subnet. `None` if containers
+    /// have no IPv6 addresses on this network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6_gateway: Option<Ipv6Network>,
     /// Address and port of this node for packets to other nodes.
     #[serde(default)]
     pub data_path: DataPath,
     /// Address of this node on the ingress network. `None` on other networks, and until the
     /// managers allocate it.
     pub own_address: Option<Ipv4Addr>,
-    /// All reachable addresses.
+    /// All reachable links, by their IPv4 address. Every link has one.
     pub endpoints: BTreeMap<Ipv4Addr, Endpoint>,
     /// Services attached to the network, by id.
     pub services: BTreeMap<String, NetworkService>,
@@ -121,6 +125,9 @@ impl Default for DataPath {
 pub struct Endpoint {
     /// Data-path address of its node.
     pub node_addr: Ipv4Addr,
+    /// The IPv6 address of the same link, on a network with IPv6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Addr>,
     /// Its task; `None` for a node's own address on the ingress network.
     pub task: Option<String>,
     /// The service of the task.
@@ -167,6 +174,9 @@ pub struct NetworkService {
     pub name: String,
     /// Virtual address for all serving tasks; `None` in mode `dnsrr`.
     pub virtual_ip: Option<Ipv4Addr>,
+    /// The same for IPv6, on a network with IPv6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub virtual_ipv6: Option<Ipv6Addr>,
     /// Additional names of the service.
     pub aliases: Vec<String>,
     /// The stack whose tasks resolve the aliases; empty if all tasks do.
@@ -225,6 +235,7 @@ mod tests {
     fn a_network_survives_its_file() {
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            ipv6: None,
             mac: None,
             task: Some("t".to_owned()),
             service: Some("s".to_owned()),
@@ -238,6 +249,7 @@ mod tests {
         let service = NetworkService {
             name: "web".to_owned(),
             virtual_ip: Some(Ipv4Addr::new(10, 0, 1, 2)),
+            virtual_ipv6: None,
             aliases: vec!["www".to_owned()],
             stack: "shop".to_owned(),
         };
@@ -252,6 +264,7 @@ mod tests {
             encrypted: true,
             ingress: false,
             ipv6: false,
+            ipv6_gateway: None,
             data_path: DataPath { addr: Ipv4Addr::new(198, 51, 100, 1), port: 7789 },
             own_address: None,
             endpoints: BTreeMap::from([(Ipv4Addr::new(10, 0, 1, 3), endpoint)]),

@@ -89,6 +89,7 @@ mod tests {
     fn network(serving: [bool; 2]) -> Arc<ClusterNetwork> {
         let endpoint = |serving| Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            ipv6: None,
             mac: None,
             task: Some("t".to_owned()),
             service: Some("web".to_owned()),
@@ -103,6 +104,7 @@ mod tests {
         let service = NetworkService {
             name: "web".to_owned(),
             virtual_ip: Some(at(2)),
+            virtual_ipv6: None,
             aliases: Vec::new(),
             stack: String::new(),
         };
@@ -117,6 +119,7 @@ mod tests {
             encrypted: false,
             ingress: false,
             ipv6: false,
+            ipv6_gateway: None,
             data_path: DataPath::default(),
             own_address: None,
             endpoints: BTreeMap::from([

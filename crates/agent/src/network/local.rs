@@ -220,6 +220,7 @@ impl LocalNetworks {
         *endpoints = others;
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::UNSPECIFIED,
+            ipv6: None,
             mac,
             task: Some(container.to_string()),
             service: None,
@@ -298,6 +299,7 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
         encrypted: false,
         ingress: false,
         ipv6: false,
+        ipv6_gateway: None,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: local.endpoints.clone(),

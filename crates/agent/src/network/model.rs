@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnetwork::IpNetwork;
 use swarm_net::{ClusterNetwork, DataPath, Endpoint, MeshPort, NetworkService};
 use swarm_proto::{DecodeError, Why, field, v1};
-use swarm_types::spec::network::MTU;
+use swarm_types::spec::network::{IpamConfig, MTU};
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{Network, NetworkId, ServiceId};
 
@@ -79,7 +79,8 @@ fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
         internal: network.spec.internal,
         encrypted,
         ingress: network.spec.ingress,
-        ipv6: network.spec.ipv6,
+        ipv6: network.spec.ipv6 && network.spec.ingress,
+        ipv6_gateway: network.ipam.iter().find_map(IpamConfig::ipv6_gateway),
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),
@@ -91,6 +92,7 @@ fn read_endpoint(endpoint: v1::NetworkEndpoint) -> Result<Endpoint, DecodeError>
     let id = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok().filter(|id| !id.is_empty());
     Ok(Endpoint {
         node_addr: ipv4(&endpoint.node_addr, "node_addr")?,
+        ipv6: endpoint.ipv6_address.parse().ok(),
         mac: None,
         task: id(&endpoint.task),
         service: id(&endpoint.service),
@@ -112,6 +114,7 @@ fn read_service(service: v1::NetworkService) -> NetworkService {
     NetworkService {
         name: service.name,
         virtual_ip: service.virtual_ip.parse().ok(),
+        virtual_ipv6: service.virtual_ipv6.parse().ok(),
         aliases: service.aliases,
         stack: service.stack,
     }
@@ -135,7 +138,7 @@ mod tests {
             id: "0123456789abcdefghijklmno".parse().unwrap(),
             meta: swarm_types::Meta::default(),
             spec: swarm_types::spec::network::NetworkSpec::default(),
-            ipam: vec![swarm_types::spec::network::IpamConfig {
+            ipam: vec![IpamConfig {
                 subnet: "10.0.1.0/24".parse().unwrap(),
                 range: None,
                 gateway: Some([10, 0, 1, 1].into()),

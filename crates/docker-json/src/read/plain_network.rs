@@ -76,6 +76,7 @@ pub fn endpoint(network: String, settings: EndpointSettings) -> Result<Container
         network: if is_bridge { BRIDGE.to_owned() } else { network },
         aliases: settings.aliases,
         address: ipam.ipv4_address,
+        ipv6_address: ipam.ipv6_address,
         mac_address: settings.mac_address,
         gateway_priority: settings.gw_priority.unwrap_or_default(),
         links: settings.links.iter().map(|it| link(it)).collect(),

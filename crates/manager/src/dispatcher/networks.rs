@@ -331,7 +331,8 @@ fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, new: Option<V
 
 fn task_keys(task: &Task) -> impl Iterator<Item = (NetworkId, Key)> + '_ {
     task.networks.iter().flat_map(|attachment| {
-        attachment.addresses.iter().map(|it| (attachment.network, Key::Endpoint(it.ip())))
+        let addresses = attachment.addresses.iter().filter(|it| it.is_ipv4());
+        addresses.map(|it| (attachment.network, Key::Endpoint(it.ip())))
     })
 }
 
@@ -400,8 +401,11 @@ fn task_endpoint(
     let may_serve = || task.wanted() || task.desired == TaskState::Shutdown && is_last(view, task);
     let is_led_to = !task.status.unready && !node.status.host_stops && may_serve();
     let runs = is_led_to && state == TaskState::Running;
+    let own = task.networks.iter().filter(|it| it.network == network);
+    let ipv6 = own.flat_map(|it| &it.addresses).find(|it| it.is_ipv6());
     Some(v1::NetworkEndpoint {
         address: address.to_string(),
+        ipv6_address: ipv6.map(|it| it.ip().to_string()).unwrap_or_default(),
         node_addr: data_path_addr(node),
         task: field::put_id(task.id),
         service: task.service().map(field::put_id).unwrap_or_default(),
@@ -463,11 +467,16 @@ fn data_path_addr(node: &Node) -> String {
 fn network_service(id: NetworkId, service: &Service) -> Option<v1::NetworkService> {
     let mut attachments = service.spec.task.networks.iter();
     let attachment = attachments.find(|it| it.target == NetworkTarget::Network(id))?;
-    let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == id);
+    let virtual_ip = |is_ipv6: bool| {
+        let mut all = service.endpoint.virtual_ips.iter();
+        let found = all.find(|vip| vip.network == id && vip.address.is_ipv6() == is_ipv6);
+        found.map(|vip| vip.address.ip().to_string()).unwrap_or_default()
+    };
     Some(v1::NetworkService {
         id: field::put_id(service.id),
         name: service.spec.annotations.name.clone(),
-        virtual_ip: vip.map(|vip| vip.address.ip().to_string()).unwrap_or_default(),
+        virtual_ip: virtual_ip(false),
+        virtual_ipv6: virtual_ip(true),
         aliases: attachment.aliases.clone(),
         stack: match service.spec.annotations.labels.get(swarm_types::defaults::SHARED_NAMES_LABEL)
         {

@@ -33,6 +33,7 @@ pub(crate) fn network(name: &str, number: u8) -> ClusterNetwork {
         encrypted: false,
         ingress: false,
         ipv6: false,
+        ipv6_gateway: None,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),
@@ -50,6 +51,7 @@ pub(crate) fn add_service(
     let service = NetworkService {
         name: name.to_owned(),
         virtual_ip: vip.map(Ipv4Addr::from),
+        virtual_ipv6: None,
         aliases: aliases.iter().map(|&alias| alias.to_owned()).collect(),
         stack: String::new(),
     };
@@ -65,6 +67,7 @@ pub(crate) fn add_task(
 ) {
     let endpoint = Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, 1),
+        ipv6: None,
         mac: None,
         task: Some(format!("task-{}", address[3])),
         service: Some(format!("id-{service}")),

@@ -13,6 +13,7 @@ const AWAY: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 fn network() -> ClusterNetwork {
     let endpoint = |node| Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, node),
+        ipv6: None,
         mac: None,
         task: None,
         service: None,
@@ -34,6 +35,7 @@ fn network() -> ClusterNetwork {
         encrypted: false,
         ingress: false,
         ipv6: false,
+        ipv6_gateway: None,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::from([(HERE, endpoint(1)), (AWAY, endpoint(2))]),

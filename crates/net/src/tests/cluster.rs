@@ -223,6 +223,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
         encrypted: false,
         ingress: false,
         ipv6: false,
+        ipv6_gateway: None,
         data_path: DataPath::default(),
         own_address: None,
         endpoints: BTreeMap::new(),
@@ -234,6 +235,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
 pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
     Endpoint {
         node_addr: node.address,
+        ipv6: None,
         mac: None,
         task: Some(task.to_owned()),
         service: Some(service.to_owned()),
@@ -249,7 +251,7 @@ pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
 /// A service without aliases.
 pub(super) fn service(name: &str, virtual_ip: Option<Ipv4Addr>) -> NetworkService {
     let (aliases, stack) = (Vec::new(), String::new());
-    NetworkService { name: name.to_owned(), virtual_ip, aliases, stack }
+    NetworkService { name: name.to_owned(), virtual_ip, virtual_ipv6: None, aliases, stack }
 }
 
 /// The ingress network of these nodes.

@@ -1,16 +1,21 @@
 //! A network of the cluster.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
-use ipnetwork::IpNetwork;
+use ipnetwork::{IpNetwork, Ipv6Network};
 
 use super::{Annotations, Driver};
+use crate::NetworkId;
 
 /// Driver option that sets the MTU, as Docker names it.
 pub const MTU: &str = "com.docker.network.driver.mtu";
 /// Driver option that encrypts the traffic between nodes, whatever its value is, as in Docker.
 pub const ENCRYPTED: &str = "encrypted";
+
+/// First 96 bits of the IPv6 addresses that nodes give to their own links. It is a unique local prefix
+/// (RFC 4193), and never seen outside of a cluster.
+pub const LINK_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x5761, 0x726d, 0, 0, 0, 0, 0);
 
 /// MTU that the interfaces between nodes need for a network with this one: VXLAN adds 50 bytes, and
 /// ESP 34 and what the packet lacks to a multiple of 4.
@@ -33,7 +38,7 @@ pub struct NetworkSpec {
     pub annotations: Annotations,
     /// Driver and its options; an empty name means `overlay`.
     pub driver: Driver,
-    /// On the ingress network: published ports take clients with IPv6 too.
+    /// Containers get IPv6 addresses too. On the ingress network: published ports take clients with IPv6.
     pub ipv6: bool,
     /// Cuts the network off from the outside.
     pub internal: bool,
@@ -52,6 +57,44 @@ impl NetworkSpec {
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.driver.options.contains_key(ENCRYPTED)
+    }
+
+    /// The subnets that the user has chosen.
+    #[must_use]
+    pub fn subnets(&self) -> &[IpamConfig] {
+        self.ipam.as_ref().map_or(&[], |ipam| &ipam.configs)
+    }
+
+    /// Whether it has more than one subnet of an IP version.
+    #[must_use]
+    pub fn has_several_subnets(&self) -> bool {
+        let ipv6 = self.subnets().iter().filter(|it| it.subnet.is_ipv6()).count();
+        ipv6 > 1 || self.subnets().len() - ipv6 > 1
+    }
+
+    /// The IPv6 subnet of the network `id` with its gateway: that of the user, or else a unique local
+    /// /64 (RFC 4193) that is computed from the id. `None` if containers get no IPv6 addresses.
+    #[must_use]
+    pub fn ipv6_subnet(&self, id: NetworkId) -> Option<IpamConfig> {
+        if !self.ipv6 || self.ingress {
+            return None;
+        }
+        let config = match self.subnets().iter().find(|it| it.subnet.is_ipv6()) {
+            Some(given) => given.clone(),
+            None => {
+                // FNV-1a. Ids are random, so two networks have the same 56 bits only by chance.
+                let step =
+                    |sum: u64, byte: u8| (sum ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+                let hash = id.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step);
+                let first = Ipv6Addr::from_bits((0xfd << 120) | (u128::from(hash >> 8) << 64));
+                let subnet = Ipv6Network::new_checked(first, 64)?.into();
+                IpamConfig { subnet, range: None, gateway: None, reserved: BTreeMap::new() }
+            }
+        };
+        let IpNetwork::V6(subnet) = config.subnet else { return None };
+        let gateway = config.gateway.or(subnet.nth(1).map(IpAddr::V6));
+        let subnet = Ipv6Network::new_checked(subnet.network(), subnet.prefix())?.into();
+        Some(IpamConfig { subnet, gateway, ..config })
     }
 }
 
@@ -84,11 +127,96 @@ impl IpamConfig {
         let (a, b) = (self.subnet, other.subnet);
         a.contains(b.network()) || b.contains(a.network())
     }
+
+    /// The gateway with the prefix length of the subnet; `None` for IPv4.
+    #[must_use]
+    pub fn ipv6_gateway(&self) -> Option<Ipv6Network> {
+        let IpAddr::V6(gateway) = self.gateway? else { return None };
+        Ipv6Network::new_checked(gateway, self.subnet.prefix())
+    }
+
+    /// Whether it is an IPv6 subnet that containers cannot use. It is too small, or it has loopback,
+    /// link-local or multicast addresses, or those of [`LINK_PREFIX`].
+    #[must_use]
+    pub fn is_unusable_ipv6(&self) -> bool {
+        let IpNetwork::V6(subnet) = self.subnet else { return false };
+        let block = |first: u16| Ipv6Addr::new(first, 0, 0, 0, 0, 0, 0, 0);
+        let special = [(block(0), 8), (block(0xfe80), 10), (block(0xff00), 8), (LINK_PREFIX, 96)];
+        let mut special =
+            special.into_iter().filter_map(|(ip, prefix)| Ipv6Network::new_checked(ip, prefix));
+        subnet.prefix() > 126 || special.any(|it| it.overlaps(subnet))
+    }
+
+    /// Whether a container can have this IPv6 address. The first one of the subnet means any router
+    /// (RFC 4291).
+    #[must_use]
+    pub fn admits_ipv6(&self, address: Ipv6Addr) -> bool {
+        let address = IpAddr::V6(address);
+        self.subnet.contains(address)
+            && address != self.subnet.network()
+            && self.gateway != Some(address)
+    }
+
+    /// The IPv6 addresses that containers get without asking. The list begins `skipped` addresses into
+    /// the range and wraps around. It is empty for an IPv4 subnet.
+    pub fn ipv6_candidates(&self, skipped: u32) -> impl Iterator<Item = Ipv6Addr> {
+        let range = match self.range.unwrap_or(self.subnet) {
+            IpNetwork::V6(range) => Some((range.network().to_bits(), range.broadcast().to_bits())),
+            IpNetwork::V4(_) => None,
+        };
+        let all = range.into_iter().flat_map(move |(first, last)| {
+            let start = first + u128::from(skipped) % (last - first).saturating_add(1);
+            (start..=last).chain(first..start).map(Ipv6Addr::from_bits)
+        });
+        all.filter(move |address| {
+            self.admits_ipv6(*address) && !self.reserved.values().any(|it| *it == *address)
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::IdSource;
+
+    fn config(subnet: &str) -> IpamConfig {
+        let subnet = subnet.parse().unwrap();
+        IpamConfig { subnet, range: None, gateway: None, reserved: BTreeMap::new() }
+    }
+
+    #[test]
+    fn each_network_gets_its_own_unique_local_subnet() {
+        let (spec, mut ids) =
+            (NetworkSpec { ipv6: true, ..Default::default() }, IdSource::seeded(1));
+
+        let [a, b] = [(); 2].map(|()| spec.ipv6_subnet(ids.draw()).unwrap());
+
+        assert!(!a.overlaps(&b) && a.overlaps(&config("fd00::/8")), "{a:?} {b:?}");
+        assert!(a.ipv6_gateway().unwrap().to_string().ends_with("::1/64"), "{a:?}");
+        assert_eq!(NetworkSpec { ingress: true, ..spec }.ipv6_subnet(ids.draw()), None);
+    }
+
+    #[test]
+    fn ipv6_candidates_leave_out_the_first_address_the_gateway_and_reserved_ones() {
+        let reserved = BTreeMap::from([("printer".to_owned(), "fd00::4".parse().unwrap())]);
+        let small =
+            IpamConfig { gateway: "fd00::1".parse().ok(), reserved, ..config("fd00::/125") };
+
+        let all: Vec<String> = small.ipv6_candidates(14).map(|it| it.to_string()).collect();
+
+        assert_eq!(all, ["fd00::6", "fd00::7", "fd00::2", "fd00::3", "fd00::5"]);
+        assert_eq!(config("10.0.0.0/24").ipv6_candidates(0).next(), None);
+    }
+
+    #[test]
+    fn special_ipv6_subnets_are_unusable() {
+        for subnet in ["::/0", "::/64", "fe80::/64", "ff02::/64", "fd00::/8", "fd00::/127"] {
+            assert!(config(subnet).is_unusable_ipv6(), "{subnet}");
+        }
+        for subnet in ["fd00::/64", "2001:db8::/112", "10.0.0.0/24"] {
+            assert!(!config(subnet).is_unusable_ipv6(), "{subnet}");
+        }
+    }
 
     #[test]
     fn packets_of_the_largest_mtu_fit_and_larger_ones_do_not() {
