@@ -14,6 +14,7 @@ mod dice;
 mod end;
 mod feasibility;
 mod fleet;
+mod health;
 mod rules;
 mod scenario;
 mod stacks;

@@ -174,3 +174,17 @@ fn one_seed_gives_one_history() {
         assert_eq!(text.parse::<Scenario>(), Err(InvalidScenario), "{text}");
     }
 }
+
+#[test]
+fn cluster_converges_after_tasks_were_unhealthy() {
+    for seed in 0..10 {
+        let mut sim = Sim::new(&fresh(seed, 0));
+        for _ in 0..125 {
+            sim.change_health();
+            sim.step();
+            sim.step();
+        }
+        sim.recover();
+        sim.heal();
+    }
+}
