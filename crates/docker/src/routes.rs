@@ -186,6 +186,7 @@ fn container_routes() -> Vec<Route> {
         delete("/containers/{id}", containers::replace::remove)
             .differs("of a service with force only; the service starts another container"),
         post("/containers/{id}/attach", containers::attach::attach).differs(OWN),
+        get("/containers/{id}/attach/ws", containers::attach::by_websocket).differs(OWN),
         post("/containers/{id}/resize", containers::change::resize).differs(OWN),
         post("/containers/{id}/wait", containers::wait)
             .differs("for a container of a service, until it has ended"),

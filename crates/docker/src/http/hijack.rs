@@ -44,6 +44,11 @@ impl Hijack {
             ),
             false => format!("HTTP/1.1 200 OK\r\nContent-Type: {RAW}\r\n\r\n"),
         };
+        self.take_with(head)
+    }
+
+    /// As [`Self::take`], with the status line and the headers in `head`.
+    pub(crate) fn take_with(self, head: String) -> oneshot::Receiver<Connection> {
         let (handler, connection) = oneshot::channel();
         // A connection is taken only once, so the channel has room.
         let _ = self.server.try_send(Takeover { head, handler });

@@ -7,5 +7,6 @@ pub(crate) mod path;
 pub(crate) mod query;
 pub(crate) mod reply;
 pub(crate) mod stream;
+pub(crate) mod websocket;
 
 pub use error::ApiError;

@@ -1,14 +1,14 @@
 //! `POST /containers/{id}/attach`: the streams of a container's first process.
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use swarm_client::{Attaching, ContainerOutput, ContainerSender};
+use swarm_client::{Attaching, ContainerOutput, ContainerSender, LocalTask};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::super::Shared;
+use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
 use super::exec::{CHUNK, LINGER, spawn};
 use super::{find_local, of_service};
@@ -17,10 +17,13 @@ use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Channel};
+use crate::http::{ApiError, websocket};
 
 /// How the client is attached.
 struct AttachOptions {
     tty: bool,
+    /// The output has no headers that name its stream.
+    is_raw: bool,
     stdout: bool,
     stderr: bool,
     /// Keys that end the connection; empty when none do.
@@ -42,6 +45,44 @@ pub(crate) async fn attach(
         }
         found => found?,
     };
+    let (wanted, output, input) = connect(&api, &local, &query).await?;
+    let connection = hijack.take(stream::content_type(wanted.tty, version));
+    spawn(&api, async move {
+        if let Ok(connection) = connection.await {
+            converse(&wanted, connection, output, input).await;
+        }
+    });
+    hijack::no_answer().await
+}
+
+/// `GET /containers/{id}/attach/ws`. As in Docker, the client cannot tell stdout from stderr.
+pub(crate) async fn by_websocket(
+    State(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+    headers: HeaderMap,
+    hijack: Hijack,
+) -> Outcome {
+    let local = find_local(&api.client, &name).await?;
+    let head = websocket::accept(&headers)?;
+    let (wanted, output, input) = connect(&api, &local, &query).await?;
+    let wanted = AttachOptions { is_raw: true, ..wanted };
+    let connection = hijack.take_with(head);
+    spawn(&api, async move {
+        if let Ok(connection) = connection.await {
+            let handler = move |inner| async move { converse(&wanted, inner, output, input).await };
+            websocket::carry(connection, handler).await;
+        }
+    });
+    hijack::no_answer().await
+}
+
+/// Call it before the head of the answer is sent: clients start the container then.
+async fn connect(
+    api: &Api,
+    local: &LocalTask,
+    query: &Query,
+) -> Result<(AttachOptions, ContainerOutput, ContainerSender), ApiError> {
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }
@@ -49,6 +90,7 @@ pub(crate) async fn attach(
     let keys = read_keys(query.text("detachKeys"))?;
     let wanted = AttachOptions {
         tty,
+        is_raw: tty,
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
         keys: in_effect(&keys, tty).to_vec(),
@@ -58,15 +100,8 @@ pub(crate) async fn attach(
         log: query.flag("logs"),
         follow: query.flag("stream"),
     };
-    // Before the head of the answer: clients start the container then.
     let (output, input) = api.client.connect_to_container(local.task.id, attaching).await?;
-    let connection = hijack.take(stream::content_type(tty, version));
-    spawn(&api, async move {
-        if let Ok(connection) = connection.await {
-            converse(&wanted, connection, output, input).await;
-        }
-    });
-    hijack::no_answer().await
+    Ok((wanted, output, input))
 }
 
 /// Passes bytes both ways until the container has ended or the client detaches.
@@ -104,7 +139,7 @@ async fn converse(
                 true => (wanted.stderr, Channel::Stderr),
                 false => (wanted.stdout, Channel::Stdout),
             };
-            let frame = stream::frame(wanted.tty, channel, &data);
+            let frame = stream::frame(wanted.is_raw, channel, &data);
             let is_sent = (is_wanted || wanted.tty) && !data.is_empty();
             if is_sent && hijack::send(&mut writer, &frame).await.is_err() {
                 return;
