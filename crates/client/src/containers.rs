@@ -45,6 +45,8 @@ pub enum ContainerChange {
     Connect(v1::ContainerNetwork),
     /// Takes the network of that name or id away.
     Disconnect(String),
+    /// Removes its link on `bridge` that has this alias.
+    Unlink(String),
 }
 
 /// What a client that is attached to a container wants.
@@ -163,6 +165,7 @@ impl Client {
                 }
                 ContainerChange::Connect(network) => Change::Connect(network),
                 ContainerChange::Disconnect(network) => Change::Disconnect(network),
+                ContainerChange::Unlink(alias) => Change::Unlink(alias),
                 ContainerChange::Resize(size) => Change::Resize(v1::TerminalSize {
                     rows: size.rows.into(),
                     columns: size.columns.into(),

@@ -185,6 +185,8 @@ fn container_routes() -> Vec<Route> {
             .differs("not for containers of services"),
         delete("/containers/{id}", containers::replace::remove)
             .differs("of a service with force only; the service starts another container"),
+        delete("/containers/{id}/{alias}", containers::change::unlink)
+            .differs("removes only the link, so it needs `link=1`"),
         post("/containers/{id}/attach", containers::attach::attach).differs(OWN),
         get("/containers/{id}/attach/ws", containers::attach::by_websocket).differs(OWN),
         post("/containers/{id}/resize", containers::change::resize).differs(OWN),

@@ -228,7 +228,7 @@ impl Owner {
     }
 
     /// The networks that the container is on. A request that names no network means `bridge`.
-    fn networks(&self) -> Vec<ContainerNetwork> {
+    pub(super) fn networks(&self) -> Vec<ContainerNetwork> {
         let named = self.record.request.as_ref().map(|it| it.networks.clone()).unwrap_or_default();
         if named.is_empty() && self.task.spec().networks.is_empty() {
             return vec![ContainerNetwork {
@@ -240,7 +240,7 @@ impl Owner {
     }
 
     /// Changes the networks, also while the container runs. `others` is the host's network, or none.
-    async fn set_networks(
+    pub(super) async fn set_networks(
         &mut self,
         networks: Vec<ContainerNetwork>,
         others: Vec<NetworkAttachmentConfig>,

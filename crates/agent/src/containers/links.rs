@@ -41,6 +41,18 @@ impl Owner {
         networks.find(|it| it.network == BRIDGE).map_or(&[], |it| &it.links)
     }
 
+    /// Removes a link on `bridge`. A running process keeps the variables of that link.
+    pub(super) async fn unlink(&mut self, alias: &str) -> Result<(), ContainerError> {
+        if self.bridge_links().iter().all(|link| split(link).1 != alias) {
+            return Err(ContainerError::Missing(format!("{}/{alias}", self.task.name())));
+        }
+        let mut networks = self.networks();
+        for bridge in networks.iter_mut().filter(|it| it.network == BRIDGE) {
+            bridge.links.retain(|link| split(link).1 != alias);
+        }
+        self.set_networks(networks, Vec::new()).await
+    }
+
     /// The links on `bridge`, without those to containers that were removed.
     pub(super) fn linked(&self) -> Vec<Linked> {
         let all = self.parts.peers.borrow();

@@ -43,6 +43,8 @@ pub(super) enum Command {
     Connect(ContainerNetwork),
     /// Takes the network of that name or id away.
     Disconnect(String),
+    /// Removes the link on `bridge` that has this alias.
+    Unlink(String),
     Update(Box<Update>),
     Remove {
         force: bool,
@@ -294,6 +296,7 @@ impl Owner {
             }
             Command::Connect(network) => self.add_network(network).await.map(|()| true),
             Command::Disconnect(network) => self.remove_network(&network).await.map(|()| true),
+            Command::Unlink(alias) => self.unlink(&alias).await.map(|()| true),
             Command::Update(update) => self.update(*update).await.map(|()| true),
             Command::Remove { force: false, .. } if phase == Phase::Paused => {
                 Err(ContainerError::State(format!(

@@ -57,6 +57,7 @@ impl containers_server::Containers for Containers {
             Change::Rename(name) => Command::Rename(self.reserve(&name, id).map_err(refused)?),
             Change::Connect(network) => Command::Connect(network),
             Change::Disconnect(network) => Command::Disconnect(network),
+            Change::Unlink(alias) => Command::Unlink(alias),
             Change::Update(update) => Command::Update(Box::new(update)),
             Change::Remove(it) => {
                 Command::Remove { force: it.force, keep_volumes: it.keep_volumes }

@@ -47,6 +47,19 @@ pub(crate) async fn start(State(api): Shared, Path(name): Path<String>) -> Outco
     })
 }
 
+/// `docker rm --link NAME/ALIAS`
+pub(crate) async fn unlink(
+    State(api): Shared,
+    Path((name, alias)): Path<(String, String)>,
+    query: Query,
+) -> Outcome {
+    if !query.flag("link") {
+        let text = format!("{name}/{alias} names a link: add --link, or name the container itself");
+        return Err(ApiError::invalid(text));
+    }
+    change(&api, &name, ContainerChange::Unlink(alias)).await
+}
+
 pub(crate) async fn pause(State(api): Shared, Path(name): Path<String>) -> Outcome {
     change(&api, &name, ContainerChange::Pause).await
 }

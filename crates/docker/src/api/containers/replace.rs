@@ -108,6 +108,11 @@ pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query:
 
 /// Containers of services that ended go with the history of their service: there is nothing to do.
 pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+    if query.flag("link") {
+        find_local(&api.client, &name).await?;
+        let text = "Conflict, cannot remove the default link name of the container";
+        return Err(ApiError::new(axum::http::StatusCode::CONFLICT, text));
+    }
     let force = query.flag("force");
     let change = ContainerChange::Remove { force, keep_volumes: !query.flag("v") };
     if let Some(done) = change_own(&api, &name, change).await? {
