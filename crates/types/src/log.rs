@@ -58,6 +58,13 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ),
 ];
 
+/// Whether Docker has this driver built in. Any other name is that of a plugin.
+#[must_use]
+pub fn is_built_into_docker(name: &str) -> bool {
+    matches!(name, "" | "none" | "fluentd" | "awslogs" | "splunk" | "gcplogs")
+        || OPTIONS.iter().any(|(served, ..)| *served == name)
+}
+
 /// Translates a log driver and its options; `None` for an unsupported driver or an invalid option.
 /// An empty name means `json-file`.
 #[must_use]

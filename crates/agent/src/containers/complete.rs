@@ -40,6 +40,7 @@ impl Containers {
         for target in request.volumes.clone() {
             add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
         }
+        check_volume_driver(request, spec)?;
         links::record_ids(request, &self.0.parts.peers.borrow());
         let host = CgroupSupport::read();
         let warnings = validate::discard_unsupported(request, &host);
@@ -130,6 +131,21 @@ impl Containers {
             }
         }
         Ok(mounts)
+    }
+}
+
+/// As in Docker, the driver only matters for a container with a volume, which may be its image's.
+fn check_volume_driver(
+    request: &CreateContainerRequest,
+    spec: &ContainerSpec,
+) -> Result<(), ContainerError> {
+    let driver = request.notation.as_ref().map_or("", |it| it.volume_driver.as_str());
+    match spec.mounts.iter().find(|it| it.kind == MountKind::Volume) {
+        Some(mount) if !matches!(driver, "" | "local") => Err(ContainerError::Invalid(format!(
+            "not supported yet: HostConfig.VolumeDriver {driver} for the volume at {} (use the driver local)",
+            mount.target
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -311,12 +311,13 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
 fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
     let refused = |field, why: &str| Err(LocalNetworkError::Spec { field, why: why.to_owned() });
     let name = &spec.annotations.name;
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+    let is_plain =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b' ');
     let begins = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
     if !begins || name.len() > 128 || !name.bytes().all(is_plain) {
         return refused(
             "Name",
-            "use 1 to 128 of a-z, A-Z, 0-9, _, . and -, first a letter or digit",
+            "use 1 to 128 of a-z, A-Z, 0-9, _, ., - and space, first a letter or digit",
         );
     }
     if !matches!(spec.driver.name.as_str(), "" | DRIVER) {

@@ -56,8 +56,6 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
     let (others, networks) = networks(&config, &create)?;
     let (ports, port_ranges) = ports(host)?;
     let (restart, most_restarts) = restart(&host.restart_policy)?;
-    let log =
-        Driver { name: host.log_config.driver.clone(), options: host.log_config.config.clone() };
     let spec = TaskSpec {
         runtime: TaskRuntime::Container(Box::new(ContainerSpec {
             mounts,
@@ -65,7 +63,7 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
         })),
         resources: resources(host),
         networks: others,
-        log_driver: Some(log).filter(|log| *log != Driver::default()),
+        log_driver: log_driver(host)?,
         ..TaskSpec::default()
     };
     let request = CreateContainerRequest {
@@ -100,6 +98,17 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
         has_wide_mac_address,
         warnings,
     })
+}
+
+/// Swarm has no plugins. The node refuses by name the drivers of Docker that it lacks.
+fn log_driver(host: &HostConfig) -> Result<Option<Driver>> {
+    let name = &host.log_config.driver;
+    if !swarm_types::log::is_built_into_docker(name) {
+        let text = format!("error looking up logging plugin {name}: plugin {name:?} not found");
+        return Err(InvalidValue::from(text).into());
+    }
+    let driver = Driver { name: name.clone(), options: host.log_config.config.clone() };
+    Ok(Some(driver).filter(|it| *it != Driver::default()))
 }
 
 /// As in Docker, a body without `HostConfig` may have the fields of that at its top.
@@ -217,6 +226,8 @@ fn notation(config: &Config, host: &HostConfig) -> Notation {
         attach_stdin: config.attach_stdin,
         attach_stdout: config.attach_stdout,
         attach_stderr: config.attach_stderr,
+        isolation: host.isolation.clone(),
+        volume_driver: host.volume_driver.clone(),
         id_file: host.container_id_file.clone(),
         console_size: Some(TerminalSize { rows, columns }),
     }
@@ -257,7 +268,7 @@ mod tests {
         for (host, named) in [
             (json!({ "DeviceRequests": [{ "Count": -1 }] }), "HostConfig.DeviceRequests"),
             (json!({ "StorageOpt": { "size": "1g" } }), "HostConfig.StorageOpt"),
-            (json!({ "VolumeDriver": "nfs" }), "HostConfig.VolumeDriver"),
+            (json!({ "LogConfig": { "Type": "odd" } }), "logging plugin odd"),
             (json!({ "SecurityOpt": ["apparmor="] }), "apparmor="),
             (json!({ "Mounts": [{ "Type": "odd" }] }), "HostConfig.Mounts.Type"),
         ] {

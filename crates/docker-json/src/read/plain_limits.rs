@@ -25,11 +25,6 @@ pub(super) fn refuse_unsupported(host: &HostConfig) -> Result<(), ReadError> {
         (host.kernel_memory != 0, "KernelMemory", " (leave out --kernel-memory)"),
         (host.kernel_memory_tcp != 0, "KernelMemoryTCP", ""),
         (!host.storage_opt.is_empty(), "StorageOpt", " (leave out --storage-opt)"),
-        (
-            !matches!(host.volume_driver.as_str(), "" | "local"),
-            "VolumeDriver",
-            " (use the driver local)",
-        ),
     ];
     match unsupported.into_iter().find(|(is_asked, ..)| *is_asked) {
         Some((_, key, hint)) => {

@@ -43,6 +43,12 @@ impl fmt::Display for NotSupported {
     }
 }
 
+/// Whether Docker may act on this driver option of an endpoint. Its built-in drivers only store other options.
+#[must_use]
+pub fn is_endpoint_setting(key: &str) -> bool {
+    key.starts_with("com.docker.network.")
+}
+
 /// Features that are not served yet, in the order of the API's documentation.
 pub const UNSUPPORTED: &[Feature] = &[
     Feature {
@@ -74,9 +80,15 @@ pub const UNSUPPORTED: &[Feature] = &[
     },
     Feature {
         field: "TaskTemplate.Networks.DriverOpts",
-        present: |it| any_network(it, |it| !it.driver_options.is_empty()),
-        remove: |it| it.task.networks.iter_mut().for_each(|it| it.driver_options.clear()),
-        hint: "",
+        present: |it| {
+            any_network(it, |it| it.driver_options.keys().any(|key| is_endpoint_setting(key)))
+        },
+        remove: |it| {
+            for network in &mut it.task.networks {
+                network.driver_options.retain(|key, _| !is_endpoint_setting(key));
+            }
+        },
+        hint: "leave out the options com.docker.network.*",
     },
     Feature {
         field: "TaskTemplate.LogDriver",

@@ -160,7 +160,9 @@ fn network_leaves(it: &mut NetworkAttachmentConfig) -> Vec<Leaf<'_>> {
         served(|| *target = NetworkTarget::Network(NetworkId::MIN)),
         served(|| aliases.push(word())),
         refused("TaskTemplate.Networks.Addresses", || addresses.push(word())),
-        refused("TaskTemplate.Networks.DriverOpts", || driver_options.extend([pair()])),
+        refused("TaskTemplate.Networks.DriverOpts", || {
+            driver_options.insert("com.docker.network.endpoint.ifname".to_owned(), word());
+        }),
     ]
 }
 

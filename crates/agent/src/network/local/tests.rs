@@ -28,7 +28,7 @@ fn networks_share_no_addresses_and_survive_a_restart() {
 
     assert_eq!(subnet(&back), "172.19.0.0/20".parse().ok());
     assert_ne!(back.vnis, front.vnis);
-    for (name, subnet) in [("back", ""), ("other", "10.9.0.0/16"), ("a b", ""), ("-", "")] {
+    for (name, subnet) in [("back", ""), ("other", "10.9.0.0/16"), ("a/b", ""), ("-", "")] {
         assert!(networks.create(spec(name, subnet), &used).is_err(), "{name} {subnet}");
     }
     let again = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();

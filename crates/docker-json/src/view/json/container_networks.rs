@@ -111,6 +111,7 @@ impl Instance<'_> {
             // `HostConfig.Links` has those of the default bridge.
             links: if wanted.network == BRIDGE { Vec::new() } else { wanted.links.clone() },
             aliases: wanted.aliases.clone(),
+            driver_opts: wanted.driver_options.clone(),
             mac_address: wanted.mac_address.clone(),
             gw_priority: Some(wanted.gateway_priority),
             ..EndpointSettings::default()

@@ -20,6 +20,8 @@ impl Instance<'_> {
         let size = notation.console_size.unwrap_or_default();
         let mode = RESTART_MODES.into_iter().find(|(_, mode)| *mode == settings.restart());
         let mut host = HostConfig {
+            isolation: notation.isolation.clone(),
+            volume_driver: notation.volume_driver.clone(),
             container_id_file: notation.id_file.clone(),
             log_config: LogConfig { driver: or(&log.name, "json-file"), config: log.options },
             network_mode: self.network_mode(),

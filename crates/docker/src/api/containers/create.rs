@@ -14,11 +14,6 @@ use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::read::{self, Creation};
 use crate::schema::container_calls::Created;
-use crate::schema::{Create, decode};
-
-/// The log drivers that Docker has built in. The node refuses by name those that it lacks.
-const LOG_DRIVERS: &str =
-    "none local json-file syslog journald gelf fluentd awslogs splunk gcplogs";
 
 const WIDE_MAC_ADDRESS: &str = "The container-wide MacAddress field is now deprecated. It should be specified \
     in EndpointsConfig instead.";
@@ -41,21 +36,11 @@ pub(crate) async fn create(
     if has_wide_mac_address && version.0 >= 44 {
         warnings.push(WIDE_MAC_ADDRESS.to_owned());
     }
-    check_log_driver(&decode::<Create>(&body.0)?.host_config.log_config.driver)?;
     check_platform(&api.client, &image, query.text("platform")).await?;
     api.client.share_namespaces(&mut request, &network_mode, &pid_mode, &ipc_mode).await?;
     let (id, of_node) = api.client.create_container(request).await?;
     warnings.extend(of_node);
     reply::created(&Created { id: id.to_hex(), warnings })
-}
-
-/// Any other name is that of a plugin, and Swarm has none.
-fn check_log_driver(name: &str) -> Result<(), ApiError> {
-    if name.is_empty() || LOG_DRIVERS.split(' ').any(|known| known == name) {
-        return Ok(());
-    }
-    let text = format!("error looking up logging plugin {name}: plugin {name:?} not found");
-    Err(ApiError::invalid(text))
 }
 
 /// Fails with 404 if the node has the image for another platform. `docker run` then pulls the right one.
