@@ -266,6 +266,7 @@ impl Owner {
             Command::Restart(how) => {
                 if runs {
                     self.stop(how).await?;
+                    self.live.events.push(events::container_event(&self.task, "stop"));
                 }
                 (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
                 self.start().await.map(|()| true)

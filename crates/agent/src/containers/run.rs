@@ -18,6 +18,8 @@ use crate::executor::{ExecError, Executor, Exit};
 const LOST: i32 = 255;
 /// Exit code of a container that does not start for another reason than its command.
 const NOT_STARTED: i32 = 128;
+/// Exit code of a process that SIGKILL has ended.
+const KILLED: i32 = 137;
 /// How long a start waits for a containerd that does not answer.
 const CONTAINERD_RESTART: Duration = Duration::from_secs(30);
 
@@ -150,11 +152,16 @@ impl Owner {
         let own = self.task.spec().container().map(|it| it.stop_grace_period);
         let grace = how.grace.or(own).unwrap_or_default();
         let own = self.task.spec().container().and_then(|it| it.stop_signal.parse().ok());
-        self.publish_kill(how.signal.or(own).unwrap_or(Signal::TERM));
+        let (signal, began) = (how.signal.or(own).unwrap_or(Signal::TERM), Instant::now());
+        self.publish_kill(signal);
         if how.signal.is_some() {
             self.parts.executor.runtime.stop(self.id().as_str(), how.signal, grace).await?;
         }
         let exit = self.parts.executor.stop(self.id(), grace).await?;
+        let is_killed = exit.is_some_and(|exit| exit.code == KILLED);
+        if is_killed && signal != Signal::KILL && began.elapsed() >= grace {
+            self.publish_kill(Signal::KILL);
+        }
         self.ended(exit).await;
         Ok(())
     }
