@@ -63,6 +63,7 @@ pub fn service_host_powers(spec: &ServiceSpec) -> Vec<HostPower> {
         update: _,
         rollback: _,
         depends_on: _,
+        networks_beside_task: _,
     } = spec;
     let ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let ports = ports.map(|port| {

@@ -271,7 +271,7 @@ fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {
         ("com.docker.swarm.task.id", task.id.to_string()),
         ("com.docker.swarm.task.name", task.name()),
         ("com.docker.swarm.node.id", node),
-        ("com.docker.swarm.service.id", service.to_string()),
+        (swarm_types::spec::SERVICE_ID_LABEL, service.to_string()),
         ("com.docker.swarm.service.name", task.template.service_annotations.name.clone()),
     ];
     labels.extend(system.map(|(key, value)| (key.to_owned(), value)));

@@ -14,6 +14,7 @@ use crate::view::json::words;
 /// `networks` are those that the spec may name.
 pub fn service(spec: docker::ServiceSpec, networks: &Networks) -> Result<ServiceSpec, ReadError> {
     Ok(ServiceSpec {
+        networks_beside_task: spec.task_template.networks.is_empty() && !spec.networks.is_empty(),
         mode: mode(&spec.mode)?,
         annotations: Annotations { name: spec.name, labels: spec.labels },
         task: task(spec.task_template, spec.networks, networks)?,

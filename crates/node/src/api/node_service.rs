@@ -419,12 +419,10 @@ fn settings(spec: Option<v1::ClusterSpec>) -> Result<ClusterSpec, Status> {
     let Some(spec) = spec else { return Ok(ClusterSpec::default()) };
     let spec: ClusterSpec = field::part(Some(spec), "spec").map_err(|error| bad(&error))?;
     let spec = validate(spec, &mut IdSource::system()).map_err(|error| bad(&error))?;
-    let plain = ClusterSpec::default();
     let unserved = |field: &str| Err(Status::unimplemented(format!("not supported yet: {field}")));
     match () {
         () if !spec.ca.external_cas.is_empty() => unserved("CAConfig.ExternalCAs"),
         () if !spec.ca.signing_cert.is_empty() => unserved("CAConfig.SigningCACert"),
-        () if spec.ca.force_rotate != plain.ca.force_rotate => unserved("CAConfig.ForceRotate"),
         () if spec.default_log_driver.is_some() => unserved("TaskDefaults.LogDriver"),
         () => Ok((*spec).clone()),
     }

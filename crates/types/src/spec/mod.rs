@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 /// Label of every object of a stack; its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
+/// Label of a task's container; its value is the id of the service.
+pub const SERVICE_ID_LABEL: &str = "com.docker.swarm.service.id";
+
 /// Label of networks that Docker clients expect to be there. Such a network cannot be removed.
 pub const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 

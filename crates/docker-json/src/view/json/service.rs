@@ -69,14 +69,19 @@ fn typed(service: &Service) -> docker::Service {
 
 /// The spec of a service.
 pub(crate) fn spec(spec: &ServiceSpec) -> docker::ServiceSpec {
+    let mut task_template = template(&spec.task);
+    let networks = match spec.networks_beside_task {
+        true => std::mem::take(&mut task_template.networks),
+        false => Vec::new(),
+    };
     docker::ServiceSpec {
         name: spec.annotations.name.clone(),
         labels: spec.annotations.labels.clone(),
-        task_template: template(&spec.task),
+        task_template,
         mode: mode(spec.mode),
         update_config: spec.update.as_ref().map(update),
         rollback_config: spec.rollback.as_ref().map(update),
-        networks: Vec::new(),
+        networks,
         endpoint_spec: endpoint(&spec.endpoint),
     }
 }
