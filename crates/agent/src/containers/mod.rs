@@ -456,7 +456,9 @@ impl Containers {
             let status = seen.container.task.and_then(|task| task.status).unwrap_or_default();
             let last = if seen.exits > before { seen.exit_code } else { 0 };
             let exit_code = status.container.and_then(|it| it.exit_code).or(Some(last));
-            WaitResponse { exit_code, error: status.err }
+            // As in Docker, the removal clears the error. `docker run --rm` would print it again.
+            let error = if condition == Condition::Removed { String::new() } else { status.err };
+            WaitResponse { exit_code, error }
         })
     }
 }

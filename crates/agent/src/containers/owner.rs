@@ -74,6 +74,8 @@ pub(super) struct ContainerView {
     pub(super) exits: u64,
     /// Exit code of the last of these.
     pub(super) exit_code: i32,
+    /// Counts the starts that have failed.
+    pub(super) failed_starts: u64,
 }
 
 /// The daemon that wrote the record of a container.
@@ -101,6 +103,7 @@ pub(super) struct Live {
     pub(super) pid: u32,
     /// How often the process has ended.
     pub(super) exits: u64,
+    pub(super) failed_starts: u64,
     pub(super) ports: Vec<PortConfig>,
     pub(super) endpoints: Vec<ContainerEndpoint>,
     /// The lines that its `/etc/hosts` has for its links.
@@ -374,6 +377,7 @@ impl Owner {
             let goes_on = view.container.started_at_ns == started && runs;
             view.health = view.health.take().filter(|_| goes_on);
             (view.exits, view.exit_code) = (self.live.exits, self.record.exit_code);
+            view.failed_starts = self.live.failed_starts;
             view.container = LocalContainer {
                 task: Some((&task).into()),
                 health: None,

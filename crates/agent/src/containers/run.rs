@@ -46,6 +46,7 @@ impl Owner {
             return Ok(());
         };
         self.record = before;
+        self.live.failed_starts += 1;
         let why = error.to_string();
         self.record.exit_code =
             StartFailure::parse(&why).map_or(NOT_STARTED, |it| it.exit_code().into());

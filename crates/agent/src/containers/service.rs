@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use swarm_proto::v1::attach_request::Part as Sent;
@@ -16,12 +17,16 @@ use swarm_runtime::{
     Attached, ContainerInput, Error, LogLine, LogQuery, LogReader, LogStream, Signal, TerminalSize,
 };
 use swarm_types::TaskId;
-use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::{OwnedRwLockReadGuard, watch};
+use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Command, ContainerError, Containers, Stopping};
+use super::{Command, ContainerError, ContainerView, Containers, Stopping};
 use crate::events::container_event;
 use crate::executor::ExecError;
+
+/// How long the first output of a container waits for the result of its start.
+const START_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -115,7 +120,24 @@ struct Session {
     log: Option<LogReader>,
     /// Answers that were read already.
     ready: VecDeque<v1::AttachResponse>,
+    /// For a client that attaches before a start: resolves to whether that start has failed.
+    start_failed: Option<BoxFuture<'static, bool>>,
     _reader: OwnedRwLockReadGuard<()>,
+}
+
+/// Whether the first start after `before` fails. `None` if the container has started already.
+fn next_start_fails(
+    before: &ContainerView,
+    mut view: watch::Receiver<ContainerView>,
+) -> Option<BoxFuture<'static, bool>> {
+    let (started, failures) = (before.container.started_at_ns, before.failed_starts);
+    let fails = async move {
+        let is_over = view
+            .wait_for(|it| it.container.started_at_ns != started || it.failed_starts != failures);
+        let after = timeout(START_RESULT_TIMEOUT, is_over).await.ok().and_then(Result::ok);
+        after.is_some_and(|it| it.container.started_at_ns == started)
+    };
+    matches!(before.container.phase(), Phase::Created | Phase::Exited).then(|| fails.boxed())
 }
 
 impl Containers {
@@ -126,8 +148,10 @@ impl Containers {
     ) -> Result<Session, ContainerError> {
         let id: TaskId = field::id(&start.container, "container")?;
         let missing = || ContainerError::Missing(id.to_hex());
-        let found = self.all().get(&id).map(|it| (it.readers.clone(), it.view.borrow().clone()));
-        let (readers, view) = found.ok_or_else(missing)?;
+        let found = self.all().get(&id).map(|it| (it.readers.clone(), it.view.clone()));
+        let (readers, views) = found.ok_or_else(missing)?;
+        let view = views.borrow().clone();
+        let start_failed = next_start_fails(&view, views);
         if view.container.phase() == Phase::Exited {
             // The client gets the streams of the next run.
             self.submit(id, Command::Attach).await?;
@@ -160,6 +184,7 @@ impl Containers {
             input: Box::pin(pump(requests, input, once).then(|()| futures::future::pending())),
             log,
             ready: [first].into(),
+            start_failed,
             _reader: reader,
         })
     }
@@ -187,6 +212,12 @@ impl Session {
             Ok(output) => output.map(|(stream, data)| part_of(stream, data.into()))?,
             Err(error) => return Some(self.failed(error)),
         };
+        // The output of a failed start is runc's error, which the start returns too.
+        if let Some(start_failed) = self.start_failed.take()
+            && start_failed.await
+        {
+            return None;
+        }
         Some((Ok(v1::AttachResponse { part: Some(part) }), self))
     }
 
