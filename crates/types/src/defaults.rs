@@ -1,7 +1,7 @@
 //! Defaults of the specs of services, networks and the cluster (Docker's, engine 6.1).
 //!
 //! Managers write the defaults into a spec before they store it, so a new default changes no
-//! existing object.
+//! existing object. Only the settings of a rollback stay absent.
 //!
 //! Other defaults are beside the code that applies them:
 //!

@@ -19,7 +19,7 @@ pub struct ServiceSpec {
     pub mode: ServiceMode,
     /// How a change of the task template rolls out; `None` for jobs.
     pub update: Option<UpdateConfig>,
-    /// How a roll-back rolls out; `None` for jobs.
+    /// How a roll-back rolls out; `None` means the defaults. Jobs have none.
     pub rollback: Option<UpdateConfig>,
     /// How clients reach the service.
     pub endpoint: EndpointSpec,

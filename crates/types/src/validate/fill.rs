@@ -23,8 +23,9 @@ pub(super) fn service(spec: &mut ServiceSpec, ids: &mut IdSource) {
         }
     }
     if !spec.mode.is_job() {
+        // Without it, `docker service update --update-delay` would set no limit on parallelism.
+        // `rollback` stays as it was sent, as in Docker.
         spec.update.get_or_insert_with(UpdateConfig::default);
-        spec.rollback.get_or_insert_with(UpdateConfig::default);
     }
     let duration = |label| parse_duration(spec.annotations.labels.get(label)?).ok();
     let delay = duration(defaults::SHUTDOWN_DELAY_LABEL);

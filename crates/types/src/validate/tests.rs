@@ -138,7 +138,7 @@ fn omitted_fields_get_defaults() {
     assert!(!adjective.is_empty() && !surname.is_empty());
     assert_eq!(validated.mode, ServiceMode::Replicated { replicas: 1 });
     assert_eq!(validated.update, Some(UpdateConfig::default()));
-    assert_eq!(validated.rollback, Some(UpdateConfig::default()));
+    assert_eq!(validated.rollback, None);
     assert_eq!(validated.task.restart.delay, defaults::RESTART_DELAY);
     assert_eq!(validated.task.log_driver, None);
     let container = validated.task.container().unwrap();
