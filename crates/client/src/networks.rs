@@ -110,7 +110,7 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn local_networks(&self) -> BoxFuture<'_, Result<Vec<Network>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest {}))?;
+            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
             let networks = answer.networks.into_iter().map(Network::try_from);
             let networks = networks.collect::<Result<_, _>>();
             networks.map_err(|error| self.unreadable(error))
@@ -124,21 +124,22 @@ impl Client {
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn bridge_networks(&self) -> BoxFuture<'_, Result<Vec<Network>, ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest {}))?;
+            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest::default()))?;
             let networks = answer.local.into_iter().map(Network::try_from);
             networks.collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
         })
     }
 
     /// The name of the link of the network `bridge`, and the node's address on it. The node has none
-    /// until a container or a cluster needs the bridge.
+    /// if it cannot make the bridge.
     ///
     /// # Errors
     ///
     /// [`ClientError::Unreachable`] if the daemon does not run.
     pub fn default_bridge(&self) -> BoxFuture<'_, Result<(String, String), ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.local().networks(v1::ListLocalNetworksRequest {}))?;
+            let request = v1::ListLocalNetworksRequest { open_bridge: true };
+            let answer = call!(self.local().networks(request))?;
             Ok((answer.bridge, answer.bridge_gateway))
         })
     }

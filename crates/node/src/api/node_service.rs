@@ -122,8 +122,14 @@ impl NodeLocal for NodeService {
 
     async fn networks(
         &self,
-        _: Request<v1::ListLocalNetworksRequest>,
+        request: Request<v1::ListLocalNetworksRequest>,
     ) -> Result<Response<v1::ListLocalNetworksResponse>, Status> {
+        // A host without a bridge still lists its networks. The start of a container names the cause.
+        if request.into_inner().open_bridge
+            && let Err(error) = self.daemon.net.get().await
+        {
+            tracing::debug!(%error, "cannot make the bridge of the node");
+        }
         let networks = networks::read(&self.daemon.options.run_dir);
         let networks = networks.map_err(|error| Status::internal(error.to_string()))?;
         let networks = networks.iter().map(Into::into).collect();
