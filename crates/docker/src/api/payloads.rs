@@ -2,7 +2,7 @@
 
 use axum::extract::{Path, State};
 use serde_json::Value;
-use swarm_client::{Consistency, PayloadApi};
+use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Config, Secret};
 
@@ -48,14 +48,25 @@ pub(crate) async fn list<P: Resource>(State(api): Shared, query: Query) -> Outco
     });
     if P::LISTS_DATA {
         for listed in std::mem::take(&mut all) {
-            match P::get(&api.client, listed.id(), Consistency::Linearizable).await {
-                Ok(whole) => all.push(whole.value),
-                Err(error) if error.is_missing() => {}
-                Err(error) => return Err(error.into()),
-            }
+            all.extend(with_data(&api.client, &listed).await?);
         }
     }
     list_of(all.iter().map(P::JSON))
+}
+
+/// The listed object with its data; `None` if it was removed since. Asks a quorum only if the manager
+/// lags behind the list.
+async fn with_data<P: Resource>(client: &Client, listed: &P) -> Result<Option<P>, ApiError> {
+    if let Ok(whole) = P::get(client, listed.id(), Consistency::Stale).await
+        && whole.value.meta().version >= listed.meta().version
+    {
+        return Ok(Some(whole.value));
+    }
+    match P::get(client, listed.id(), Consistency::Linearizable).await {
+        Ok(whole) => Ok(Some(whole.value)),
+        Err(error) if error.is_missing() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(crate) async fn create<P: Resource>(State(api): Shared, body: Json) -> Outcome {

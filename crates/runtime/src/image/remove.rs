@@ -5,6 +5,7 @@ use containerd_client::services::v1::{CreateImageRequest, DeleteImageRequest, Im
 use futures::future::BoxFuture;
 use swarm_types::TaskId;
 use swarm_types::image::NAMELESS;
+use swarm_types::spec::SERVICE_ID_LABEL;
 
 use super::store::chain;
 use crate::error::Tolerate;
@@ -36,8 +37,6 @@ pub enum Spare {
 
 /// Minimum number of digits with which a user can name a digest.
 const DIGITS: usize = 6;
-/// Label of the containers of services.
-const SERVICE: &str = "com.docker.swarm.service.id";
 
 /// Outcome of removing a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -231,7 +230,7 @@ pub(super) fn digest(record: &Record) -> &str {
 fn runs(container: &ContainerState) -> bool {
     match container.status {
         Status::Stopped(_) | Status::Lost => false,
-        Status::Created => container.labels.contains_key(SERVICE),
+        Status::Created => container.labels.contains_key(SERVICE_ID_LABEL),
         _ => true,
     }
 }
