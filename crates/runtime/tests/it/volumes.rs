@@ -233,6 +233,12 @@ async fn a_refused_container_leaves_nothing_mounted() {
 
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert!(!mounts.contains(&*made.mountpoint.to_string_lossy()));
+
+    // The source of `--volumes-from` was removed with its volume, after the node had looked it up.
+    let (mounts, required_volumes) = (vec![volume("gone", "/data")], vec!["gone".to_owned()]);
+    let heir = ContainerConfig { mounts, required_volumes, ..shell("heir", "true") };
+    let refused = world.runtime.create(&heir).await;
+    assert!(matches!(refused, Err(Error::BadVolume { .. })), "{refused:?}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use docker_test::Docker;
-use node_test::Node;
+use node_test::{Node, until};
 use testbed::{Front, Registry};
 
 #[test]
@@ -33,6 +33,20 @@ fn an_image_survives_save_and_load() {
     imported(&docker, archive);
     nameless(&docker, archive);
     in_a_registry(&node, &docker, archive);
+    of_another_platform(&node, &docker, archive);
+}
+
+/// The files are this host's, so the task runs although its image names another platform.
+fn of_another_platform(node: &Node, docker: &Docker, files: &str) {
+    let _ = docker.run(&["import", "--platform", "linux/s390x", files, "foreign:1"]).ok();
+    let create = ["service", "create", "-d", "--no-resolve-image", "--name", "foreign"];
+    let _ = docker.run(&[&create[..], &["foreign:1", "sleep", "1000"]].concat()).ok();
+
+    until("the task warns of its image", || {
+        let tasks = node.run(&["service", "ps", "--no-trunc", "foreign"]);
+        let warns = tasks.ok().contains("this node has foreign:1 for linux/s390x");
+        if warns { Ok(()) } else { Err(tasks.to_string()) }
+    });
 }
 
 /// Imports files whose `/etc/passwd` and `/etc/group` are links, as in images of Nix.

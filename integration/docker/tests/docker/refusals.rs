@@ -38,6 +38,12 @@ fn a_refused_container_is_explained() {
         ("/containers/create?name=a%20b", container(json!({})), 400, "only [a-zA-Z0-9]"),
         (create, on_host(json!({ "CpusetCpus": "8000" })), 400, "CPUs are not available"),
         (create, on_host(json!({ "CpuRealtimePeriod": 1 })), 501, "leave out --cpu-rt-period"),
+        (
+            create,
+            on_host(json!({ "VolumeDriver": "nfs", "Binds": ["v:/v"] })),
+            400,
+            "VolumeDriver nfs",
+        ),
         (create, on_host(json!({ "NetworkMode": "nope" })), 400, "network nope not found"),
         (create, on_host(json!({ "NetworkMode": "container:nope" })), 400, "No such container"),
         (create, on_host(json!({ "Binds": ["/no/such:x"] })), 400, "must be absolute"),

@@ -70,4 +70,17 @@ try:
     raise SystemExit("a removed service is still there")
 except docker.errors.NotFound:
     pass
+
+client.swarm.reload()
+client.swarm.update(autolock_managers=True)
+key = client.swarm.get_unlock_key()["UnlockKey"]
+client.swarm.reload()
+client.swarm.update(autolock_managers=True, rotate_manager_unlock_key=True)
+rotated = client.swarm.get_unlock_key()["UnlockKey"]
+assert rotated.startswith("SWMKEY-1-") and rotated != key
+# As in Docker, a spec without autolock turns it off, also beside a rotation.
+client.swarm.reload()
+client.swarm.update(autolock_managers=False, rotate_manager_unlock_key=True)
+client.swarm.reload()
+assert not client.swarm.attrs["Spec"]["EncryptionConfig"]["AutoLockManagers"]
 print("ok")
