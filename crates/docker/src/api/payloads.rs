@@ -58,7 +58,7 @@ pub(crate) async fn list<P: Resource>(State(api): Shared, query: Query) -> Outco
 /// lags behind the list.
 async fn with_data<P: Resource>(client: &Client, listed: &P) -> Result<Option<P>, ApiError> {
     if let Ok(whole) = P::get(client, listed.id(), Consistency::Stale).await
-        && whole.value.meta().version >= listed.meta().version
+        && whole.value.spec().annotations() == listed.spec().annotations()
     {
         return Ok(Some(whole.value));
     }
