@@ -43,7 +43,7 @@ fn of_another_platform(node: &Node, docker: &Docker, files: &str) {
     let _ = docker.run(&[&create[..], &["foreign:1", "sleep", "1000"]].concat()).ok();
 
     until("the task warns of its image", || {
-        let tasks = node.run(&["service", "ps", "--no-trunc", "foreign"]);
+        let tasks = node.swarm(&["service", "ps", "--no-trunc", "foreign"]);
         let warns = tasks.ok().contains("this node has foreign:1 for linux/s390x");
         if warns { Ok(()) } else { Err(tasks.to_string()) }
     });
