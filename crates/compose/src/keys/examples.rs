@@ -138,10 +138,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
         "deploy: {@}",
         &[
             ("endpoint_mode: dnsrr", "mode: DnsRr"),
-            (
-                "labels: {x: y}",
-                r#"{"com.docker.stack.image": "a", "com.docker.stack.namespace": "s", "x": "y"}"#,
-            ),
+            ("labels: {x: y}", r#""swarm.health.restart": "false", "x": "y"}"#),
             ("mode: global", "mode: Global"),
             ("mode: global-job", "mode: GlobalJob"),
             ("mode: replicated-job", "mode: ReplicatedJob"),
