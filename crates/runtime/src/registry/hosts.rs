@@ -135,6 +135,8 @@ pub(super) fn endpoints(
     let mut own = tls(&dir, file.ca, file.client, file.skip_verify);
     own.roots.extend(Some(dir.join("ca.crt")).filter(|ca| ca.exists()));
     of_docker(&settings.docker.join(domain), &mut own)?;
+    // Such a registry may also answer in plain HTTP, so a check of its certificate would protect nothing.
+    own.skip_verify |= is_loopback(domain) && file.server.is_none() && own.roots.is_empty();
     let servers = match file.server {
         Some(url) => vec![checked(&url).map_err(bad)?],
         None => servers(domain),
@@ -253,6 +255,18 @@ mod tests {
                 expected,
                 "{domain}"
             );
+        }
+    }
+
+    #[test]
+    fn only_the_loopback_without_settings_may_have_any_certificate() {
+        for (domain, text, expected) in [
+            ("localhost:5000", "", true),
+            ("localhost:5000", "ca = 'a.crt'", false),
+            ("localhost:5000", "server = 'https://r.io'", false),
+            ("r.io", "", false),
+        ] {
+            assert_eq!(read(domain, text).unwrap()[0].tls.skip_verify, expected, "{domain} {text}");
         }
     }
 

@@ -42,12 +42,16 @@ impl Pair {
         std::fs::write(&key, own_key.serialize_pem()).unwrap();
         let front = Front { tls: Some((certificate, key)), login: Some(login()) };
         let strict = Registry::start(dir, &front);
+        // Without settings, a registry on the loopback may have any certificate.
+        let settings = world.options.registries_dir.join(strict.host());
+        std::fs::create_dir_all(&settings).unwrap();
+        let server = format!("server = 'https://{}'", strict.host());
+        std::fs::write(settings.join("hosts.toml"), server).unwrap();
         Self { strict, open: Registry::start(dir, &Front::default()), ca: ca_path }
     }
 
     fn trust(&self, world: &World) {
         let dir = world.options.registries_dir.join(self.strict.host());
-        std::fs::create_dir(&dir).unwrap();
         std::fs::copy(&self.ca, dir.join("ca.crt")).unwrap();
     }
 
