@@ -143,6 +143,7 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         namespace: options.containerd_namespace.clone(),
         cgroup_parent: options.cgroup_parent.clone(),
         spool_dir: options.state_dir.join(SPOOL),
+        build_dir: options.state_dir.join(crate::state_dir::BUILD),
         log_dir: options.state_dir.join(LOGS),
         bind_aliases: engine_volumes.into_iter().collect(),
         api_sources: api_sources(options),

@@ -16,6 +16,7 @@ use crate::state::{Files, Store};
 
 /// Directories that exist with and without a cluster.
 pub(crate) const SPOOL: &str = "spool";
+pub(crate) const BUILD: &str = "build";
 pub(crate) const LOGS: &str = "logs";
 pub(crate) const VOLUMES: &str = "volumes";
 

@@ -10,6 +10,7 @@
 //! - `archive`: checks the index of an image archive before containerd imports it.
 //! - `registry`: downloads and uploads manifests and blobs.
 //! - `image`, `content` and `lease`: store images in containerd, completely or not at all.
+//! - `build`: builds images with `buildah`.
 //! - `container`: creates, starts, stops and removes containers.
 //! - [`apparmor`]: loads the default profile of containers.
 //! - `rootfs`: mounts the root file systems of containers.
@@ -27,6 +28,7 @@
 pub mod apparmor;
 mod archive;
 mod attach;
+mod build;
 mod clients;
 mod container;
 mod content;
@@ -56,6 +58,7 @@ mod volumes;
 
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
+pub use build::{Build, BuildError, BuildOptions};
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat, Log, Mount,

@@ -13,6 +13,7 @@ pub mod constraint;
 pub mod container_api;
 pub mod convergence;
 pub mod defaults;
+pub mod dockerfile;
 pub mod health;
 mod history;
 pub mod host;

@@ -54,7 +54,15 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
 
     let mut state = OF_CLUSTER.to_vec();
     // `net` belongs to the networks of the host.
-    state.extend(["net", SPOOL, LOGS, "containers", "container-files", "networks"]);
+    state.extend([
+        "net",
+        crate::state_dir::BUILD,
+        SPOOL,
+        LOGS,
+        "containers",
+        "container-files",
+        "networks",
+    ]);
     state.extend(node_config::FILES);
     let volumes = options.state_dir.join(VOLUMES);
     if has_volumes(&volumes).map_err(NodeError::io("read", &volumes))? {
