@@ -8,6 +8,7 @@
 
 mod attachments;
 mod backup;
+mod builds;
 mod check_node;
 mod cluster;
 mod cluster_volumes;
@@ -59,6 +60,7 @@ use tonic::transport::{Channel, Endpoint};
 
 pub use attachments::{AttachedLink, Attachment, NewAttachment};
 pub use backup::{Backup, Restoring};
+pub use builds::{BuildStep, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy};

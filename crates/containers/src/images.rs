@@ -24,7 +24,7 @@ use crate::LocalNode;
 use crate::tasks::find_image;
 
 /// How long the next piece of an archive may take to come.
-const PIECE_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const PIECE_DEADLINE: Duration = Duration::from_secs(60);
 /// Bytes of an archive per message.
 const CHUNK: usize = 256 << 10;
 /// Steps of a pull or push that wait for a slow reader.
@@ -206,6 +206,22 @@ impl Images for Store {
         Ok(Response::new(v1::LoginResponse {}))
     }
 
+    type BuildStream = crate::builds::Answers;
+
+    async fn build(
+        &self,
+        request: Request<Streaming<v1::BuildRequest>>,
+    ) -> Result<Response<Self::BuildStream>, Status> {
+        crate::builds::build(&self.0, request.into_inner()).await
+    }
+
+    async fn build_cache(
+        &self,
+        request: Request<v1::BuildCacheRequest>,
+    ) -> Result<Response<v1::BuildCacheResponse>, Status> {
+        crate::builds::cache(&self.0, request.into_inner()).await
+    }
+
     async fn remove(
         &self,
         request: Request<v1::RemoveImageRequest>,
@@ -224,7 +240,7 @@ impl Images for Store {
 }
 
 /// Credentials of a request, none when it has none.
-fn login(header: Option<&v1::Sensitive>) -> Result<Auth, Status> {
+pub(crate) fn login(header: Option<&v1::Sensitive>) -> Result<Auth, Status> {
     let header = header.map_or(b"".as_slice(), |header| &header.value);
     Auth::from_header(header).map_err(|error| refused(&error.into()))
 }
@@ -345,7 +361,7 @@ fn to_proto(image: Image) -> v1::Image {
     }
 }
 
-fn refused(error: &Error) -> Status {
+pub(crate) fn refused(error: &Error) -> Status {
     Status::new(code(error), with_causes(error))
 }
 

@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod attachments;
+mod builds;
 mod events;
 mod files;
 mod host_check;
@@ -74,6 +75,14 @@ impl LocalNode {
         let (recorded, stopping) = (tasks::usage::record(self.clone()), self.stopping.clone());
         self.tracker.spawn(async move {
             stopping.run_until_cancelled(recorded).await;
+        });
+    }
+
+    /// Removes what the builds of a killed daemon left behind.
+    pub fn tidy_builds(&self) {
+        let (runtime, stopping) = (self.runtime.clone(), self.stopping.clone());
+        self.tracker.spawn(async move {
+            stopping.run_until_cancelled(runtime.tidy_builds()).await;
         });
     }
 

@@ -32,7 +32,7 @@ says how to run these.
   [Networks](../guides/networks.md#networks-of-one-node) says what their networks do.
 - `docker buildx create --use` runs BuildKit as a container, and `docker buildx build --load` builds with it. Real
   builds have been checked by hand; the automated tests cover only the connection to BuildKit. `docker build`
-  has no builder of its own here, and says how to set one up.
+  builds with buildah on the node; with the plugin buildx it needs `DOCKER_BUILDKIT=0`.
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
 - Containers of services are tasks.
   `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is

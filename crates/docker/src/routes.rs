@@ -109,10 +109,13 @@ fn node_routes() -> Vec<Route> {
         refused("GET", "/plugins/privileges", "Swarm has no plugins"),
         refused("POST", "/plugins/create", "Swarm has no plugins"),
         refused("POST", "/plugins/pull", "Swarm has no plugins"),
-        refused("POST", "/build", build::SETUP),
-        post("/build/prune", system::prune_builds).differs("there are no builds to remove"),
-        refused("POST", "/session", build::SETUP),
-        post("/grpc", build::grpc).refuses(build::SETUP),
+        post("/build", build::build).differs(
+            "buildah builds, in the network of the host; no containers stay, whatever `rm` says",
+        ),
+        post("/build/prune", build::prune)
+            .differs("removes the whole cache; with filters, nothing"),
+        refused("POST", "/session", build::buildkit::SETUP),
+        post("/grpc", build::buildkit::grpc).refuses(build::buildkit::SETUP),
     ]
 }
 

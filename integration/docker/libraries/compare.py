@@ -22,11 +22,10 @@ for library in sys.argv[2:]:
     docker, swarm = read("docker", library), read("swarm", library)
     if not swarm.keys() <= docker.keys():
         sys.exit(f"{library}: some tests have not run on Docker: run again without --reuse")
-    builds = [test for test in swarm if docker[test][0] == "build"]
     counted = sorted(test for test in swarm if docker[test][0] == "passed")
     failed = [test for test in counted if swarm[test][0] != "passed"]
     print(
-        f"{library}: {len(swarm)} tests, {len(builds)} build an image, {len(counted)} passed on Docker, "
+        f"{library}: {len(swarm)} tests, {len(counted)} passed on Docker, "
         f"{len(counted) - len(failed)} of these on Swarm"
     )
     for test in failed:

@@ -1,33 +1,11 @@
-"""A plugin of pytest: runs the part $PART of the tests, and writes a line for each to $OUT/tests.jsonl.
-
-A test is set aside at the moment that it sends `POST /build`.
-"""
+"""A plugin of pytest: runs the part $PART of the tests, and writes a line for each to $OUT/tests.jsonl."""
 
 import json
 import os
-from urllib.parse import urlsplit
 
-import aiohttp
-import pytest
-import requests
-
-BUILD = "builds an image"
 # Read now: a test of docker-py replaces the environment.
 RESULTS = os.environ["OUT"] + "/tests.jsonl"
 outcomes = {}
-
-
-def without_builds(request):
-    def checked(session, method, url, *arguments, **options):
-        if method.upper() == "POST" and urlsplit(str(url)).path.endswith("/build"):
-            pytest.skip(BUILD)
-        return request(session, method, url, *arguments, **options)
-
-    return checked
-
-
-requests.Session.request = without_builds(requests.Session.request)
-aiohttp.ClientSession.request = without_builds(aiohttp.ClientSession.request)
 
 
 def pytest_collection_modifyitems(items):
@@ -39,7 +17,7 @@ def pytest_runtest_makereport(item, call):
     """Keeps the first error of setup, test and teardown."""
     if call.excinfo and item.nodeid not in outcomes:
         cause = " ".join(call.excinfo.exconly().split())
-        outcomes[item.nodeid] = ("build" if cause.endswith(BUILD) else "failed", cause)
+        outcomes[item.nodeid] = ("failed", cause)
 
 
 def pytest_runtest_logfinish(nodeid):

@@ -287,6 +287,10 @@ pub static CALLS: &[Call] = &[
     Call::new("Images/Remove", Admin),
     Call::new("Images/Save", Admin),
     Call::new("Images/Login", Admin),
+    // The steps of a build run as root, in the network of the host.
+    Call::new("Images/Build", Admin)
+        .alternative("`swarm up --build` builds with `docker buildx` on your machine"),
+    Call::new("Images/BuildCache", Admin),
     Call::new("Tasks/LoadImages", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     // Nodes and the cluster.

@@ -34,7 +34,7 @@ pub(crate) async fn disk_usage(State(api): Shared, query: Query, version: Versio
         all.volume_usage = Some(volumes(&api.client.measured_volumes().await?));
     }
     if wants("build-cache") {
-        all.build_cache_usage = Some(Usage::default());
+        all.build_cache_usage = Some(build_cache(&api).await?);
     }
     reply::json(&for_version(all, version, query.flag("verbose")))
 }
@@ -91,6 +91,19 @@ async fn containers(api: &Api) -> Result<Usage, ApiError> {
         let bytes = item["SizeRw"].as_u64().unwrap_or_default();
         let is_active = matches!(item["State"].as_str(), Some("running" | "paused" | "restarting"));
         add(&mut usage, &item, bytes, is_active);
+    }
+    Ok(usage)
+}
+
+async fn build_cache(api: &Api) -> Result<Usage, ApiError> {
+    let mut usage = Usage::default();
+    let size = if api.is_admin() { api.client.build_cache_size().await? } else { 0 };
+    if size > 0 {
+        let item = serde_json::json!({
+            "ID": super::build::CACHE_ID, "Type": "regular", "Size": size,
+            "Description": "layers of all builds",
+        });
+        add(&mut usage, &item, size, false);
     }
     Ok(usage)
 }

@@ -29,7 +29,7 @@ pub(crate) async fn login(State(api): Shared, body: Json) -> Outcome {
 }
 
 /// The registry of a server address, which clients give as a URL or as `HOST:PORT`.
-fn host(address: &str) -> &str {
+pub(super) fn host(address: &str) -> &str {
     let host = address.split_once("://").map_or(address, |(_, rest)| rest);
     match host.split('/').next().unwrap_or_default() {
         "" | "index.docker.io" | "registry-1.docker.io" => "docker.io",

@@ -1,4 +1,4 @@
-//! `/_ping`, `/version`, `/plugins` and `/build/prune`
+//! `/_ping`, `/version` and `/plugins`
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::http::path::{ENGINE, MAX_API_VERSION, MIN_API_VERSION};
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
 use crate::schema::Empty;
-use crate::schema::system::{Component, Product, PrunedBuilds, Versions};
+use crate::schema::system::{Component, Product, Versions};
 
 /// Answers also without the node's state: clients negotiate the API version with this call.
 pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
@@ -33,6 +33,7 @@ pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
     let mut response = Response::new(body.into());
     let headers = response.headers_mut();
     for (name, value) in [
+        ("builder-version", "1"),
         ("cache-control", "no-cache, no-store, must-revalidate"),
         ("pragma", "no-cache"),
         ("swarm", swarm),
@@ -87,9 +88,4 @@ pub(crate) async fn plugins(query: Query) -> Outcome {
 /// No plugin can be installed, so every name is unknown.
 pub(crate) async fn plugin(Path(name): Path<String>) -> Outcome {
     Err(ApiError::not_found("plugin", &format!("{name:?}")))
-}
-
-/// For `docker system prune`, which asks for it.
-pub(crate) async fn prune_builds() -> Outcome {
-    reply::json(&PrunedBuilds::default())
 }

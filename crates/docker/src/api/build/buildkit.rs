@@ -1,4 +1,4 @@
-//! `/build`, `/session` and `/grpc`: only BuildKit in a container builds images. These calls say how to set it up.
+//! `/session` and `/grpc`: the node has no BuildKit. These calls say how to build without it.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::Shared;
-use super::containers::exec::spawn;
+use crate::api::Shared;
+use crate::api::containers::exec::spawn;
 use crate::http::ApiError;
 use crate::http::hijack::{self, Connection, Hijack};
 use crate::http::reply::Outcome;
 
-/// What users do instead.
+/// With the plugin buildx, the `docker` command only sends `POST /build` if this variable is set. It reads the
+/// header `Builder-Version` only from daemons on Windows.
 pub(crate) const SETUP: &str =
-    "set up BuildKit with `docker buildx create --use`, then `docker buildx build --load`";
+    "the node builds without BuildKit: run `export DOCKER_BUILDKIT=0`, and build again";
 /// For all calls of a client together: each of them is refused.
 const DEADLINE: Duration = Duration::from_secs(30);
 

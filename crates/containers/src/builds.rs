@@ -1,0 +1,112 @@
+//! `Images/Build` and `Images/BuildCache`.
+
+use std::io;
+
+use futures::stream::BoxStream;
+use swarm_manager::Audit;
+use swarm_proto::v1;
+use swarm_proto::v1::build_request::Part;
+use swarm_proto::v1::build_response::What;
+use swarm_runtime::{Build, BuildError, BuildOptions};
+use swarm_types::text::with_causes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::StreamReader;
+use tonic::{Response, Status, Streaming};
+
+use crate::LocalNode;
+use crate::images::{PIECE_DEADLINE, login, refused};
+
+/// Lines that wait for a slow reader. The build waits when there are more.
+const BACKLOG: usize = 256;
+
+pub(crate) type Answers = BoxStream<'static, Result<v1::BuildResponse, Status>>;
+
+/// Receives the context, and starts the build. The audit log only gets this part, because the error of a step
+/// may contain build arguments.
+pub(crate) async fn build(
+    node: &LocalNode,
+    mut parts: Streaming<v1::BuildRequest>,
+) -> Result<Response<Answers>, Status> {
+    let first = timeout(PIECE_DEADLINE, parts.message()).await;
+    let first = first.map_err(|_| Status::deadline_exceeded("no options came"))??;
+    let Some(Part::Options(wanted)) = first.and_then(|request| request.part) else {
+        return Err(Status::invalid_argument("a build begins with its options"));
+    };
+    Audit::local("BuildImage", &wanted.tags.join(", "))
+        .end(async {
+            let context = StreamReader::new(Box::pin(parts.map(chunk)));
+            let build = node.runtime.prepare_build(options(wanted)?, context).await;
+            Ok(start(node, build.map_err(|error| failure(&error))?))
+        })
+        .await
+}
+
+pub(crate) async fn cache(
+    node: &LocalNode,
+    request: v1::BuildCacheRequest,
+) -> Result<Response<v1::BuildCacheResponse>, Status> {
+    let answer = |freed_bytes| v1::BuildCacheResponse {
+        size_bytes: node.runtime.build_cache_size(),
+        freed_bytes,
+    };
+    if !request.prune {
+        return Ok(Response::new(answer(0)));
+    }
+    let prune = async { node.runtime.prune_builds().await.map(answer).map_err(|it| refused(&it)) };
+    Audit::local("PruneBuilds", "").end(prune).await
+}
+
+/// The build has a task of its own, which also cleans up after the caller has left.
+fn start(node: &LocalNode, build: Build) -> Answers {
+    let ((lines, output), (end, ended)) = (mpsc::channel(BACKLOG), oneshot::channel());
+    let (stopping, stopped) = (node.stopping.clone(), || Status::aborted("the daemon stops"));
+    node.tracker.spawn(async move {
+        let built = tokio::select! {
+            built = build.run(&lines) => built.map_err(|error| failure(&error)),
+            () = lines.closed() => Err(Status::cancelled("the caller has left")),
+            () = stopping.cancelled() => Err(stopped()),
+        };
+        build.finish().await;
+        let _ = end.send(built.map(|image| What::Digest(image.digest)));
+    });
+    let last = futures::stream::once(async move { ended.await.unwrap_or_else(|_| Err(stopped())) });
+    let all = ReceiverStream::new(output).map(|line| Ok(What::Output(line))).chain(last);
+    Box::pin(all.map(|what| what.map(|what| v1::BuildResponse { what: Some(what) })))
+}
+
+fn options(wanted: v1::BuildOptions) -> Result<BuildOptions, Status> {
+    let logins = wanted.logins.iter().map(|(host, auth)| Ok((host.clone(), login(Some(auth))?)));
+    Ok(BuildOptions {
+        logins: logins.collect::<Result<_, Status>>()?,
+        tags: wanted.tags,
+        dockerfile: wanted.dockerfile,
+        dockerfile_text: wanted.dockerfile_text,
+        args: wanted.args,
+        labels: wanted.labels,
+        target: wanted.target,
+        no_cache: wanted.no_cache,
+        pull: wanted.pull,
+        network: wanted.network,
+        extra_hosts: wanted.extra_hosts,
+        platform: wanted.platform,
+        limits: wanted.limits,
+    })
+}
+
+fn chunk(request: Result<v1::BuildRequest, Status>) -> io::Result<io::Cursor<Vec<u8>>> {
+    match request.map_err(io::Error::other)?.part {
+        Some(Part::Chunk(bytes)) => Ok(io::Cursor::new(bytes)),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "options came twice")),
+    }
+}
+
+fn failure(error: &BuildError) -> Status {
+    match error {
+        BuildError::Runtime(error) => refused(error),
+        BuildError::Invalid(why) => Status::invalid_argument(why),
+        _ => Status::failed_precondition(with_causes(error)),
+    }
+}

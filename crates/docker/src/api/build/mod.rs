@@ -1,0 +1,99 @@
+//! `/build` and `/build/prune`: the API of Docker's classic builder.
+
+pub(crate) mod buildkit;
+mod options;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use serde_json::json;
+use swarm_client::{BuildStep, RunningBuild};
+use swarm_types::image::ImageRef;
+
+use super::Shared;
+use crate::http::query::Query;
+use crate::http::reply::{self, Outcome};
+use crate::http::stream::{self, Sender};
+use crate::http::{ApiError, body};
+use crate::schema::system::PrunedBuilds;
+
+/// A quiet build shows the end of its output if it fails.
+const MAX_QUIET_LINES: usize = 200;
+
+pub(crate) async fn build(
+    State(api): Shared,
+    query: Query,
+    headers: HeaderMap,
+    body: Body,
+) -> Outcome {
+    let mut context = body::reader(body);
+    let started = async {
+        let options = options::read(&query, &headers)?;
+        Ok::<_, ApiError>(api.client.build_image(options, &mut context).await?)
+    };
+    let started = started.await;
+    body::drain(context).await;
+    let running = started?;
+    Ok(stream::answer("application/json", |sender| report(running, query, sender)))
+}
+
+/// Clients find the image by `aux`, or by the words of Docker's last lines.
+async fn report(mut running: RunningBuild, query: Query, sender: Sender) {
+    let (is_quiet, mut held) = (query.flag("q"), std::collections::VecDeque::new());
+    let id = loop {
+        match running.step().await {
+            Ok(BuildStep::Digest(id)) => break id,
+            Ok(BuildStep::Output(line)) if is_quiet => {
+                held.push_back(line);
+                held.drain(..held.len().saturating_sub(MAX_QUIET_LINES));
+            }
+            Ok(BuildStep::Output(line)) => print(&sender, &line).await,
+            Err(error) => {
+                for line in held {
+                    print(&sender, &line).await;
+                }
+                return sender.send_error(&ApiError::from(error).message).await;
+            }
+        }
+    };
+    if is_quiet {
+        return print(&sender, &format!("{id}\n")).await;
+    }
+    sender.send_json(&json!({ "aux": { "ID": id } })).await;
+    let short: String = id.trim_start_matches("sha256:").chars().take(12).collect();
+    print(&sender, &format!("Successfully built {short}\n")).await;
+    let tags: Vec<ImageRef> = query.all("t").filter_map(|tag| tag.parse().ok()).collect();
+    for tag in tags {
+        let latest = if tag.tag().is_none() { ":latest" } else { "" };
+        print(&sender, &format!("Successfully tagged {tag}{latest}\n")).await;
+    }
+}
+
+async fn print(sender: &Sender, text: &str) {
+    sender.send_json(&json!({ "stream": text })).await;
+}
+
+/// The cache has no parts that could be chosen. It stays if the caller wants to keep some of it, because
+/// `docker system prune --filter` also calls this.
+pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+    let mut kept = 0;
+    for name in ["keep-storage", "reserved-space", "max-used-space"] {
+        kept = kept.max(query.number::<u64>(name)?.unwrap_or_default());
+    }
+    if query.number::<u64>("min-free-space")?.is_some_and(|bytes| bytes > 0) {
+        return Err(ApiError::not_supported("not supported yet: min-free-space"));
+    }
+    let mut pruned = PrunedBuilds::default();
+    // Only admins build, so other callers have nothing to remove.
+    if api.is_admin()
+        && query.filter_pairs()?.is_empty()
+        && (kept == 0 || api.client.build_cache_size().await? > kept)
+    {
+        pruned.space_reclaimed = api.client.prune_builds().await?;
+        pruned.caches_deleted.extend((pruned.space_reclaimed > 0).then(|| CACHE_ID.to_owned()));
+    }
+    reply::json(&pruned)
+}
+
+/// The whole cache is shown as one record.
+pub(crate) const CACHE_ID: &str = "buildah";
