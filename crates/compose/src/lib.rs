@@ -88,6 +88,8 @@ pub struct Build {
     pub image: String,
     /// Whether the files name the image. A registry may have it then.
     pub is_named: bool,
+    /// The key `build` in its long form. A `context` on this machine is absolute.
+    pub definition: serde_json::Value,
 }
 
 /// Reads compose files. Later ones go on top of earlier ones.
@@ -164,12 +166,17 @@ impl Project {
     pub fn name_builds(&mut self, project: &str) -> Vec<Build> {
         let services = self.config.services.iter_mut();
         let built = services.filter_map(|(name, service)| {
-            service.build.take()?;
+            let definition = service.build.take()?;
             let is_named = !service.image.is_empty();
             if !is_named {
                 service.image = format!("{project}-{name}").to_lowercase();
             }
-            Some(Build { service: name.clone(), image: service.image.clone(), is_named })
+            Some(Build {
+                service: name.clone(),
+                image: service.image.clone(),
+                is_named,
+                definition,
+            })
         });
         built.collect()
     }

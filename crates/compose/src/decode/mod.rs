@@ -1,5 +1,6 @@
 //! Converts a parsed file, with all short forms, to the long form of [`crate::model`].
 
+mod build;
 mod compose;
 mod deploy;
 mod extends;

@@ -39,7 +39,7 @@ pub(super) fn service(mut fields: Fields, context: &mut Context<'_>) -> Read<Ser
 
 fn process_keys(from: &mut Fields, to: &mut Service, context: &Context<'_>) -> Read<()> {
     to.image = from.text("image")?;
-    to.build = from.maybe("build", build)?;
+    to.build = from.maybe("build", |item| super::build::build(item, context))?;
     to.command = from.read("command", process::words)?;
     to.entrypoint = from.read("entrypoint", process::words)?;
     let files = from.read("env_file", process::env_files)?;
@@ -141,14 +141,6 @@ fn device(item: Item) -> Read<String> {
     let parts = keys.into_iter().map(|key| fields.text(key)).collect::<Read<Vec<_>>>()?;
     fields.finish()?;
     Ok(parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(":"))
-}
-
-/// Keeps `build` unchanged, since no images are built here. A string is the build context.
-fn build(item: Item) -> Read<serde_json::Value> {
-    if item.value.is_object() {
-        return Ok(item.value);
-    }
-    Ok(serde_json::json!({ "context": item.text()? }))
 }
 
 fn network(item: Item) -> Read<Option<ServiceNetwork>> {

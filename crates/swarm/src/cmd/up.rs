@@ -4,6 +4,8 @@
 //! Then prints their addresses. Creates a swarm if the node belongs to none.
 
 mod build;
+mod context;
+mod on_node;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -80,7 +82,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         keep_at_files(&mut stack, here);
     }
     let untagged = match args.build && !builds.is_empty() {
-        true => Some(build::build(&args.project.files()?, &builds, client, out).await?),
+        true => Some(build::all(&args.project.files()?, &builds, &environment, client, out).await?),
         false => None,
     };
     build::mark(&mut stack, &builds, untagged, client).await?;

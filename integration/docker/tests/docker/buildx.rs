@@ -34,7 +34,6 @@ fn buildx_reaches_its_builder() {
     let home = tempfile::tempdir().unwrap();
     let settings = home.path().join("buildkitd.toml");
     fs::write(&settings, "debug = true\n").unwrap();
-    fs::write(home.path().join("Dockerfile"), "FROM scratch\n").unwrap();
     let run = |arguments: &[&str], buildkit: &str| {
         let mut command = Command::new("docker");
         command.args(arguments).env("DOCKER_HOST", docker.host());
@@ -44,11 +43,6 @@ fn buildx_reaches_its_builder() {
     };
     let buildx = |arguments: &[&str]| run(&[&["buildx"], arguments].concat(), "1");
 
-    // The line that helps, with and without the plugin.
-    for buildkit in ["1", "0"] {
-        let build = run(&["build", home.path().to_str().unwrap()], buildkit);
-        assert!(build.refusal().contains("docker buildx create --use"), "{build}");
-    }
     let create = ["create", "--name", "b", "--config", settings.to_str().unwrap(), "--use"];
     assert_eq!(buildx(&create).ok(), "b");
     // Without BuildKit, it fails after it has connected.
@@ -71,7 +65,8 @@ fn all_nodes_get_the_images_that_up_builds() {
     let cluster = Cluster::up(1);
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
-    let file = "services: {web: {build: ., deploy: {mode: global, update_config: {monitor: 1s}}}}";
+    // The node has no `ssh`, so this machine builds.
+    let file = "services: {web: {build: {context: ., ssh: [default]}, deploy: {mode: global, update_config: {monitor: 1s}}}}";
     fs::write(at("compose.yaml"), file).unwrap();
     fs::create_dir(at("bin")).unwrap();
     fs::write(at("bin/docker"), BAKE).unwrap();
@@ -89,7 +84,7 @@ fn all_nodes_get_the_images_that_up_builds() {
     let up = |words: &[&str]| swarm(&[words, &["-p", "shop"]].concat());
 
     let missing = up(&["up"]);
-    assert!(missing.refusal().contains("docker buildx create --use"), "{missing}");
+    assert!(missing.refusal().contains("swarm up --build"), "{missing}");
     let unnamed = swarm(&["stack", "deploy", "-c", "compose.yaml", "shop"]);
     assert_eq!(swarm(&["build"]).advice("up"), unnamed.advice("up"));
     for (version, advising) in [("VERSION=1", missing), ("VERSION=2", unnamed)] {

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod build;
 mod buildx;
 mod commands;
 mod compose;

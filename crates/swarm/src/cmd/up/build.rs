@@ -1,4 +1,4 @@
-//! `swarm up --build`: builds the images of a project with `docker buildx`.
+//! `swarm up --build`: builds the images of a project, on the node or with `docker buildx`.
 //!
 //! The images go to all nodes as archives, so a cluster needs no registry. Services get the digest of
 //! their build as a label: another build of the same name replaces their tasks. The build of a deployer
@@ -28,8 +28,20 @@ const LABEL: &str = "com.docker.compose.image";
 /// Digests of builds, by the name of the image in the compose file.
 type Digests = BTreeMap<String, String>;
 
+/// Builds each image on the node if that is possible, and otherwise on this machine. Returns as [`build`].
+pub(super) async fn all(
+    files: &[String],
+    builds: &[Build],
+    host: &(impl swarm_compose::ClientHost + Sync),
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Digests> {
+    let others = super::on_node::build(files, builds, host, client, out).await?;
+    if others.is_empty() { Ok(Digests::new()) } else { build(files, &others, client, out).await }
+}
+
 /// Builds the images and loads them on every node. Returns the builds that got no tag there.
-pub(super) async fn build(
+async fn build(
     files: &[String],
     builds: &[Build],
     client: &Client,
@@ -96,7 +108,7 @@ pub(super) async fn mark(
                 continue;
             }
             bail!(
-                "service {}: there is no image {} yet: build it with `swarm up --build`, after `{SETUP}`",
+                "service {}: there is no image {} yet: build it with `swarm up --build`",
                 build.service,
                 build.image
             );

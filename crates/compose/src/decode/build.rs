@@ -1,0 +1,42 @@
+//! The key `build` of a service.
+
+use serde_json::{Value, json};
+
+use super::{Context, process};
+use crate::Dialect;
+use crate::fields::{Item, Read};
+
+/// Brings `build` into its long form, so that later files merge into it key by key. A string is the context.
+/// Keys that are not read here stay as they are: `swarm up` decides which builder can serve them.
+pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
+    if !item.value.is_object() {
+        let (path, value) = (item.path.clone(), json!({ "context": item.text()? }));
+        return build(Item { path, value }, context);
+    }
+    if context.dialect != Dialect::Compose {
+        return Ok(item.value);
+    }
+    let mut keys = serde_json::Map::new();
+    if !context.including.is_empty() {
+        keys.insert("context".to_owned(), json!(context.absolute(".")));
+    }
+    for (key, item) in item.entries()?.into_iter().filter(|(_, item)| !item.value.is_null()) {
+        let value = match key.as_str() {
+            "context" => json!(folder(item.text()?, context)),
+            "dockerfile" | "dockerfile_inline" | "target" | "network" => json!(item.text()?),
+            "args" => json!(item.pairs()?),
+            "labels" => json!(item.labels()?),
+            "extra_hosts" => json!(process::extra_hosts(item)?),
+            "tags" => json!(item.texts()?),
+            "no_cache" | "pull" => json!(item.truth()?),
+            _ => item.value,
+        };
+        keys.insert(key, value);
+    }
+    Ok(Value::Object(keys))
+}
+
+/// An absolute path; the address of a Git repository stays.
+fn folder(text: String, context: &Context<'_>) -> String {
+    if text.contains("://") || text.starts_with("git@") { text } else { context.absolute(&text) }
+}

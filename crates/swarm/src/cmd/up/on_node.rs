@@ -1,0 +1,170 @@
+//! `swarm up --build` for admins: the node builds, so this machine needs no other program.
+//!
+//! Deployers may not run builds on a node, and the node lacks some keys of `build`. Those images are left to
+//! `docker buildx` on this machine.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use serde::Deserialize;
+use swarm_client::{BuildStep, Client};
+use swarm_compose::{Build, ClientHost};
+use swarm_proto::v1;
+use swarm_types::dockerfile::Dockerfile;
+use swarm_types::image::ImageRef;
+
+use super::context::{self, Ignore};
+use crate::credentials;
+use crate::output::Printer;
+
+/// The key `build` of a service, in its long form.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Definition {
+    context: String,
+    dockerfile: Option<String>,
+    dockerfile_inline: Option<String>,
+    args: BTreeMap<String, Option<String>>,
+    labels: BTreeMap<String, String>,
+    target: String,
+    network: String,
+    extra_hosts: Vec<String>,
+    tags: Vec<String>,
+    no_cache: bool,
+    pull: bool,
+    #[serde(flatten)]
+    others: BTreeMap<String, serde_json::Value>,
+}
+
+/// A build that the node can run.
+struct Plan {
+    service: String,
+    folder: PathBuf,
+    ignore: Ignore,
+    options: v1::BuildOptions,
+    /// The images that its Dockerfile needs.
+    bases: Vec<ImageRef>,
+}
+
+/// Builds what the node can build, and returns the other builds. Relative paths start from the folder of the
+/// first of `files`.
+pub(super) async fn build(
+    files: &[String],
+    builds: &[Build],
+    host: &(impl ClientHost + Sync),
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<Build>> {
+    match client.build_cache_size().await {
+        Err(error) if error.is_denied() => {
+            out.note("Only admins build on a node: building with docker buildx on this machine.");
+            return Ok(builds.to_vec());
+        }
+        other => other?,
+    };
+    let folder = files.first().and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
+    let (mut plans, mut others) = (Vec::new(), Vec::new());
+    for build in builds {
+        let service = &build.service;
+        let definition: Definition = serde_json::from_value(build.definition.clone())
+            .with_context(|| format!("read services.{service}.build"))?;
+        if let Some(key) = definition.unsupported() {
+            out.note(format_args!(
+                "The node cannot serve build.{key} of {service}: building with docker buildx on this machine."
+            ));
+            others.push(build.clone());
+            continue;
+        }
+        if definition.others.contains_key("cache_from") {
+            out.warn(format_args!(
+                "build.cache_from of {service} is not used: the node has its own cache"
+            ));
+        }
+        let plan = Plan::new(build, definition, &Path::new(".").join(folder), host);
+        plans.push(plan.with_context(|| format!("build service {service}"))?);
+    }
+    while !plans.is_empty() {
+        let is_ready = |plan: &Plan| !plans.iter().any(|other| plan.needs(other));
+        let next = plans.iter().position(is_ready).unwrap_or(0);
+        let plan = plans.remove(next);
+        let failed = format!("build service {}", plan.service);
+        plan.run(client, out).await.context(failed)?;
+    }
+    Ok(others)
+}
+
+impl Definition {
+    /// The first key that the node cannot serve. The Compose Specification lets builders skip `cache_from`.
+    fn unsupported(&self) -> Option<&str> {
+        let is_remote = !self.context.is_empty() && !Path::new(&self.context).is_absolute();
+        let mut others = self.others.keys().map(String::as_str);
+        let other = others.find(|key| !key.starts_with("x-") && *key != "cache_from");
+        other.or(is_remote.then_some("context"))
+    }
+}
+
+impl Plan {
+    fn new(
+        build: &Build,
+        definition: Definition,
+        project: &Path,
+        host: &impl ClientHost,
+    ) -> anyhow::Result<Self> {
+        let folder = project.join(&definition.context);
+        let file = folder.join(definition.dockerfile.as_deref().unwrap_or("Dockerfile"));
+        let text = match (definition.dockerfile_inline, definition.dockerfile) {
+            (Some(_), Some(_)) => {
+                anyhow::bail!("dockerfile and dockerfile_inline exclude each other")
+            }
+            (Some(text), None) => text,
+            (None, _) => {
+                context::read(&file).with_context(|| format!("read {}", file.display()))?
+            }
+        };
+        // An argument without a value is a variable of this machine, if there is one.
+        let value = |(name, value): (String, Option<String>)| {
+            value.or_else(|| host.variable(&name)).map(|value| (name, value))
+        };
+        let args: BTreeMap<_, _> = definition.args.into_iter().filter_map(value).collect();
+        // Only the registries and the other builds matter here, and they do not depend on the platform.
+        let bases = Dockerfile::parse(&text, &args, "linux/amd64").images(&definition.target);
+        let bases = bases.into_iter().flatten().filter_map(|it| it.name.parse().ok()).collect();
+        let options = v1::BuildOptions {
+            tags: [build.image.clone()].into_iter().chain(definition.tags).collect(),
+            dockerfile_text: Some(text),
+            args,
+            labels: definition.labels,
+            target: definition.target,
+            no_cache: definition.no_cache,
+            pull: definition.pull,
+            network: definition.network,
+            extra_hosts: definition.extra_hosts,
+            ..v1::BuildOptions::default()
+        };
+        let ignore = Ignore::of(&folder, &file)?;
+        Ok(Self { service: build.service.clone(), folder, ignore, options, bases })
+    }
+
+    /// Whether this build starts from the image of another service.
+    fn needs(&self, other: &Self) -> bool {
+        let mut tags = other.options.tags.iter().filter_map(|tag| tag.parse::<ImageRef>().ok());
+        self.service != other.service
+            && tags.any(|tag| self.bases.iter().any(|base| base.canonical() == tag.canonical()))
+    }
+
+    async fn run(self, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+        let Self { service, folder, ignore, mut options, bases } = self;
+        out.note(format_args!("Building {service}"));
+        for base in &bases {
+            let login = credentials::of_image(&base.to_string()).await?;
+            options.logins.insert(base.domain().to_owned(), (&login).into());
+        }
+        let tar = tokio::task::spawn_blocking(move || context::pack(&folder, &ignore)).await??;
+        let mut running = client.build_image(options, tokio::fs::File::from_std(tar)).await?;
+        while let BuildStep::Output(line) = running.step().await? {
+            out.note(line.trim_end());
+        }
+        Ok(())
+    }
+}
