@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::compose_labels::PROJECT;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_powers::service_host_powers;
 use swarm_types::spec::NAMESPACE_LABEL;
@@ -38,11 +39,7 @@ pub(crate) fn check_write(
         let action = format!("give {object} host access ({})", power.setting);
         return Err(own.caller.deny(action, ADMIN));
     }
-    // Tools select the containers of a stack by this label.
-    let claimed = new.task.container().and_then(|it| it.labels.get(NAMESPACE_LABEL));
-    if let Some(other) = claimed.filter(|it| *it != stack) {
-        check_stack(own.caller, &format!("the label {NAMESPACE_LABEL}"), other)?;
-    }
+    check_container_labels(own, old, new)?;
     own.check_data(after, old, new)?;
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
@@ -53,6 +50,32 @@ pub(crate) fn check_write(
         true => Ok(()),
         false => registry::check(own.caller, new.image()),
     }
+}
+
+/// Refuses labels by which tools would take a container for one of another stack.
+fn check_container_labels(
+    own: &Ownership<'_>,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denied> {
+    for label in [NAMESPACE_LABEL, PROJECT] {
+        let claimed = new.task.container().and_then(|it| it.labels.get(label));
+        if let Some(other) = claimed.filter(|it| *it != new.annotations.stack()) {
+            check_stack(own.caller, &format!("the label {label}"), other)?;
+        }
+    }
+    let added = container_name(new).filter(|it| old.and_then(container_name) != Some(*it));
+    let Some(name) = added else { return Ok(()) };
+    let has_name =
+        |spec: &&ServiceSpec| container_name(spec) == Some(name) || spec.annotations.name == name;
+    for other in own.state.services().map(|it| &it.spec).filter(has_name) {
+        check_stack(own.caller, &format!("the container name {name}"), other.annotations.stack())?;
+    }
+    Ok(())
+}
+
+fn container_name(spec: &ServiceSpec) -> Option<&str> {
+    spec.task.container()?.container_name()
 }
 
 /// Refuses labels that only an admin may add.

@@ -13,7 +13,8 @@ pub fn container_event(task: &Task, action: &str) -> Event {
     let image = image.parse::<ImageRef>().map_or_else(|_| image.to_owned(), |it| it.to_string());
     let event = Event::new("container", action, task.id.to_hex());
     let event = Event { attributes: task.container_labels(), ..event };
-    event.with("image", image).with("name", task.name())
+    let name = task.container_name().map_or_else(|| task.name(), str::to_owned);
+    event.with("image", image).with("name", name)
 }
 
 /// A change of a container's state. Every caller that may list the container sees it.

@@ -6,7 +6,8 @@ use swarm_types::Task;
 use swarm_types::lookup::{self, Match, Miss};
 use swarm_types::spec::task::NetworkTarget;
 
-use crate::{Client, ClientError, LocalTask};
+use crate::task_lookup::with_container_name;
+use crate::{Client, ClientError, LocalTask, Prefer};
 
 /// Selects a container by id, name or unique start of an id. The name of a service is never taken
 /// for the start of an id: `docker exec db` must not reach the container `db12...`.
@@ -15,8 +16,14 @@ use crate::{Client, ClientError, LocalTask};
 ///
 /// [`Miss`]
 pub fn pick_container<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, Miss> {
-    let matches =
-        |it: &&LocalTask| Match::of(wanted, &it.task.id.to_hex(), it.task.name() == wanted);
+    let holders = match all.iter().any(|it| it.task.name() == wanted) {
+        true => Vec::new(),
+        false => with_container_name(all.iter().map(|it| &it.task), wanted, Prefer::Running),
+    };
+    let matches = |it: &&LocalTask| {
+        let is_name = it.task.name() == wanted || holders.contains(&it.task.id);
+        Match::of(wanted, &it.task.id.to_hex(), is_name)
+    };
     let is_service = |it: &LocalTask| it.task.template.service_annotations.name == wanted;
     match lookup::find(all, matches)? {
         (_, Match::IdPrefix) if all.iter().any(is_service) => Err(Miss::Unknown),

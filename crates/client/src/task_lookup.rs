@@ -1,8 +1,10 @@
 //! Finds the task, or the service, that a user names.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use swarm_types::lookup::{self, Match};
-use swarm_types::{Node, Service, Task, TaskState};
+use swarm_types::{Node, Service, Task, TaskId, TaskState};
 
 use crate::{Client, ClientError, Consistency, TaskFilter, resolve};
 
@@ -36,8 +38,8 @@ pub enum ServiceOrTask {
 }
 
 impl Client {
-    /// Finds a task by id, `SERVICE.SLOT`, `SERVICE.NODE` or unique start of an id. If a slot has
-    /// several tasks, returns the newest running one, or else the newest one.
+    /// Finds a task by id, `SERVICE.SLOT`, `SERVICE.NODE`, `container_name` or unique start of an id.
+    /// If a slot has several tasks, returns the newest running one, or else the newest one.
     ///
     /// # Errors
     ///
@@ -129,7 +131,7 @@ fn find(
     }
 }
 
-/// Returns a function that says how `wanted` matches a task. A name belongs to one task only.
+/// Returns a function that says how `wanted` matches a task. A name selects one task of a service.
 fn matcher<'a>(
     wanted: &'a str,
     tasks: &[Task],
@@ -138,8 +140,25 @@ fn matcher<'a>(
 ) -> impl Fn(&&Task) -> Option<Match> + use<'a> {
     let named = tasks.iter().filter(|task| is_named(task, wanted, nodes));
     let named = named.max_by_key(|task| (prefer.holds(task), task.meta.created_at));
-    let named = named.map(|task| task.id);
-    move |task| Match::of(wanted, task.id.as_str(), named == Some(task.id))
+    let named = match named {
+        Some(task) => vec![task.id],
+        None => with_container_name(tasks, wanted, prefer),
+    };
+    move |task| Match::of(wanted, task.id.as_str(), named.contains(&task.id))
+}
+
+/// One task of each service with this `container_name`. Two services make the name ambiguous.
+pub(crate) fn with_container_name<'a>(
+    tasks: impl IntoIterator<Item = &'a Task>,
+    wanted: &str,
+    prefer: Prefer,
+) -> Vec<TaskId> {
+    let mut named: Vec<&Task> =
+        tasks.into_iter().filter(|task| task.container_name() == Some(wanted)).collect();
+    named.sort_by_key(|task| (prefer.holds(task), task.meta.created_at));
+    let last_of_service: BTreeMap<_, _> =
+        named.into_iter().map(|task| (&task.template.service_annotations.name, task.id)).collect();
+    last_of_service.into_values().collect()
 }
 
 /// `SERVICE.SLOT` of all tasks that have a slot and have not ended.

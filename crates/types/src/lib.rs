@@ -9,6 +9,7 @@
 
 pub mod apparmor;
 mod change;
+pub mod compose_labels;
 pub mod constraint;
 pub mod container_api;
 pub mod convergence;
@@ -22,6 +23,7 @@ mod id;
 pub mod image;
 pub mod log;
 pub mod lookup;
+pub mod names;
 pub mod object;
 mod principal;
 mod reason;

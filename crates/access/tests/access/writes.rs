@@ -1,6 +1,7 @@
 //! What a deployer may write.
 
 use swarm_access::Caller;
+use swarm_types::compose_labels::{CONTAINER_NAME, PROJECT};
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
@@ -80,6 +81,26 @@ fn assert_spec(world: &World, edit: impl Fn(&mut ServiceSpec), expected: &str, c
         assert_verdict(world.write(&ann(), &changes), expected, case);
         assert_verdict(world.write(&user(Role::Viewer, &["*"]), &changes), "--role deployer", case);
         assert_verdict(world.write(&Caller::local_admin(), &changes), "", case);
+    }
+}
+
+#[test]
+fn deployer_cannot_pass_a_container_off_as_one_of_another_stack() {
+    let label = |spec: &mut ServiceSpec, key: &str, value: &str| {
+        container(spec).labels.insert(key.to_owned(), value.to_owned());
+    };
+    let mut world = World::new();
+    let mut mail = spec("mail_db", "mail");
+    label(&mut mail, CONTAINER_NAME, "postbox");
+    world.apply(&[create(mail)]);
+    for (key, value, expected) in [
+        (PROJECT, "shop", ""),
+        (PROJECT, "mail", PROJECT),
+        (CONTAINER_NAME, "till", ""),
+        (CONTAINER_NAME, "postbox", "the container name postbox"),
+        (CONTAINER_NAME, "mail_db", "the container name mail_db"),
+    ] {
+        assert_spec(&world, |it| label(it, key, value), expected, value);
     }
 }
 

@@ -169,7 +169,7 @@ fn inherit(request: &mut CreateContainerRequest, spec: &mut ContainerSpec, image
     }
     spec.inherit(&defaults);
     // `--entrypoint ""` drops the entry point of the image, and also its command.
-    if spec.command == [""] {
+    if spec.drops_entrypoint() {
         spec.command.clear();
     }
     let ports =

@@ -13,7 +13,7 @@ use swarm_types::spec::task::{self, NetworkTarget};
 use tracing::warn;
 
 use super::owner::Owner;
-use super::{ContainerError, Parts, links, peers, records};
+use super::{ContainerError, Parts, host_binding, links, peers, records};
 use crate::executor::plain::{ConnectOptions, NetworkOf};
 use crate::executor::{ExecError, config};
 use crate::network::{Member, mac_of};
@@ -88,10 +88,11 @@ impl Owner {
             aliases: self.aliases_of_links(),
             is_starting: phase == Phase::Created,
         };
-        let attached = executor.connect_plain(&self.task, options).await?;
+        let task = host_binding::apply(&self.task, &request, &networks.local());
+        let attached = executor.connect_plain(&task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;
         self.live.endpoints = self.endpoints(attached.as_ref()).await?;
-        (self.live.ports, self.live.hosts) = (config::bound(&self.task, attached.as_ref()), hosts);
+        (self.live.ports, self.live.hosts) = (config::bound(&task, attached.as_ref()), hosts);
         Ok(())
     }
 

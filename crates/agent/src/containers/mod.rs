@@ -17,6 +17,7 @@ mod complete;
 mod connect;
 mod events;
 mod health;
+mod host_binding;
 mod links;
 mod owner;
 mod peers;

@@ -55,7 +55,10 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
     let stop_signal = Some(spec.stop_signal.as_str()).filter(|signal| !signal.is_empty());
     let stop_signal = stop_signal.map(str::parse).transpose();
     let stop_signal = stop_signal.map_err(|error| wrong("StopSignal", &error))?;
-    let env = spec.env.iter().map(|pair| fill.fill_value("Env", pair));
+    let env = spec.env.iter().map(|pair| match spec.has_env_templates() {
+        true => fill.fill_value("Env", pair),
+        false => Ok(pair.clone()),
+    });
     let (mut log, log_server) = log_of(task.spec())?;
     if log == Log::None && task.service().is_none() {
         // Clients attach to the log writer, which keeps next to nothing.
@@ -71,6 +74,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         name: task.name(),
         image: spec.image.clone(),
         command: spec.command.clone(),
+        drops_entrypoint: spec.drops_entrypoint(),
         args: spec.args.clone(),
         env: env.collect::<Result<_, _>>()?,
         dir: spec.dir.clone(),

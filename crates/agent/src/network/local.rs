@@ -14,7 +14,7 @@ use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MacAddress, Net
 use swarm_proto::v1;
 use swarm_types::lookup::{self, Match};
 use swarm_types::object::task::NetworkAttachment;
-use swarm_types::spec::network::{MTU, NetworkSpec};
+use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING, MTU, NetworkSpec};
 use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
 
 use super::addresses::{check_subnet, choose_subnet, free_address, ipv4, is_mac_taken};
@@ -26,13 +26,6 @@ use crate::record_files::RecordFiles;
 const DRIVER: &str = "bridge";
 /// MTU of a network without that option.
 const DEFAULT_MTU: u32 = 1500;
-/// Docker's options that change the reachability of containers, with the only value that is supported.
-const FIXED: [(&str, &str); 4] = [
-    ("com.docker.network.bridge.enable_icc", "true"),
-    ("com.docker.network.bridge.enable_ip_masquerade", "true"),
-    ("com.docker.network.bridge.host_binding_ipv4", "0.0.0.0"),
-    ("com.docker.network.bridge.gateway_mode_ipv4", "nat"),
-];
 
 /// Why a local network is not created, removed or joined. Most texts are Docker's: scripts search for
 /// them.
@@ -331,7 +324,10 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
     }
     let options = &spec.driver.options;
     let other = |(key, only): &&(&str, &str)| options.get(*key).is_some_and(|value| value != only);
-    if let Some((key, only)) = FIXED.iter().find(other) {
+    if options.get(HOST_BINDING).is_some_and(|it| it.parse::<Ipv4Addr>().is_err()) {
+        return refused("Options", &format!("{HOST_BINDING} must be an IPv4 address"));
+    }
+    if let Some((key, only)) = FIXED_BRIDGE_OPTIONS.iter().find(other) {
         return refused("Options", &format!("{key} can only be {only}"));
     }
     if options

@@ -45,8 +45,9 @@ impl Check {
         let HealthConfig { test, interval, timeout, retries, start_period, start_interval } = check;
         let command = match test.split_first() {
             Some((kind, rest)) if kind == "CMD" && !rest.is_empty() => rest.to_vec(),
-            Some((kind, [script, ..])) if kind == "CMD-SHELL" => {
-                vec!["/bin/sh".to_owned(), "-c".to_owned(), script.clone()]
+            // Words after the script become `$0`, `$1` and so on, as in Docker.
+            Some((kind, rest)) if kind == "CMD-SHELL" && !rest.is_empty() => {
+                [&["/bin/sh".to_owned(), "-c".to_owned()][..], rest].concat()
             }
             _ => return None,
         };
@@ -209,6 +210,8 @@ mod tests {
         assert_eq!(Check::of(Some(&config(&["NONE"])), Some(&image)), None);
         assert_eq!(Check::of(None, Some(&config(&["CMD"]))), None);
         assert_eq!(Check::of(None, Some(&config(&["CMD-SHELL"]))), None);
+        let words = Check::of(None, Some(&config(&["CMD-SHELL", "a", "b"]))).unwrap();
+        assert_eq!(words.command, ["/bin/sh", "-c", "a", "b"]);
         assert_eq!(Check::of(None, Some(&config(&["GUESS", "x"]))), None);
     }
 

@@ -68,3 +68,28 @@ fn a_name_wins_over_the_id_prefix_of_the_other_kind() {
         assert_eq!(found, expected, "{wanted}");
     }
 }
+
+#[test]
+fn container_name_selects_the_running_task_and_is_ambiguous_between_services() {
+    let service = service(1);
+    let named = |(age, (name, state)): (i64, (&str, TaskState))| {
+        let mut task = task(&service, 1, state);
+        task.meta.created_at = Timestamp(age);
+        let template = Arc::make_mut(&mut task.template);
+        template.service_annotations.name = name.to_owned();
+        let mut container = swarm_types::spec::container::ContainerSpec::default();
+        let label = swarm_types::compose_labels::CONTAINER_NAME;
+        container.labels.insert(label.to_owned(), "my-db".to_owned());
+        template.spec.runtime = swarm_types::spec::task::TaskRuntime::Container(container.into());
+        task
+    };
+    let all =
+        [("a_db", TaskState::Running), ("a_db", TaskState::Failed), ("b_db", TaskState::Running)];
+    let tasks: Vec<Task> = (0..).zip(all).map(named).collect();
+    let found = |tasks: &[Task]| {
+        lookup::find(tasks, matcher("my-db", tasks, &[], Prefer::Running)).map(|(it, _)| it.id)
+    };
+
+    assert_eq!(found(&tasks[..2]), Ok(tasks[0].id));
+    assert_eq!(found(&tasks), Err(lookup::Miss::Ambiguous(2)));
+}

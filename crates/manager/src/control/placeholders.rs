@@ -35,7 +35,8 @@ pub(super) fn checked(spec: &ServiceSpec) -> Result<(), Status> {
 
 /// The fields in which nodes fill in placeholders, with their names.
 fn texts(spec: &ContainerSpec) -> impl Iterator<Item = (String, &str)> {
-    let env = spec.env.iter().filter_map(|pair| pair.split_once('='));
+    let env = if spec.has_env_templates() { spec.env.as_slice() } else { &[] };
+    let env = env.iter().filter_map(|pair| pair.split_once('='));
     let env = env.map(|(key, value)| (named(&format!("Env {key}")), value));
     let mounts = spec.mounts.iter().flat_map(|mount| {
         let options = mount.volume.iter();
@@ -122,5 +123,15 @@ mod tests {
     fn keys_arguments_and_labels_are_no_templates() {
         assert!(refusal(|it| it.env = vec!["{{.Nope}}=x".to_owned()]).is_none());
         assert!(refusal(|it| it.args = vec!["{{.Nope}}".to_owned()]).is_none());
+    }
+
+    #[test]
+    fn label_makes_the_values_of_variables_text() {
+        let refused = refusal(|it| {
+            it.env = vec!["A={{ nope".to_owned()];
+            let label = swarm_types::compose_labels::ENV_TEMPLATES;
+            it.labels.insert(label.to_owned(), "false".to_owned());
+        });
+        assert!(refused.is_none(), "{refused:?}");
     }
 }

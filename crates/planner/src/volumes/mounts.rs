@@ -128,7 +128,11 @@ impl<'s> Mounter<'s> {
         view: &'v Snapshot,
         slot: u64,
     ) -> impl Iterator<Item = &'v str> + use<'v> {
-        let volumes = view.volumes_with_prefix(&anonymous_prefix(&self.annotations.name, slot));
+        let service = self.annotations.name.clone();
+        let volumes = view.volumes_with_prefix(&anonymous_prefix(&service, slot));
+        // The volumes of service `php8.2` have the prefix of slot 2 of service `php8`.
+        let volumes = volumes
+            .filter(move |it| it.name() == anonymous_name(&service, slot, &it.anonymous_path));
         volumes.map(|volume| volume.anonymous_path.as_str()).filter(|path| !path.is_empty())
     }
 

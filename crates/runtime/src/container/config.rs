@@ -24,6 +24,8 @@ pub struct ContainerConfig {
     pub image: String,
     /// Replaces the image's entry point, and its command with it, when not empty.
     pub command: Vec<String>,
+    /// Runs `args`, or else the image's command, without an entry point. `command` has no effect then.
+    pub drops_entrypoint: bool,
     /// Replaces the image's command when not empty.
     pub args: Vec<String>,
     /// `KEY=VALUE`, or `KEY` alone to remove the image's.

@@ -8,6 +8,7 @@ use ipnetwork::IpNetwork;
 
 use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
+use crate::compose_labels;
 use crate::spec::Annotations;
 use crate::spec::mount::VolumeOptions;
 use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
@@ -245,6 +246,20 @@ impl Task {
         }
     }
 
+    /// The `container_name` of its service. All tasks of the service have the same one.
+    #[must_use]
+    pub fn container_name(&self) -> Option<&str> {
+        self.service().and(self.spec().container()?.container_name())
+    }
+
+    /// The name of its container in Docker's API. A task that has ended gives up its
+    /// [`Self::container_name`], so that lists do not repeat the name.
+    #[must_use]
+    pub fn docker_name(&self) -> String {
+        let own = self.container_name().filter(|_| !self.status.state.is_terminal());
+        own.map_or_else(|| self.name(), str::to_owned)
+    }
+
     /// The digest of the image that its container was made from, once there is a container.
     #[must_use]
     pub fn image_id(&self) -> Option<&str> {
@@ -265,6 +280,10 @@ impl Task {
             ("task.name", self.name()),
         ] {
             labels.insert(format!("com.docker.swarm.{key}"), value);
+        }
+        if labels.contains_key(compose_labels::SERVICE) {
+            let number = self.slot.max(1).to_string();
+            labels.insert(compose_labels::CONTAINER_NUMBER.to_owned(), number);
         }
         labels
     }

@@ -14,7 +14,7 @@ pub struct ContainerSpec {
     pub image: String,
     /// Labels of the container.
     pub labels: BTreeMap<String, String>,
-    /// Replaces the image's entry point when not empty.
+    /// Replaces the image's entry point when not empty. See also [`Self::drops_entrypoint`].
     pub command: Vec<String>,
     /// Arguments; replace the image's command when not empty.
     pub args: Vec<String>,
@@ -96,6 +96,13 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Whether `command` is one empty word, which is Docker's way to say: no entry point. A task then runs
+    /// `args`, or the image's command.
+    #[must_use]
+    pub fn drops_entrypoint(&self) -> bool {
+        self.command == [""]
+    }
+
     /// Fills in what this spec leaves to its image, as Docker does when it creates a container. `image` has the
     /// image's defaults in the same fields.
     pub fn inherit(&mut self, image: &Self) {
@@ -228,7 +235,7 @@ pub enum Seccomp {
 /// How a container's health is found out.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HealthConfig {
-    /// `["NONE"]`, `["CMD", ...]` or `["CMD-SHELL", command]`; empty means the image's.
+    /// `["NONE"]`, `["CMD", ...]` or `["CMD-SHELL", script, ...]`; empty means the image's.
     pub test: Vec<String>,
     /// Time between probes; zero means the default.
     pub interval: Duration,

@@ -10,6 +10,15 @@ use crate::NetworkId;
 
 /// Driver option that sets the MTU, as Docker names it.
 pub const MTU: &str = "com.docker.network.driver.mtu";
+/// Option of the driver `bridge`: the host's address for published ports that name none.
+pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+/// Options of the driver `bridge` that change the reachability of containers, with the only value that is
+/// supported.
+pub const FIXED_BRIDGE_OPTIONS: [(&str, &str); 3] = [
+    ("com.docker.network.bridge.enable_icc", "true"),
+    ("com.docker.network.bridge.enable_ip_masquerade", "true"),
+    ("com.docker.network.bridge.gateway_mode_ipv4", "nat"),
+];
 /// Driver option that encrypts the traffic between nodes, whatever its value is, as in Docker.
 pub const ENCRYPTED: &str = "encrypted";
 

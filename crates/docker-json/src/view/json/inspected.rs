@@ -30,7 +30,7 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
         resolv_conf_path: file("resolv.conf"),
         hostname_path: file("hostname"),
         hosts_path: file("hosts"),
-        name: format!("/{}", task.name()),
+        name: format!("/{}", task.docker_name()),
         restart_count: own.map_or(0, |own| own.restarts),
         driver: STORAGE_DRIVER,
         platform: "linux",

@@ -33,7 +33,12 @@ impl<'a> Instance<'a> {
         spec.labels = container_labels(&local.task);
         let own = local.container.as_ref().and_then(|it| it.request.clone());
         let mut settings = own.unwrap_or_else(|| {
-            spec.inherit(&image_defaults(image));
+            let mut defaults = image_defaults(image);
+            if spec.drops_entrypoint() {
+                spec.command.clear();
+                defaults.command.clear();
+            }
+            spec.inherit(&defaults);
             CreateContainerRequest {
                 exposed_ports: image.exposed_ports.keys().cloned().collect(),
                 volumes: image.volumes.keys().cloned().collect(),
@@ -86,7 +91,7 @@ pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
     };
     Summary {
         id: task.id.to_hex(),
-        names: vec![format!("/{}", task.name())],
+        names: vec![format!("/{}", task.docker_name())],
         image: match it.local.container {
             Some(_) if has_moved => id.clone(),
             Some(_) => it.spec.image.clone(),

@@ -75,7 +75,7 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
         (all || matches!(json::container_state(local), "running" | "paused" | "restarting"))
             && is_task.is_none_or(|is_task| is_task == local.container.is_none())
             && is_between(&local.task)
-            && has_name(local.task.name())
+            && (has_name(local.task.name()) || has_name(local.task.docker_name()))
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
     });
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));

@@ -44,7 +44,7 @@ pub(crate) async fn stats(
     }
     let empty = Stats {
         id: task.id.to_hex(),
-        name: format!("/{}", task.name()),
+        name: format!("/{}", task.docker_name()),
         os_type: if version.0 >= 52 { "linux" } else { "" },
         ..Stats::default()
     };

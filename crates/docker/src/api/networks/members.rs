@@ -38,12 +38,12 @@ fn member(local: &LocalTask, network: &Network) -> Option<Member> {
             false => it.network_id == id.as_bytes(),
         })?;
         let address = format!("{}/{}", own.address, own.prefix_length);
-        return Some(entry(&task.name(), &own.id, &own.mac_address, &address));
+        return Some(entry(&task.docker_name(), &own.id, &own.mac_address, &address));
     }
     let attachment = task.networks.iter().find(|it| it.network.as_str() == id)?;
     let address = attachment.addresses.iter().find(|it| it.is_ipv4());
     let address = address.map(ToString::to_string).unwrap_or_default();
-    (!task.status.state.is_terminal()).then(|| entry(&task.name(), "", "", &address))
+    (!task.status.state.is_terminal()).then(|| entry(&task.docker_name(), "", "", &address))
 }
 
 fn entry(name: &str, endpoint: &str, mac: &str, address: &str) -> Member {

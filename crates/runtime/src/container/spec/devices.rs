@@ -32,6 +32,13 @@ pub(super) fn devices(config: &ContainerConfig) -> Result<Devices, Error> {
     let mut devices = Devices::default();
     if config.privileged {
         find(Path::new(DEV), Path::new(DEV), &mut devices.nodes)?;
+        for device in config.devices.iter().filter(|it| it.source != it.target) {
+            let mut renamed = Vec::new();
+            find(device.source.as_ref(), device.target.as_ref(), &mut renamed)?;
+            // As in Docker, the host's device keeps its path.
+            renamed.retain(|new| devices.nodes.iter().all(|it| it.path() != new.path()));
+            devices.nodes.extend(renamed);
+        }
         let all = LinuxDeviceCgroupBuilder::default().allow(true).access("rwm");
         devices.rules.push(all.build().map_err(built)?);
         return Ok(devices);
@@ -161,6 +168,16 @@ mod tests {
         for other in ["/nowhere", "/etc/passwd"] {
             assert!(devices(&device(other)).is_err(), "{other}");
         }
+    }
+
+    #[test]
+    fn privileged_container_gets_a_device_under_another_name_too() {
+        let config = ContainerConfig { privileged: true, ..device("/dev/null") };
+
+        let found = devices(&config).unwrap();
+
+        let renamed = found.nodes.iter().find(|it| it.path() == Path::new("/dev/x")).unwrap();
+        assert_eq!((renamed.major(), renamed.minor()), (1, 3));
     }
 
     #[test]

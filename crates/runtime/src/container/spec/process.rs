@@ -50,7 +50,10 @@ fn oom_score(config: &ContainerConfig) -> Result<i32, Error> {
 
 /// A command replaces the image's entry point and command, arguments only the latter.
 fn args(config: &ContainerConfig, image: &ImageConfig) -> Result<Vec<String>, Error> {
+    let none = Vec::new();
     let (command, args) = match (config.command.is_empty(), config.args.is_empty()) {
+        (_, true) if config.drops_entrypoint => (&none, &image.cmd),
+        (_, false) if config.drops_entrypoint => (&none, &config.args),
         (false, _) => (&config.command, &config.args),
         (true, false) => (&image.entrypoint, &config.args),
         (true, true) => (&image.entrypoint, &image.cmd),
@@ -99,6 +102,16 @@ mod tests {
         assert_eq!(run("", "x y"), "entry x y");
         assert_eq!(run("own", ""), "own");
         assert_eq!(run("own", "x"), "own x");
+    }
+
+    #[test]
+    fn dropped_entry_point_leaves_the_arguments_or_the_command_of_the_image() {
+        for (arguments, expected) in [("", "cmd"), ("x y", "x y")] {
+            let (command, args) = (vec![String::new()], words(arguments));
+            let config =
+                ContainerConfig { command, args, drops_entrypoint: true, ..Default::default() };
+            assert_eq!(super::args(&config, &image()).unwrap(), words(expected));
+        }
     }
 
     #[test]

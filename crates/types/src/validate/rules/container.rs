@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Rule;
 use super::form::{bad_label, first_bad, quote_value, too_long, twice};
+use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
 use crate::container_api;
 use crate::host_powers;
 use crate::image::ImageRef;
@@ -29,6 +30,21 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "a label needs a key without blanks around it",
         found: |it| bad_label(&it.labels),
         breaks: |it| it.labels = pair("", ""),
+    },
+    Rule {
+        id: "container-name-label",
+        field: "TaskTemplate.ContainerSpec.Labels",
+        says: "label swarm.container-name must be a name of letters, digits and - _ . that does not \
+               look like an id",
+        found: |it| first_bad(it.labels.get(CONTAINER_NAME), is_container_name),
+        breaks: |it| it.labels = pair(CONTAINER_NAME, "0123456789ab"),
+    },
+    Rule {
+        id: "env-templates-label",
+        field: "TaskTemplate.ContainerSpec.Labels",
+        says: "label swarm.env.templates must be true or false",
+        found: |it| first_bad(it.labels.get(ENV_TEMPLATES), |text| text.parse::<bool>().is_ok()),
+        breaks: |it| it.labels = pair(ENV_TEMPLATES, "no"),
     },
     Rule {
         id: "api-role-escape",
@@ -87,14 +103,13 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
     Rule {
         id: "health-test",
         field: "TaskTemplate.ContainerSpec.Healthcheck.Test",
-        says: "a health check is empty, NONE, CMD with a command, or CMD-SHELL with one line",
+        says: "a health check is empty, NONE, or CMD or CMD-SHELL with a command",
         found: |it| {
             let test = &it.healthcheck.as_ref()?.test;
             let good = match test.first().map(String::as_str) {
                 None => true,
                 Some("NONE") => test.len() == 1,
-                Some("CMD") => test.len() >= 2,
-                Some("CMD-SHELL") => test.len() == 2,
+                Some("CMD" | "CMD-SHELL") => test.len() >= 2,
                 Some(_) => false,
             };
             (!good).then(|| quote_value(&test.join(" ")))

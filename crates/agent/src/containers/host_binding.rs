@@ -1,0 +1,30 @@
+//! The address on which a container publishes its ports, if one of its networks names one.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use swarm_proto::v1::CreateContainerRequest;
+use swarm_types::spec::network::HOST_BINDING;
+use swarm_types::spec::service::PortConfig;
+use swarm_types::{Network, Task};
+
+/// The task of a container, with the [`HOST_BINDING`] of its networks in each port without an address.
+pub(super) fn apply(task: &Task, request: &CreateContainerRequest, local: &[Network]) -> Task {
+    let mut task = task.clone();
+    let joined = local.iter().filter(|it| task.networks.iter().any(|own| own.network == it.id));
+    let options = joined.filter_map(|it| it.spec.driver.options.get(HOST_BINDING));
+    let address =
+        options.filter_map(|it| it.parse::<IpAddr>().ok()).find(|it| !it.is_unspecified());
+    let Some(address) = address else { return task };
+    // Only the request tells `0.0.0.0` from no address. Its ports are the first ones of the task.
+    let has_address = |index: usize| {
+        let port = request.ports.get(index).and_then(|it| PortConfig::try_from(it.clone()).ok());
+        port.is_some_and(|it| it.host_ip.is_some())
+    };
+    for (index, port) in Arc::make_mut(&mut task.template).endpoint.ports.iter_mut().enumerate() {
+        if !has_address(index) {
+            port.host_ip = Some(address);
+        }
+    }
+    task
+}
