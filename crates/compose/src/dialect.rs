@@ -2,6 +2,9 @@
 //!
 //! [`stack`] rewrites the merged files so that their conversion to specs means what Compose means.
 
+mod bridges;
+mod identity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::path::Path as FilePath;
@@ -13,7 +16,7 @@ use crate::ClientHost;
 use crate::convert::{self, DEFAULT_NETWORK, Stack, host};
 use crate::error::Path;
 use crate::fields::Read;
-use crate::model::{Config, Service};
+use crate::model::{Config, FileObject, Service};
 
 /// Folders that belong to the system of each node.
 const SYSTEM: [&str; 10] = [
@@ -47,8 +50,12 @@ pub(crate) fn stack(
 ) -> Read<Stack> {
     for (key, service) in &mut config.services {
         check_namespaces(service, &Path::of(&["services", key]))?;
-        if service.network_mode == "host" {
-            // The container listens on its node itself.
+        if matches!(service.network_mode.as_str(), "host" | "none") {
+            if !service.networks.is_empty() {
+                let path = Path::of(&["services", key, "network_mode"]);
+                return Err(path.fault("must not be set beside networks"));
+            }
+            // The container listens on its node itself, or nowhere.
             service.ports.clear();
         }
         if matches!(service.network_mode.as_str(), "bridge" | "default") {
@@ -57,14 +64,13 @@ pub(crate) fn stack(
         service.expose.clear();
     }
     order_starts(&mut config);
+    identity::label_containers(&mut config, name)?;
     add_aliases(&mut config);
-    for network in config.networks.values_mut() {
-        if matches!(network.driver.as_str(), "bridge" | "default") {
-            network.driver.clear();
-            network.driver_opts.clear();
-        }
-    }
+    let warnings = bridges::translate(&mut config)?;
+    drop_unused_files(&mut config, host);
     let mut stack = convert::stack(&config, disabled, name, host)?;
+    stack.warnings.extend(warnings);
+    identity::allow_names(&mut stack);
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
         converted.uses_local_files = uses_local_files(service);
         let spec = &mut converted.spec;
@@ -80,6 +86,20 @@ pub(crate) fn stack(
         }
     }
     Ok(stack)
+}
+
+/// Compose reads a secret or config only for a service that it starts.
+fn drop_unused_files(config: &mut Config, host: &dyn ClientHost) {
+    let has_data = |it: &FileObject| {
+        (it.file.is_empty() || host.read(it.file.as_ref()).is_ok())
+            && (it.environment.is_empty() || host.variable(&it.environment).is_some())
+    };
+    let services = config.services.values();
+    let secrets = services.clone().flat_map(|it| &it.secrets);
+    let secrets: BTreeSet<_> = secrets.map(|it| &it.source).collect();
+    let configs: BTreeSet<_> = services.flat_map(|it| &it.configs).map(|it| &it.source).collect();
+    config.secrets.retain(|key, it| secrets.contains(key) || has_data(it));
+    config.configs.retain(|key, it| configs.contains(key) || has_data(it));
 }
 
 /// Whether a service mounts files that its node would not have. Files that all nodes have do not
@@ -158,5 +178,7 @@ fn add_aliases(config: &mut Config) {
     }
 }
 
+#[cfg(test)]
+mod as_written;
 #[cfg(test)]
 mod tests;

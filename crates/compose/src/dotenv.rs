@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ComposeError;
-use crate::interpolate;
+use crate::{ComposeError, Dialect, interpolate};
 
 /// Reads `KEY=VALUE` lines.
 ///
@@ -62,7 +61,11 @@ pub(crate) fn extend(
         let (value, after, is_literal) =
             value(after).ok_or_else(|| fail(line, "a quote is not closed"))?;
         let known = |name: &str| lookup(name).or_else(|| variables.get(name).cloned());
-        let value = if is_literal { Ok(value) } else { interpolate::text(&value, &known) };
+        let value = if is_literal {
+            Ok(value)
+        } else {
+            interpolate::text(&value, &known, Dialect::Compose)
+        };
         variables.insert(key.to_owned(), value.map_err(|reason| fail(line, &reason))?);
         rest = after;
     }

@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 8;
 
 /// Reads a file with all that it includes.
 pub(crate) fn file(source: &Source, context: &mut Context<'_>) -> Result<Config, ComposeError> {
-    let top = context.parse(source)?;
+    let top = context.parse(source, None)?;
     config(top, context, MAX_DEPTH).map_err(|fault| locate(source, fault))
 }
 
@@ -35,7 +35,7 @@ fn config(mut top: Fields, context: &mut Context<'_>, depth: usize) -> Read<Conf
         let mut own = std::mem::replace(&mut config, more);
         // Only objects are taken from an included file.
         let top = (take(&mut own.name), take(&mut own.version), take(&mut own.extras));
-        merge::merge(&mut config, own)?;
+        merge::merge(&mut config, own, context.dialect)?;
         (config.name, config.version, config.extras) = top;
     }
     Ok(config)
@@ -89,7 +89,7 @@ fn merged(
             return Err(path.fault(format!("files include each other: {chain}")));
         }
         context.cleared.clear();
-        let top = context.tree(file).map_err(|error| path.fault(error.to_string()))?;
+        let top = context.tree(file, None).map_err(|error| path.fault(error.to_string()))?;
         let inside = |fault: Fault| {
             path.fault(format!("{}: {}: {}", file.display(), fault.path, fault.reason))
         };
@@ -99,7 +99,9 @@ fn merged(
         let more = more?;
         match &mut merged {
             None => merged = Some(more),
-            Some(base) => merge::over(base, more, &context.cleared).map_err(inside)?,
+            Some(base) => {
+                merge::over(base, more, &context.cleared, context.dialect).map_err(inside)?
+            }
         }
     }
     Ok(merged.unwrap_or_default())

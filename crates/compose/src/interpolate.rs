@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use crate::Dialect;
 use crate::error::{Fault, Path};
 
 /// Deepest nesting of defaults in defaults.
@@ -13,19 +14,20 @@ pub(crate) fn interpolate(
     value: &mut Value,
     path: &Path,
     lookup: &dyn Fn(&str) -> Option<String>,
+    dialect: Dialect,
 ) -> Result<(), Fault> {
     match value {
         Value::String(old) if old.contains('$') => {
-            *old = text(old, lookup).map_err(|reason| path.fault(reason))?;
+            *old = text(old, lookup, dialect).map_err(|reason| path.fault(reason))?;
         }
         Value::Array(list) => {
             for (index, value) in list.iter_mut().enumerate() {
-                interpolate(value, &path.child(&index.to_string()), lookup)?;
+                interpolate(value, &path.child(&index.to_string()), lookup, dialect)?;
             }
         }
         Value::Object(map) => {
             for (key, value) in map.iter_mut() {
-                interpolate(value, &path.child(key), lookup)?;
+                interpolate(value, &path.child(key), lookup, dialect)?;
             }
         }
         _ => {}
@@ -34,8 +36,12 @@ pub(crate) fn interpolate(
 }
 
 /// Substitutes the variables in one text. The error is a sentence for the user.
-pub(crate) fn text(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    expand(text, lookup, MAX_DEPTH).map_err(|error| match error {
+pub(crate) fn text(
+    text: &str,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    dialect: Dialect,
+) -> Result<String, String> {
+    expand(text, lookup, dialect, MAX_DEPTH).map_err(|error| match error {
         Error::Malformed => {
             format!("invalid interpolation format in {text:?}; write $$ for a dollar sign")
         }
@@ -51,6 +57,7 @@ enum Error {
 fn expand(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
+    dialect: Dialect,
     depth: usize,
 ) -> Result<String, Error> {
     let depth = depth.checked_sub(1).ok_or(Error::Malformed)?;
@@ -62,14 +69,16 @@ fn expand(
             rest = after;
         } else if let Some(after) = after.strip_prefix('{') {
             let end = closing(after).ok_or(Error::Malformed)?;
-            out.push_str(&braced(&after[..end], lookup, depth)?);
+            out.push_str(&braced(&after[..end], lookup, dialect, depth)?);
             rest = &after[end + 1..];
         } else {
             let (name, after) = name(after);
-            if name.is_empty() {
-                return Err(Error::Malformed);
+            match (name, dialect) {
+                ("", Dialect::Stack) => return Err(Error::Malformed),
+                // Compose keeps a dollar sign that begins no name, as in `$(date)` or `$2a$14$`.
+                ("", Dialect::Compose) => out.push('$'),
+                _ => out.push_str(&lookup(name).unwrap_or_default()),
             }
-            out.push_str(&lookup(name).unwrap_or_default());
             rest = after;
         }
     }
@@ -81,6 +90,7 @@ fn expand(
 fn braced(
     inside: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
+    dialect: Dialect,
     depth: usize,
 ) -> Result<String, Error> {
     let (name, operator) = name(inside);
@@ -99,10 +109,10 @@ fn braced(
     let (kind, word) = (letters.next(), letters.as_str());
     match (kind, value) {
         (Some('-' | '?'), Some(value)) => Ok(value),
-        (Some('-'), None) | (Some('+'), Some(_)) => expand(word, lookup, depth),
+        (Some('-'), None) | (Some('+'), Some(_)) => expand(word, lookup, dialect, depth),
         (Some('+'), None) => Ok(String::new()),
         (Some('?'), None) => {
-            let word = expand(word, lookup, depth)?;
+            let word = expand(word, lookup, dialect, depth)?;
             let reason = format!("required variable {name} is missing a value: {word}");
             Err(Error::Missing(reason.trim_end_matches([' ', ':']).to_owned()))
         }
@@ -145,7 +155,8 @@ mod tests {
             _ => None,
         };
         let mut value = Value::from(text);
-        interpolate(&mut value, &Path::of(&["x"]), &lookup).map_err(|fault| fault.reason)?;
+        interpolate(&mut value, &Path::of(&["x"]), &lookup, Dialect::Stack)
+            .map_err(|fault| fault.reason)?;
         Ok(value.as_str().unwrap_or_default().to_owned())
     }
 

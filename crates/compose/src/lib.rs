@@ -123,7 +123,7 @@ pub fn load(
                 return Err(locate(source, path.fault(reason)));
             }
             Some(base) => {
-                let merged = merge::over(base, config, &context.cleared);
+                let merged = merge::over(base, config, &context.cleared, dialect);
                 merged.map_err(|fault| locate(source, fault))?;
             }
         }

@@ -4,6 +4,8 @@
 //! cases Docker's merge loses what the user wrote, and this one does not: ports without a
 //! published port are told apart by their target, and the test of a health check is replaced.
 
+mod compose;
+
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -11,21 +13,29 @@ use serde_json::Value;
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, Logging, Port, Service, ServiceNetwork};
-use crate::tags;
+use crate::{Dialect, tags};
 
 /// Lists that are replaced as a whole.
 const REPLACED: [&str; 3] = ["command", "entrypoint", "test"];
 
 /// Merges `over` on top of `base`, after it has removed the `cleared` places from `base`.
-pub(crate) fn over(base: &mut Config, over: Config, cleared: &[Path]) -> Read<()> {
+pub(crate) fn over(
+    base: &mut Config,
+    over: Config,
+    cleared: &[Path],
+    dialect: Dialect,
+) -> Read<()> {
     tags::clear(base, &[], cleared).map_err(|error| Path::default().fault(error.to_string()))?;
-    merge(base, over)
+    merge(base, over, dialect)
 }
 
-pub(crate) fn merge(base: &mut Config, over: Config) -> Read<()> {
+pub(crate) fn merge(base: &mut Config, mut over: Config, dialect: Dialect) -> Read<()> {
+    if dialect == Dialect::Compose {
+        compose::objects(base, &mut over).map_err(|it| Path::default().fault(it.to_string()))?;
+    }
     for (name, over) in over.services {
         let merged = match base.services.remove(&name) {
-            Some(base) => service(base, over)
+            Some(base) => service(base, over, dialect)
                 .map_err(|error| Path::of(&["services", &name]).fault(error.to_string()))?,
             None => over,
         };
@@ -39,12 +49,20 @@ pub(crate) fn merge(base: &mut Config, over: Config) -> Read<()> {
 }
 
 /// The later definition of a service on top of the earlier one.
-pub(crate) fn service(mut base: Service, mut over: Service) -> Result<Service, serde_json::Error> {
+pub(crate) fn service(
+    mut base: Service,
+    mut over: Service,
+    dialect: Dialect,
+) -> Result<Service, serde_json::Error> {
+    let lists = (dialect == Dialect::Compose).then(|| compose::Lists::merge(&base, &over));
     let keep = Special::merge(&mut base, &mut over);
     let mut merged = serde_json::to_value(base)?;
     values(&mut merged, serde_json::to_value(over)?);
     let mut merged: Service = serde_json::from_value(merged)?;
     keep.put(&mut merged);
+    if let Some(lists) = lists {
+        lists.put(&mut merged);
+    }
     Ok(merged)
 }
 

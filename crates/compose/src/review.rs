@@ -12,8 +12,8 @@ impl Project {
     pub fn service_settings(&self) -> Vec<(&str, Result<ServiceSpec, ComposeError>)> {
         let spec = |key: &str, service: &Service| {
             let mut service = Service { image: "image".to_owned(), ..service.clone() };
-            if service.network_mode == "host" {
-                // `swarm up` drops the ports and uses the host's network.
+            if matches!(service.network_mode.as_str(), "host" | "none") {
+                // `swarm up` drops the ports and keeps the mode.
                 service.ports.clear();
             }
             convert::settings(key, &service, &self.config).map_err(|fault| self.fault(fault))

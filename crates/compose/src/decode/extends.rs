@@ -1,11 +1,11 @@
 //! `extends`: a service on top of another one, in the same file or in another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
 use super::{Context, service};
-use crate::error::Path;
+use crate::error::{Fault, Path};
 use crate::fields::{Item, Read};
 use crate::merge;
 use crate::model::Service;
@@ -50,11 +50,17 @@ fn resolved(
         depth.checked_sub(1).ok_or_else(|| here.fault("the chain of extends is too long"))?;
     let mut base = match file {
         Some(file) => from_file(&file, &base, context, &here, depth)?,
-        None if all.contains_key(&base) => resolved(&base, all, path, context, depth)?,
+        None if all.contains_key(&base) => {
+            let found = resolved(&base, all, path, context, depth)?;
+            // The profiles may leave the base out, and then its refusals do not count.
+            let inherited = refusals_of(&base, &context.refused);
+            context.refused.extend(inherited.into_iter().map(|reason| here.fault(reason)));
+            found
+        }
         None => return Err(here.fault(format!("there is no service {base:?} in this file"))),
     };
     tags::clear(&mut base, &["services", name], &context.cleared)
-        .and_then(|()| merge::service(base, own))
+        .and_then(|()| merge::service(base, own, context.dialect))
         .map_err(|error| here.fault(error.to_string()))
 }
 
@@ -69,7 +75,9 @@ fn from_file(
     let path = context.absolute(file);
     let fail = |reason: String| here.fault(format!("{path}: {reason}"));
     let cleared = std::mem::take(&mut context.cleared);
-    let mut top = context.tree(path.as_ref()).map_err(|error| here.fault(error.to_string()))?;
+    let refused = std::mem::take(&mut context.refused);
+    let top = context.tree(path.as_ref(), Some(service));
+    let mut top = top.map_err(|error| here.fault(error.to_string()))?;
     let services = top.take("services").map(Item::fields).transpose();
     let services = services.map_err(|fault| fail(fault.reason))?;
     let all = services.map(|services| services.map).unwrap_or_default();
@@ -80,5 +88,32 @@ fn from_file(
     let outer = std::mem::replace(&mut context.dir, folder);
     let found = resolved(service, &all, &Path::of(&["services"]), context, depth);
     (context.dir, context.cleared) = (outer, cleared);
+    let inner = std::mem::replace(&mut context.refused, refused);
+    let inherited = refusals_of(service, &inner);
+    context.refused.extend(inherited.into_iter().map(fail));
     found.map_err(|fault| fail(format!("{}: {}", fault.path, fault.reason)))
+}
+
+/// The unsupported keys of a service, each with its path.
+fn refusals_of(service: &str, all: &[Fault]) -> BTreeSet<String> {
+    let own = all.iter().filter(|it| it.path.keys().starts_with(&["services", service]));
+    own.map(|it| format!("{}: {}", it.path, it.reason)).collect()
+}
+
+/// Drops all of a file but one service and those that it extends there. The rest is never deployed, so
+/// its keys and variables must not fail the project.
+pub(super) fn keep_chain(file: &mut Value, service: &str) {
+    let Some(top) = file.as_object_mut() else { return };
+    top.retain(|key, _| key == "services");
+    let Some(all) = top.get_mut("services").and_then(Value::as_object_mut) else { return };
+    let mut chain = BTreeSet::new();
+    let mut next = Some(service);
+    while let Some(name) = next.filter(|name| chain.insert((*name).to_owned())) {
+        let base = all.get(name).and_then(|it| it.get("extends"));
+        next = base.and_then(|it| it.get("service").unwrap_or(it).as_str());
+    }
+    // A name with a variable can stand for any service.
+    if chain.iter().all(|name| !name.contains('$')) {
+        all.retain(|name, _| chain.contains(name));
+    }
 }

@@ -3,6 +3,7 @@
 mod build;
 mod compose;
 mod deploy;
+mod empty;
 mod extends;
 mod mounts;
 mod objects;
@@ -46,7 +47,8 @@ impl Context<'_> {
     }
 
     /// Reads another file and substitutes its variables.
-    pub(crate) fn tree(&mut self, path: &Path) -> Result<Fields, ComposeError> {
+    /// With `base`, the rest of the file is dropped: only that service and those that it extends stay.
+    pub(crate) fn tree(&mut self, path: &Path, base: Option<&str>) -> Result<Fields, ComposeError> {
         let name = path.display().to_string();
         let text = self.host.read(path).map_err(|error| ComposeError {
             file: name.clone(),
@@ -54,16 +56,23 @@ impl Context<'_> {
             path: String::new(),
             reason: format!("cannot read the file: {error}"),
         })?;
-        self.parse(&Source { name, text })
+        self.parse(&Source { name, text }, base)
     }
 
-    /// Parses a file and substitutes its variables.
-    pub(crate) fn parse(&mut self, source: &Source) -> Result<Fields, ComposeError> {
+    /// Parses a file and substitutes its variables. `base` is that of [`Self::tree`].
+    pub(crate) fn parse(
+        &mut self,
+        source: &Source,
+        base: Option<&str>,
+    ) -> Result<Fields, ComposeError> {
         let tree = tree::read(&source.name, &source.text)?;
         let mut top = Item { path: error::Path::default(), value: tree.into() };
+        if let Some(base) = base {
+            extends::keep_chain(&mut top.value, base);
+        }
         if self.interpolate {
             let lookup = |name: &str| self.host.variable(name);
-            let filled = interpolate(&mut top.value, &top.path, &lookup);
+            let filled = interpolate(&mut top.value, &top.path, &lookup, self.dialect);
             filled.map_err(|fault| crate::locate(source, fault))?;
         }
         self.cleared.extend(tags::take(&mut top.value));

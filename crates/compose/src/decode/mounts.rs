@@ -139,7 +139,13 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
     let bare = address.trim_start_matches('[').trim_end_matches(']');
     let ip = match bare.parse::<IpAddr>() {
         _ if address.is_empty() => return Ok(ports),
-        Ok(ip) if ip.is_unspecified() => return Ok(ports),
+        Ok(ip) if ip.is_unspecified() => {
+            if context.dialect == Dialect::Compose {
+                // The address wins over `host_binding_ipv4` of a network.
+                ports.iter_mut().for_each(|port| port.host_ip = ip.to_string());
+            }
+            return Ok(ports);
+        }
         Ok(ip) => ip,
         Err(_) => return Err(path.fault(format!("{address:?} is not an IP address"))),
     };

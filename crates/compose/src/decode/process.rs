@@ -94,7 +94,7 @@ pub(super) fn env_files(item: Item) -> Read<Vec<EnvFile>> {
     items.into_iter().map(file).collect()
 }
 
-pub(super) fn healthcheck(item: Item) -> Read<HealthCheck> {
+pub(super) fn healthcheck(item: Item, dialect: Dialect) -> Read<HealthCheck> {
     let mut fields = item.fields()?;
     let path = fields.path.clone();
     let check = HealthCheck {
@@ -112,7 +112,7 @@ pub(super) fn healthcheck(item: Item) -> Read<HealthCheck> {
         disable: fields.truth("disable")?,
     };
     fields.finish()?;
-    if check.disable && !check.test.is_empty() {
+    if dialect == Dialect::Stack && check.disable && !check.test.is_empty() {
         return Err(path.fault("test and disable can't be set at the same time"));
     }
     Ok(check)
@@ -147,8 +147,12 @@ pub(super) fn extra_hosts(item: Item) -> Read<Vec<String>> {
         inner.unwrap_or(address).to_owned()
     };
     if !item.value.is_array() {
-        let hosts = item.labels()?.into_iter();
-        return Ok(hosts.map(|(host, address)| format!("{host}:{}", bare(&address))).collect());
+        let mut hosts = Vec::new();
+        for (host, addresses) in item.entries()? {
+            let addresses = addresses.one_or_many()?;
+            hosts.extend(addresses.iter().map(|address| format!("{host}:{}", bare(address))));
+        }
+        return Ok(hosts);
     }
     let host = |item: Item| {
         let path = item.path.clone();

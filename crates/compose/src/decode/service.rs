@@ -1,6 +1,6 @@
 //! Decodes one service.
 
-use super::{Context, compose, deploy, mounts, process};
+use super::{Context, compose, deploy, empty, mounts, process};
 use crate::Dialect;
 use crate::fields::{Fields, Item, Read};
 use crate::model::{CredentialSpec, Dependency, Service, ServiceNetwork};
@@ -24,6 +24,10 @@ pub(super) fn service(mut fields: Fields, context: &mut Context<'_>) -> Read<Ser
             return Err(fields.path.child(key).fault(format!("not supported: {instead}")));
         }
     }
+    let has_entrypoint = fields.map.get("entrypoint").is_some_and(|it| !it.is_null());
+    if is_compose {
+        context.cleared.extend(empty::places(&fields));
+    }
     let mut service = Service::default();
     process_keys(&mut fields, &mut service, context)?;
     file_keys(&mut fields, &mut service, context)?;
@@ -32,6 +36,7 @@ pub(super) fn service(mut fields: Fields, context: &mut Context<'_>) -> Read<Ser
     service.deploy = fields.read("deploy", deploy::deploy)?;
     if is_compose {
         compose::keys(&mut fields, &mut service)?;
+        empty::settle(&mut service, has_entrypoint);
     }
     service.extras = fields.finish()?;
     Ok(service)
@@ -45,7 +50,7 @@ fn process_keys(from: &mut Fields, to: &mut Service, context: &Context<'_>) -> R
     let files = from.read("env_file", process::env_files)?;
     to.environment = process::environment(&files, from.take("environment"), context)?;
     to.env_file = files.into_iter().map(|file| file.name).collect();
-    to.healthcheck = from.maybe("healthcheck", process::healthcheck)?;
+    to.healthcheck = from.maybe("healthcheck", |it| process::healthcheck(it, context.dialect))?;
     to.hostname = from.text("hostname")?;
     to.init = from.maybe("init", Item::truth)?;
     to.labels = from.read("labels", Item::labels)?;

@@ -78,7 +78,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("init: true", "init: Some(true)"),
             ("ipc: host", r#"ipc: "host""#),
             ("isolation: process", "isolation: Process"),
-            ("labels: {x: y}", r#"labels: {"com.docker.stack.namespace": "s", "x": "y"}"#),
+            ("labels: {x: y}", r#""com.docker.stack.namespace": "s", "x": "y"}, command"#),
             ("links: ['b:x']", r#"Dependency { service: "s_b", condition: Started }"#),
             ("logging: {driver: local}", r#"log_driver: Some(Driver { name: "local""#),
             ("mem_limit: 1g", "limits: Limits { nano_cpus: 0, memory_bytes: 1073741824"),

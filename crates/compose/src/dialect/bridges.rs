@@ -1,0 +1,79 @@
+//! What the options of a bridge network mean for the overlay network that takes its place.
+
+use std::net::Ipv4Addr;
+
+use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING, MTU};
+
+use crate::convert::DEFAULT_NETWORK;
+use crate::error::Path;
+use crate::fields::Read;
+use crate::model::{Config, Network, Service};
+
+/// Publishes ports only where Compose would, and takes the bridge's options out. Returns warnings.
+pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
+    let mut warnings = Vec::new();
+    for (key, service) in &mut config.services {
+        let networks = joined(service).into_iter().map(|name| {
+            let network = config.networks.get(&name);
+            (name, network)
+        });
+        let open: Vec<_> = networks.filter(|(_, it)| it.is_none_or(|it| !it.internal)).collect();
+        if open.is_empty() && !service.ports.is_empty() {
+            warnings
+                .push(format!("services.{key}.ports is ignored: all its networks are internal"));
+            service.ports.clear();
+        }
+        for (name, network) in open {
+            let Some(address) = host_binding(&name, network)? else { continue };
+            for port in service.ports.iter_mut().filter(|port| port.host_ip.is_empty()) {
+                (port.mode, port.host_ip) = ("host".to_owned(), address.to_string());
+            }
+        }
+    }
+    for (key, network) in &mut config.networks {
+        check_options(key, network)?;
+        if matches!(network.driver.as_str(), "bridge" | "default") {
+            if network.driver_opts.contains_key(MTU) {
+                warnings.push(format!("{} is ignored: the nodes' MTU counts", option(key, MTU)));
+            }
+            network.driver.clear();
+            network.driver_opts.clear();
+        }
+        network.driver_opts.retain(|name, _| !name.starts_with("com.docker.network.bridge."));
+    }
+    Ok(warnings)
+}
+
+fn joined(service: &Service) -> Vec<String> {
+    match service.networks.is_empty() {
+        true => vec![DEFAULT_NETWORK.to_owned()],
+        false => service.networks.keys().cloned().collect(),
+    }
+}
+
+fn option(network: &str, name: &str) -> Path {
+    Path::of(&["networks", network, "driver_opts", name])
+}
+
+/// `None` for all addresses.
+fn host_binding(key: &str, network: Option<&Network>) -> Read<Option<Ipv4Addr>> {
+    let Some(text) = network.and_then(|it| it.driver_opts.get(HOST_BINDING)) else {
+        return Ok(None);
+    };
+    let invalid = |_| option(key, HOST_BINDING).fault(format!("{text:?} is not an IPv4 address"));
+    let address: Ipv4Addr = text.parse().map_err(invalid)?;
+    Ok(Some(address).filter(|it| !it.is_unspecified()))
+}
+
+/// Refuses options that close something which the overlay network would leave open.
+fn check_options(key: &str, network: &Network) -> Read<()> {
+    for (name, only) in FIXED_BRIDGE_OPTIONS {
+        let is_same = |value: &String| value.eq_ignore_ascii_case(only) || value == "1";
+        if !network.driver_opts.get(name).is_none_or(is_same) {
+            return Err(
+                option(key, name).fault(format!("not supported yet: it can only be {only}"))
+            );
+        }
+    }
+    Ok(())
+}
