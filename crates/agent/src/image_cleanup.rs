@@ -7,7 +7,8 @@
 //! image.
 //!
 //! Images that were loaded, built or tagged here may exist in no registry. The node keeps them and
-//! names them in a warning.
+//! names them in a warning. Those that have only `REPOSITORY@DIGEST` as a name were there for services, and
+//! count as pulled.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,10 +18,13 @@ use swarm_proto::v1;
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_runtime::{Runtime, Spare, UnusedImage};
 use swarm_types::Timestamp;
+use swarm_types::image::NAMELESS;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tracing::{debug, info};
+
+use crate::PeerImages;
 
 /// Interval between two checks of the disk.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(60);
@@ -40,18 +44,29 @@ const DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct ImageCleanup {
     runtime: Runtime,
+    peer_images: PeerImages,
     warning: watch::Sender<Option<String>>,
 }
 
 impl ImageCleanup {
     /// Also returns the warning about images that only the user can remove.
-    pub(crate) fn new(runtime: Runtime) -> (Self, watch::Receiver<Option<String>>) {
+    pub(crate) fn new(
+        runtime: Runtime,
+        peer_images: PeerImages,
+    ) -> (Self, watch::Receiver<Option<String>>) {
         let (warning, warnings) = watch::channel(None);
-        (Self { runtime, warning }, warnings)
+        (Self { runtime, peer_images, warning }, warnings)
     }
 
-    /// Runs as long as the session with the manager.
-    pub(crate) async fn run(&self, mut manager: DispatcherClient<Channel>) -> Infallible {
+    /// Runs as long as the session with the manager. Also keeps the images that no registry has.
+    pub(crate) async fn run(&self, manager: DispatcherClient<Channel>) -> Infallible {
+        tokio::select! {
+            never = self.clean_periodically(manager) => never,
+            never = self.peer_images.keep() => never,
+        }
+    }
+
+    async fn clean_periodically(&self, mut manager: DispatcherClient<Channel>) -> Infallible {
         loop {
             if let Err(why) = self.clean(&mut manager).await {
                 debug!(%why, "no images were removed");
@@ -118,7 +133,9 @@ fn needless(
             || image.repo_digest.as_ref().is_some_and(|digest| used.contains(digest))
     };
     let needless = unused.into_iter().filter(|image| !is_needed(image));
-    needless.partition(|image| image.repo_digest.is_some())
+    let is_copy =
+        |name: &str| name.split_once('@').is_some_and(|(repository, _)| repository != NAMELESS);
+    needless.partition(|image| image.repo_digest.is_some() || is_copy(&image.name))
 }
 
 fn warning(own: &[UnusedImage]) -> Option<String> {
@@ -163,6 +180,17 @@ mod tests {
         assert_eq!((pulled, &own), (vec![image("old", true)], &vec![image("built", false)]));
         let warning = warning(&own).unwrap();
         assert!(warning.contains("nothing uses built:1: remove"), "{warning}");
+    }
+
+    #[test]
+    fn copy_of_a_loaded_image_is_removed_once_no_service_needs_it() {
+        let copy =
+            |name: &str| UnusedImage { name: format!("{name}@sha256:1"), ..image(name, false) };
+        let all = vec![copy("old"), copy("needed"), copy(NAMELESS)];
+
+        let found = needless(all, &["needed@sha256:1".to_owned()].into());
+
+        assert_eq!(found, (vec![copy("old")], vec![copy(NAMELESS)]));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod lease;
 mod managers;
 mod network;
 mod payloads;
+mod peer_images;
 mod record_files;
 mod reporter;
 mod session;
@@ -58,6 +59,7 @@ use crate::managers::Managers;
 pub use crate::network::{LocalNetworkError, NetworkOptions, Networks};
 use crate::payloads::Payloads;
 pub use crate::payloads::release_payloads;
+pub use crate::peer_images::PeerImages;
 use crate::reporter::Reporter;
 pub use crate::session::reverse_tunnel::Calls;
 use crate::session::{End, Sessions};
@@ -181,6 +183,7 @@ pub struct Agent {
     tasks: LocalTasks,
     attachments: Attachments,
     volumes: NodeVolumes,
+    peer_images: PeerImages,
     end: watch::Sender<Option<End>>,
     host_stops: watch::Sender<bool>,
     sessions: JoinHandle<()>,
@@ -233,7 +236,10 @@ impl Agent {
         let Opened { mut store, stored, closed } = Store::open(&state_dir).await?;
         store.tasks.publish_to(runtime.events().clone());
         let data_path_addr = source.map(IpAddr::V4).or(addr);
-        let (images, image_warning) = ImageCleanup::new(runtime.clone());
+        let present = watch::Sender::default();
+        let peer_images =
+            PeerImages::new(runtime.clone(), credentials.clone(), present.subscribe());
+        let (images, image_warning) = ImageCleanup::new(runtime.clone(), peer_images.clone());
         let held_ports = networks.held_ports();
         let identity = description::Identity {
             hostname,
@@ -254,7 +260,7 @@ impl Agent {
             managers: managers.known(),
         });
         let node = description::facts(&description::describe(&identity, TlsInfo::default(), None));
-        let (present, records) = (watch::Sender::default(), networks.records());
+        let records = networks.records();
         let attachments = Attachments::new(
             &run_dir,
             records.clone(),
@@ -266,7 +272,7 @@ impl Agent {
         let progress = networks.enter_cluster(source, attachments.clone());
         // Containers can write to `files`, so it must not be on the small file system of `/run`.
         let (files, payloads) = (state_dir.join("files"), Payloads::new(&run_dir));
-        let jobs = Jobs::new(credentials.clone(), containers.clone());
+        let jobs = Jobs::new(credentials.clone(), containers.clone(), peer_images.clone());
         let volumes =
             NodeVolumes::new(runtime.clone(), present.subscribe(), store.tasks.clone(), jobs);
         let executor = Arc::new(Containerd {
@@ -275,6 +281,7 @@ impl Agent {
             others: containers,
             records: Some(records),
             volumes: Some(volumes.clone()),
+            peer_images: Some(peer_images.clone()),
             node,
             files,
             payloads,
@@ -322,7 +329,17 @@ impl Agent {
         };
         let (end, ended) = watch::channel(None);
         let sessions = tokio::spawn(sessions.run(ended));
-        Ok(Self { state: receiver, tasks, attachments, volumes, end, host_stops, sessions, closed })
+        Ok(Self {
+            state: receiver,
+            tasks,
+            attachments,
+            volumes,
+            peer_images,
+            end,
+            host_stops,
+            sessions,
+            closed,
+        })
     }
 
     /// The present state and every later one.
@@ -348,6 +365,12 @@ impl Agent {
     #[must_use]
     pub fn volumes(&self) -> NodeVolumes {
         self.volumes.clone()
+    }
+
+    /// This node's part in the exchange of images.
+    #[must_use]
+    pub fn peer_images(&self) -> PeerImages {
+        self.peer_images.clone()
     }
 
     /// Ends the session and waits a few seconds until the agent has stopped. Containers keep

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
+use swarm_proto::v1;
 use swarm_proto::v1::images_client::ImagesClient;
 use swarm_proto::v1::{PullProgress, PushedImage};
-use swarm_proto::{field, v1};
+use swarm_types::Sensitive;
 use swarm_types::image::NAMELESS;
-use swarm_types::{NodeId, Sensitive};
 use tokio::io::AsyncRead;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use v1::load_request::{Header, Import, Part};
+use v1::load_request::{Header, Import, OmittedMember, Part};
 
 use crate::retry::call;
 use crate::tar::{Tar, download, upload};
@@ -116,11 +116,7 @@ impl Client {
         source: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
     ) -> Result<Vec<Image>, ClientError> {
-        let mut store = self.image_store();
-        self.send_archive(source, header(name, None), |parts| async move {
-            Ok(store.load(parts).await?.into_inner().images)
-        })
-        .await
+        self.load_images_without(source, name, Vec::new()).await
     }
 
     /// Makes an image of a tar of files, compressed or not.
@@ -135,29 +131,27 @@ impl Client {
         import: Import,
     ) -> Result<Image, ClientError> {
         let (mut store, header) =
-            (self.image_store(), Header { import: Some(import), ..header(name, None) });
+            (self.image_store(), Header { import: Some(import), ..header(name) });
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         let lost = || ClientError::of(&self.target, Status::data_loss("the import made no image"));
         self.send_archive(source, header, load).await?.pop().ok_or_else(lost)
     }
 
-    /// As [`Self::load_images`], on any node of the cluster. Only managers support this call.
+    /// As [`Self::load_images`], for an uncompressed archive that lacks the members `omitted`. The node takes
+    /// them from its own layers.
     ///
     /// # Errors
     ///
-    /// As [`Self::load_images`]. An error from another node contains its name.
-    pub async fn load_images_on(
+    /// As [`Self::load_images`]; also if the node no longer has such a layer.
+    pub async fn load_images_without(
         &self,
-        node: NodeId,
         source: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
+        omitted: Vec<OmittedMember>,
     ) -> Result<Vec<Image>, ClientError> {
-        let mut tasks = self.task_service();
-        self.send_archive(source, header(name, Some(node)), |parts| async move {
-            let answer = tasks.load_images(parts).await?.into_inner().message().await?;
-            Ok(answer.unwrap_or_default().images)
-        })
-        .await
+        let (mut store, header) = (self.image_store(), Header { omitted, ..header(name) });
+        let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
+        self.send_archive(source, header, load).await
     }
 
     /// Sends an archive to the call that takes its parts.
@@ -389,7 +383,6 @@ impl Client {
     }
 }
 
-fn header(name: Option<&str>, node: Option<NodeId>) -> Header {
-    let node = node.map(field::put_id).unwrap_or_default();
-    Header { name: name.unwrap_or_default().to_owned(), node, ..Header::default() }
+fn header(name: Option<&str>) -> Header {
+    Header { name: name.unwrap_or_default().to_owned(), ..Header::default() }
 }

@@ -22,6 +22,9 @@ use crate::{Client, ClientError, Consistency};
 /// The node waits at most 3 s for a registry.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(10);
 
+/// Label of a container: the digest of its build, as Docker Compose sets it.
+pub const BUILD_LABEL: &str = "com.docker.compose.image";
+
 /// Digest and platforms of an image in its registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ResolvedImage {
@@ -33,6 +36,10 @@ pub struct ResolvedImage {
     pub media_type: String,
     /// Bytes of that document; 0 if unknown.
     pub size_bytes: u64,
+    /// A node has loaded or built the image, and the digest is that of its manifest.
+    pub is_loaded: bool,
+    /// Host name of the worker that has chosen the digest of a loaded image; else empty.
+    pub worker: String,
 }
 
 /// When to look up the digest of a service's image.
@@ -67,8 +74,8 @@ pub struct InvalidResolveImage;
 
 impl Client {
     /// Looks up the present digest of an image in its registry, through the node. `auth` is as in
-    /// [`Self::pull_image`]. Returns `None` without asking the registry if the node loaded the
-    /// image from an archive.
+    /// [`Self::pull_image`]. The registry is not asked if the node has loaded or built the
+    /// image. A manager also finds such an image on other nodes.
     ///
     /// # Errors
     ///
@@ -77,7 +84,7 @@ impl Client {
         &'a self,
         reference: &'a str,
         auth: &'a Sensitive,
-    ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ClientError>> {
+    ) -> BoxFuture<'a, Result<ResolvedImage, ClientError>> {
         Box::pin(async move {
             let registry_auth = Some(auth.into());
             let request = v1::ResolveRequest { reference: reference.to_owned(), registry_auth };
@@ -87,13 +94,14 @@ impl Client {
             let platforms: Result<_, _> =
                 answer.platforms.into_iter().map(Platform::try_from).collect();
             let platforms = platforms.map_err(|error| self.unreadable(error))?;
-            let resolved = ResolvedImage {
+            Ok(ResolvedImage {
                 digest: answer.digest,
                 platforms,
                 media_type: answer.media_type,
                 size_bytes: answer.size_bytes,
-            };
-            Ok(Some(resolved).filter(|resolved| !resolved.digest.is_empty()))
+                is_loaded: answer.is_loaded,
+                worker: answer.worker,
+            })
         })
     }
 
@@ -129,22 +137,35 @@ impl Client {
                 return Ok(None);
             }
             match self.resolve_image(&image.to_string(), auth).await {
-                Ok(Some(resolved)) => {
-                    let platforms = schedulable(resolved.platforms);
-                    set(spec, pinned(&image, &resolved.digest), platforms);
+                Ok(ResolvedImage { digest, platforms, is_loaded, worker, .. }) => {
+                    set(spec, pinned(&image, &digest), schedulable(platforms));
+                    if is_loaded {
+                        return Ok((!worker.is_empty()).then(|| format!(
+                            "image {image} is not from a registry: the service gets the build of node {worker}"
+                        )));
+                    }
                     let is_missing = self.lacks_login(spec, &image, auth).await?;
                     Ok(is_missing.then(|| format!(
                         "image {image} needs a login, and the nodes get none: run the command again \
                          with --with-registry-auth"
                     )))
                 }
-                Ok(None) => Ok(Some(format!(
-                    "image {image} was loaded from a file: load it on every node that runs it, and \
-                     again after each change"
-                ))),
                 Err(ClientError::Refused(status)) => not_resolved(&image, &status).map(Some),
                 Err(error) => Err(error),
             }
+        })
+    }
+
+    /// The images of services that no registry serves, and the nodes that have them.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] on a worker.
+    pub fn image_copies(&self) -> BoxFuture<'_, Result<Vec<v1::ImageCopies>, ClientError>> {
+        Box::pin(async move {
+            let mut store = self.image_store();
+            let call = store.list_copies(v1::ListCopiesRequest {});
+            Ok(self.call_once(call, RESOLVE_DEADLINE).await?.images)
         })
     }
 
@@ -218,13 +239,17 @@ fn set(spec: &mut ServiceSpec, image: String, platforms: Vec<Platform>) {
     }
 }
 
-/// Whether `spec` may keep the image of `stored`: the compose file has the same image for both. A service
-/// that gets its first host power keeps none, because a deployer may have chosen that image.
+/// Whether `spec` may keep the image of `stored`: both have the same image in the compose file, and the same
+/// build. A service that gets its first host power keeps none, because a deployer may have chosen that image.
 fn may_keep(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let label = |it: &ServiceSpec| it.annotations.labels.get(IMAGE_LABEL).cloned();
     let gains_powers =
         service_host_powers(stored).is_empty() && !service_host_powers(spec).is_empty();
-    label(spec).is_some() && label(spec) == label(stored) && !gains_powers
+    let build = |it: &ServiceSpec| it.task.container()?.labels.get(BUILD_LABEL).cloned();
+    label(spec).is_some()
+        && label(spec) == label(stored)
+        && build(spec) == build(stored)
+        && !gains_powers
 }
 
 /// The image with its tag and digest. An image that already has a digest does not change.

@@ -1,6 +1,7 @@
 //! `Images`: the node's image store, over the runtime.
 
-use std::io;
+mod load;
+
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -8,20 +9,17 @@ use futures::stream::BoxStream;
 use swarm_manager::Audit;
 use swarm_proto::v1;
 use swarm_proto::v1::images_server::Images;
-use swarm_proto::v1::load_request::Part;
 use swarm_runtime::{
-    Auth, Error, Image, ImageConfig, Import, Phase, Platform, Progress, Pushed, RegistryError,
-    Removed, Runtime, Spare,
+    Auth, Error, Image, Phase, Platform, Progress, Pushed, RegistryError, Removed,
 };
 use swarm_types::text::with_causes;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tokio_stream::StreamExt;
-use tokio_util::io::{ReaderStream, StreamReader};
+use tokio_util::io::ReaderStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::LocalNode;
-use crate::tasks::find_image;
+use crate::{LocalNode, cluster_images};
+use load::{header, load};
 
 /// How long the next piece of an archive may take to come.
 pub(crate) const PIECE_DEADLINE: Duration = Duration::from_secs(60);
@@ -122,9 +120,13 @@ impl Images for Store {
     ) -> Result<Response<v1::ResolveResponse>, Status> {
         let v1::ResolveRequest { reference, registry_auth } = request.into_inner();
         let auth = login(registry_auth.as_ref())?;
+        let loaded = cluster_images::loaded_here(&self.0.runtime, &reference).await;
+        if let Some(loaded) = loaded.map_err(|error| refused(&error))? {
+            return Ok(Response::new(loaded));
+        }
         let resolved = self.0.runtime.resolve(&reference, &auth).await;
-        if let Err(Error::Registry(RegistryError::NotFound { .. })) = &resolved
-            && let Some(found) = find_image::on_any_node(&self.0, &reference).await
+        if let Err(Error::Registry(refusal)) = &resolved
+            && let Some(found) = cluster_images::on_any_node(&self.0, &reference, refusal).await
         {
             return Ok(Response::new(found));
         }
@@ -135,9 +137,18 @@ impl Images for Store {
                 platforms,
                 media_type: resolved.media_type,
                 size_bytes: resolved.size,
+                ..v1::ResolveResponse::default()
             }
         });
-        Ok(Response::new(answer.unwrap_or_default()))
+        let moved = || Status::unavailable("the image was loaded during the lookup: try again");
+        answer.map(Response::new).ok_or_else(moved)
+    }
+
+    async fn list_copies(
+        &self,
+        _: Request<v1::ListCopiesRequest>,
+    ) -> Result<Response<v1::ListCopiesResponse>, Status> {
+        Ok(Response::new(v1::ListCopiesResponse { images: cluster_images::copies(&self.0).await? }))
     }
 
     async fn inspect(
@@ -227,12 +238,10 @@ impl Images for Store {
         request: Request<v1::RemoveImageRequest>,
     ) -> Result<Response<v1::RemoveImageResponse>, Status> {
         let v1::RemoveImageRequest { reference, force } = request.into_inner();
-        let spare = if force { Spare::Running } else { Spare::Used };
         Audit::local("RemoveImage", &reference)
             .end(async {
-                let removed = self.0.runtime.remove_image(&reference, spare).await;
                 let Removed { untagged, deleted, freed } =
-                    removed.map_err(|error| refused(&error))?;
+                    cluster_images::remove(&self.0, &reference, force).await?;
                 Ok(v1::RemoveImageResponse { untagged, deleted, freed_bytes: freed })
             })
             .await
@@ -292,57 +301,6 @@ fn step(progress: &Progress) -> v1::PullProgress {
         phase: phase.into(),
         done_bytes: progress.done,
         total_bytes: progress.total,
-    }
-}
-
-/// Loads the archive that follows a header.
-pub(crate) async fn load(
-    runtime: &Runtime,
-    header: &v1::load_request::Header,
-    parts: Streaming<v1::LoadRequest>,
-) -> Result<v1::LoadResponse, Status> {
-    let archive = StreamReader::new(Box::pin(parts.timeout(PIECE_DEADLINE).map(chunk)));
-    let name = Some(header.name.as_str()).filter(|name| !name.is_empty());
-    let images = match &header.import {
-        Some(wanted) => runtime.import(archive, import(name, wanted)?).await,
-        None if header.by_digest => runtime.load_by_digest(archive, name).await,
-        None => runtime.load(archive, name).await,
-    };
-    let images = images.map_err(|error| refused(&error))?;
-    Ok(v1::LoadResponse { images: images.into_iter().map(to_proto).collect() })
-}
-
-fn import(name: Option<&str>, wanted: &v1::load_request::Import) -> Result<Import, Status> {
-    let invalid = |why| Status::invalid_argument(format!("config: {why}"));
-    // The node does not list an image whose configuration it cannot read.
-    serde_json::from_slice::<ImageConfig>(&wanted.config).map_err(invalid)?;
-    Ok(Import {
-        name: name.map(str::to_owned),
-        config: serde_json::from_slice(&wanted.config).map_err(invalid)?,
-        comment: wanted.comment.clone(),
-        platform: wanted.platform.parse().map_err(Status::invalid_argument)?,
-    })
-}
-
-/// The header, which comes first.
-pub(crate) async fn header(
-    parts: &mut Streaming<v1::LoadRequest>,
-) -> Result<v1::load_request::Header, Status> {
-    let first = timeout(PIECE_DEADLINE, parts.message()).await;
-    let first = first.map_err(|_| Status::deadline_exceeded("no header came"))??;
-    match first.and_then(|request| request.part) {
-        Some(Part::Header(header)) => Ok(header),
-        _ => Err(Status::invalid_argument("an archive begins with a header")),
-    }
-}
-
-type Piece = Result<Result<v1::LoadRequest, Status>, tokio_stream::Elapsed>;
-
-fn chunk(piece: Piece) -> io::Result<io::Cursor<Vec<u8>>> {
-    let request = piece.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
-    match request.map_err(io::Error::other)?.part {
-        Some(Part::Chunk(bytes)) => Ok(io::Cursor::new(bytes)),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a second header")),
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod attachments;
 mod builds;
+mod cluster_images;
 mod events;
 mod files;
 mod host_check;

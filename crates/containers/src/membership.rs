@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_agent::{Attachments, LocalTask, NodeVolumes};
+use swarm_agent::{Attachments, LocalTask, NodeVolumes, PeerImages};
 use swarm_manager::ManagerHandle;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{NodeId, Task, TaskId};
@@ -43,6 +43,8 @@ pub struct Member {
     pub attachments: Attachments,
     /// The volumes of this node in its cluster.
     pub volumes: NodeVolumes,
+    /// This node's part in the exchange of images.
+    pub images: PeerImages,
     /// The manager on this node; `None` on a worker, and while a manager is locked.
     pub manager: Option<ManagerHandle>,
 }

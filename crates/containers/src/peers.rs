@@ -1,7 +1,7 @@
 //! The service `Peers`: direct calls of other nodes, on workers and managers.
 //!
 //! A certificate only proves that the caller has joined the cluster. A worker does not know which
-//! nodes were removed since. A call that reads or changes data therefore needs a grant of the leader.
+//! nodes were removed since. A call that reads or changes data therefore needs a grant of the managers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -42,6 +42,26 @@ impl peers_server::Peers for Peers {
         let receive =
             |answers| async move { member.volumes.receive(peer, requests, answers).await };
         Ok(Response::new(self.0.answer(receive)))
+    }
+
+    type ReadBlobStream = Answers<v1::ReadBlobResponse>;
+
+    async fn read_blob(
+        &self,
+        request: Request<v1::ReadBlobRequest>,
+    ) -> Result<Response<Self::ReadBlobStream>, Status> {
+        let peer = caller(&request)?;
+        let member = self.0.member().await?;
+        let member = member.ok_or_else(|| Status::unavailable("this node's agent does not run"))?;
+        let mut blob = member.images.read(peer, request.into_inner()).await?;
+        Ok(Response::new(self.0.answer(|answers| async move {
+            while let Some(data) = blob.next().await {
+                let data = data.map_err(|error| Status::internal(error.to_string()))?;
+                let sent = answers.send_timeout(Ok(v1::ReadBlobResponse { data }), ANSWER_TIMEOUT);
+                sent.await.map_err(|_| Status::deadline_exceeded("the peer does not read"))?;
+            }
+            Ok(())
+        })))
     }
 }
 

@@ -18,6 +18,7 @@ mod control;
 mod core;
 mod dispatcher;
 mod errors;
+mod image_sources;
 mod leader;
 mod leader_contact;
 mod manager_channel;
@@ -64,6 +65,7 @@ pub use ca::{Authority, sign as sign_certificate};
 pub use cluster_metrics::metric_family;
 use control::Control;
 /// The leader's decisions, for the simulator.
+pub use image_sources::{Holder, pinned_images};
 pub use leader::control_loop::Driver;
 pub use leader::outcome::Outcome;
 pub use manager_channel::{any_manager_channel, manager_channel};
@@ -165,6 +167,11 @@ impl ManagerHandle {
     /// UNAVAILABLE if no manager has a connection to the node.
     pub fn reach(&self, node: NodeId) -> Result<Channel, Status> {
         relay::reach(&self.core, &self.credentials, node)
+    }
+
+    /// For each image, the nodes that have it. Nodes that do not answer within 2 s are left out.
+    pub async fn image_holders(&self, images: &[String]) -> Vec<Vec<Holder>> {
+        image_sources::survey(&self.core, &self.credentials, images).await.holders
     }
 
     /// Metrics of the cluster, and of this manager since its start, for Prometheus.

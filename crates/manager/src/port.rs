@@ -192,7 +192,7 @@ fn routes(core: &Arc<Core>, credentials: &Credentials) -> Routes {
     // round.
     let newcomers =
         guard(core, |core, request| access::newcomer(request, &core.raft.snapshot()).map(drop));
-    let dispatcher = DispatcherServer::new(Dispatcher::new(core.clone()));
+    let dispatcher = DispatcherServer::new(Dispatcher::new(core.clone(), credentials.clone()));
     let heartbeats = ManagersServer::new(Managers::new(core.clone(), credentials.clone()));
     let heartbeats = heartbeats.max_decoding_message_size(MAX_HEARTBEATS);
     let ca = CaServer::new(Ca::new(core.clone()));

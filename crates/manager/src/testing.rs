@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use swarm_crypto::ca::NodeKey;
 use swarm_crypto::seal::{Key, Sealer};
-use swarm_crypto::{Certificate, Identity};
+use swarm_crypto::{Certificate, Credentials, Identity};
 use swarm_proto::v1;
 use swarm_raft::{Lane, Options, Raft};
 use swarm_types::object::cluster::{Cluster, RootCa};
@@ -87,6 +87,17 @@ impl World {
     pub(crate) fn request(&mut self) -> RequestId {
         self.ids.draw()
     }
+}
+
+/// Credentials of the test cluster's manager.
+pub(crate) fn credentials(world: &World) -> Credentials {
+    let root = world.core.raft.snapshot().cluster().unwrap().root_ca.clone();
+    let authority = swarm_crypto::ca::RootCa::from_pem(&root.cert, &root.key).unwrap();
+    let identity = Identity { node: world.node, role: NodeRole::Manager, cluster: world.cluster };
+    let (key, now) = (key(), Timestamp::now());
+    let chain = authority.issue(&key.csr().unwrap(), &identity, Duration::from_secs(3600), now);
+    let node = swarm_crypto::ca::NodeCertificate::new(chain.unwrap(), key).unwrap();
+    Credentials::node(&node, &root.cert).unwrap()
 }
 
 /// A service on the host's network with that number of replicas.

@@ -73,6 +73,7 @@ impl Parts {
             tasks: agent.tasks(),
             attachments: agent.attachments(),
             volumes: agent.volumes(),
+            images: agent.peer_images(),
             manager: manager.as_ref().map(|manager| manager.server.handle()),
         };
         let control = manager.as_ref().map(|manager| manager.server.local_control());

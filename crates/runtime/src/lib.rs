@@ -72,8 +72,8 @@ pub use exec::{
     TerminalSize,
 };
 pub use image::{
-    Commit, Healthcheck, Image, ImageArchive, ImageConfig, Import, Origin, Phase, Progress, Pushed,
-    Removed, Resolved, Spare, UnusedImage,
+    BlobSource, BlobStream, Commit, Healthcheck, HeldImage, Image, ImageArchive, ImageConfig,
+    Import, OmittedMember, Origin, Phase, Progress, Pushed, Removed, Resolved, Spare, UnusedImage,
 };
 pub use logs::{
     Follow, JOURNAL, LogLine, LogPosition, LogQuery, LogReader, LogStream, Streams, write_logs,

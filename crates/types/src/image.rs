@@ -9,6 +9,8 @@ use std::str::FromStr;
 
 /// The repository in which a node stores images without a name. They are only found by their digest.
 pub const NAMELESS: &str = "localhost/commit";
+/// The SHA-256 of these bytes and a layer proves that a client has the layer, not only its digest.
+pub const PROOF_PREFIX: &[u8] = b"swarm-proof";
 
 const DEFAULT_DOMAIN: &str = "docker.io";
 const LEGACY_DOMAIN: &str = "index.docker.io";
@@ -90,10 +92,20 @@ impl ImageRef {
     /// The names that a node may store the image under: `REPOSITORY:TAG` and `REPOSITORY@DIGEST`, as
     /// far as they are known.
     pub fn local_names(&self) -> impl Iterator<Item = String> + use<> {
-        let repository = format!("{}/{}", self.domain, self.path);
-        let tagged = self.tag.as_ref().map(|tag| format!("{repository}:{tag}"));
-        let pinned = self.digest.as_ref().map(|digest| format!("{repository}@{digest}"));
-        tagged.into_iter().chain(pinned)
+        let tagged = self.tag.as_ref().map(|tag| format!("{}:{tag}", self.repository()));
+        tagged.into_iter().chain(self.pinned_name())
+    }
+
+    /// `REPOSITORY@DIGEST` in the full form; `None` without a digest.
+    #[must_use]
+    pub fn pinned_name(&self) -> Option<String> {
+        self.digest.as_ref().map(|digest| format!("{}@{digest}", self.repository()))
+    }
+
+    /// Registry and path, such as `docker.io/library/web`.
+    #[must_use]
+    pub fn repository(&self) -> String {
+        format!("{}/{}", self.domain, self.path)
     }
 
     fn suffix(&self) -> String {

@@ -281,6 +281,7 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     Call::new("Images/Pull", Admin)
         .alternative("nodes pull the images of services by themselves"),
+    Call::new("Images/ListCopies", Admin),
     Call::new("Images/ListTags", Admin),
     Call::new("Images/Push", Admin),
     Call::new("Images/Tag", Admin),
@@ -291,8 +292,6 @@ pub static CALLS: &[Call] = &[
     Call::new("Images/Build", Admin)
         .alternative("`swarm up --build` builds with `docker buildx` on your machine"),
     Call::new("Images/BuildCache", Admin),
-    Call::new("Tasks/LoadImages", Deployer)
-        .request(|cx, bytes| filter(bytes, |it: &mut v1::LoadRequest| requests::load_images(cx, it))),
     // Nodes and the cluster.
     Call::new("Control/ListNodes", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListNodesResponse| {

@@ -51,20 +51,16 @@ fn deployer_loads_images_only_by_digest() {
     let tagged = Header { name: "web:1".to_owned(), ..Header::default() };
     let pinned = Header { by_digest: true, ..tagged.clone() };
     let import = Header { import: Some(Import::default()), ..pinned.clone() };
-    for name in ["Images/Load", "Tasks/LoadImages"] {
-        let passed = |part| request(&world, &ann(), name, &load(part));
+    let name = "Images/Load";
+    let passed = |part| request(&world, &ann(), name, &load(part));
 
-        assert_eq!(
-            passed(Part::Header(tagged.clone())),
-            Ok(Some(load(Part::Header(pinned.clone()))))
-        );
-        assert_verdict(passed(Part::Header(import.clone())), "import files", name);
-        assert_verdict(passed(Part::Chunk(vec![0])), "names no object", name);
-        let on_worker = Context { caller: &ann(), state: None, local_task: &|_| None };
-        let filter = call(&format!("/swarm.v1.{name}")).request.unwrap();
-        let verdict = filter(&on_worker, &load(Part::Header(tagged.clone())));
-        assert_verdict(verdict, "through a worker", name);
-    }
+    assert_eq!(passed(Part::Header(tagged.clone())), Ok(Some(load(Part::Header(pinned.clone())))));
+    assert_verdict(passed(Part::Header(import.clone())), "import files", name);
+    assert_verdict(passed(Part::Chunk(vec![0])), "names no object", name);
+    let on_worker = Context { caller: &ann(), state: None, local_task: &|_| None };
+    let filter = call(&format!("/swarm.v1.{name}")).request.unwrap();
+    let verdict = filter(&on_worker, &load(Part::Header(tagged.clone())));
+    assert_verdict(verdict, "through a worker", name);
 }
 
 #[test]

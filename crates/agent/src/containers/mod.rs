@@ -236,6 +236,7 @@ impl Containers {
             others: None,
             records: None,
             volumes: None,
+            peer_images: None,
             node: NodeFacts::default(),
             files: state_dir.join("container-files"),
             payloads: Payloads::new(&run_dir.join("containers")),

@@ -39,6 +39,8 @@ pub(crate) struct Containerd {
     pub(crate) records: Option<Records>,
     /// Checks the volumes of tasks; `None` for containers that belong to no cluster.
     pub(crate) volumes: Option<NodeVolumes>,
+    /// Gets images from other nodes; `None` for containers that belong to no cluster.
+    pub(crate) peer_images: Option<crate::PeerImages>,
     /// Properties of the node that templates may use.
     pub(crate) node: NodeFacts,
     /// Directory with the files of the containers, in one directory for each task.
@@ -48,8 +50,10 @@ pub(crate) struct Containerd {
 }
 
 impl Containerd {
-    async fn fetch(&self, spec: &ContainerSpec) -> Result<(), ExecError> {
-        fetch_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await
+    /// Returns the name of the image on this node.
+    async fn fetch(&self, spec: &ContainerSpec) -> Result<String, ExecError> {
+        fetch_image(&self.runtime, self.peer_images.as_ref(), &spec.image, &spec.pull.registry_auth)
+            .await
     }
 
     /// Connects the task to its networks; `None` if it uses the host's network. A task that may not
@@ -144,7 +148,7 @@ impl Containerd {
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
         let outdated = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
-        self.fetch(spec).await?;
+        config.image = self.fetch(spec).await?;
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
         }

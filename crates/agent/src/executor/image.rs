@@ -8,22 +8,46 @@ use tracing::{info, warn};
 
 use super::containerd::read;
 use super::{ExecError, config};
+use crate::peer_images::{Copied, PeerImages};
 
-/// Pulls an image unless the node has it. `login` has the form of `X-Registry-Auth`.
+/// Gets an image unless the node has it: from another node, or else from its registry. Returns its name on
+/// this node. `login` has the form of `X-Registry-Auth`.
+///
+/// The copy of a manager's tag gets only its digest as a name. So the next task asks what the tag means then.
 pub(crate) async fn fetch_image(
     runtime: &Runtime,
+    peers: Option<&PeerImages>,
     image: &str,
     login: &Sensitive,
-) -> Result<(), ExecError> {
-    let found = runtime.image(image).await;
-    if found.map_err(|error| read("look for the image of", error))?.is_some() {
-        return Ok(());
+) -> Result<String, ExecError> {
+    let unreadable = |error| read("look for the image of", error);
+    if runtime.image(image).await.map_err(unreadable)?.is_some()
+        || runtime.pin_loaded_image(image).await.map_err(unreadable)?
+    {
+        return Ok(image.to_owned());
     }
     let auth = Auth::from_header(login.expose());
     let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
+    let copied = match peers {
+        Some(peers) => peers.copy(image, &auth).await,
+        None => Copied::NoHolder,
+    };
+    if let Copied::As(name) = copied {
+        return Ok(if image.contains('@') { image.to_owned() } else { name });
+    }
     info!(image, "pulls");
-    let pulled = runtime.pull(image, &auth, |_| {}).await;
-    pulled.map(drop).map_err(|error| unpulled(image, !login.expose().is_empty(), error))
+    let Err(error) = runtime.pull(image, &auth, |_| {}).await else { return Ok(image.to_owned()) };
+    Err(match (copied, error) {
+        (Copied::Failed(why), error @ Error::Registry(_)) => {
+            let why = format!(
+                "the nodes that have it did not send it ({why}): open 2377/tcp between all nodes; the \
+                 registry: {}",
+                with_causes(&error)
+            );
+            ExecError::NoImage { image: image.to_owned(), source: why.into() }
+        }
+        (_, error) => unpulled(image, !login.expose().is_empty(), error),
+    })
 }
 
 /// Pulls the image again if its tag has another build in the registry, or if the node has it for another

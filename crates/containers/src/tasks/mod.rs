@@ -4,11 +4,9 @@
 //! it ends when the caller goes away or the node stops.
 
 mod exec;
-pub(crate) mod find_image;
 mod first_process;
 mod flow_control;
 mod list;
-mod load;
 mod logs;
 mod metrics;
 pub(crate) mod permits;
@@ -40,7 +38,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::events::ExecEvents;
-use crate::{LocalNode, images, volumes};
+use crate::{LocalNode, cluster_images, volumes};
 use permits::{Permits, PermitsByRole};
 use remote::Remote;
 use remote_logs::{Left, RemoteLogs};
@@ -187,7 +185,7 @@ impl Tasks {
     async fn other_node(&self, node: &[u8]) -> Result<Option<NodeId>, Status> {
         match self.callers {
             Callers::Managers => Ok(None),
-            Callers::Users => load::elsewhere(&self.local, node).await,
+            Callers::Users => remote::elsewhere(&self.local, node).await,
         }
     }
 
@@ -375,7 +373,8 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::FindImageRequest>,
     ) -> Result<Response<v1::FindImageResponse>, Status> {
-        let found = find_image::here(&self.local.runtime, &request.into_inner().references).await;
+        let found =
+            cluster_images::here(&self.local.runtime, &request.into_inner().references).await;
         found.map(Response::new).map_err(|error| refused(&error))
     }
 
@@ -470,29 +469,6 @@ impl tasks_server::Tasks for Tasks {
             Callers::Users => Audit::local("RemoveVolume", &request.name).end(removed).await,
             Callers::Managers => removed.await.map(Response::new),
         }
-    }
-
-    type LoadImagesStream = Answers<v1::LoadResponse>;
-
-    async fn load_images(
-        &self,
-        request: Request<Streaming<v1::LoadRequest>>,
-    ) -> Result<Response<Self::LoadImagesStream>, Status> {
-        let permit = permit(&self.permits.of(&request).readers, "readers")?;
-        let mut parts = request.into_inner();
-        let header = images::header(&mut parts).await?;
-        let elsewhere = self.other_node(&header.node).await?;
-        if let Some(node) = elsewhere {
-            self.audit("LoadImages", &format_args!("node {node}"));
-        }
-        let local = self.local.clone();
-        Ok(Response::new(self.local.answer(|sender| async move {
-            let _permit = permit;
-            match elsewhere {
-                Some(node) => load::far(&local, node, header, parts, sender).await,
-                None => load::here(&local, &header, parts, sender).await,
-            }
-        })))
     }
 }
 

@@ -257,6 +257,17 @@ impl Remote {
     }
 }
 
+/// The node with that id; `None` if it is this one, or if the id is empty.
+pub(super) async fn elsewhere(local: &LocalNode, node: &[u8]) -> Result<Option<NodeId>, Status> {
+    if node.is_empty() {
+        return Ok(None);
+    }
+    let node: NodeId =
+        field::id(node, "node").map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let own = local.member().await?.map(|member| member.node);
+    Ok(Some(node).filter(|node| Some(*node) != own))
+}
+
 /// True for a node that the managers know to be down or gone.
 pub(super) async fn is_down(local: &LocalNode, node: NodeId) -> bool {
     let manager = local.manager().await.ok().flatten();

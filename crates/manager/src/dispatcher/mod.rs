@@ -26,6 +26,7 @@ mod volumes;
 
 use std::sync::Arc;
 
+use swarm_crypto::tls::Credentials;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::{NodeId, SessionId};
@@ -34,6 +35,7 @@ use tonic::{Request, Response, Status};
 
 use crate::Core;
 use crate::access;
+use crate::image_sources::ImageSources;
 use sessions::Session;
 
 /// Maximum number of waiting messages in a stream. With one, later changes are combined into the
@@ -46,11 +48,13 @@ pub(crate) struct Dispatcher {
     core: Arc<Core>,
     /// Held while an attachment is counted and written, so that concurrent calls keep the limits.
     attaching: tokio::sync::Mutex<()>,
+    images: ImageSources,
 }
 
 impl Dispatcher {
-    pub(crate) const fn new(core: Arc<Core>) -> Self {
-        Self { core, attaching: tokio::sync::Mutex::const_new(()) }
+    pub(crate) fn new(core: Arc<Core>, credentials: Credentials) -> Self {
+        let images = ImageSources::new(core.clone(), credentials);
+        Self { core, attaching: tokio::sync::Mutex::default(), images }
     }
 
     /// The calling node, and the state for checks.
@@ -171,6 +175,32 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         // An outdated replica may not know a new service that needs the image.
         self.core.require_fit()?;
         images::used(&snapshot, request.into_inner()).map(Response::new)
+    }
+
+    async fn locate_image(
+        &self,
+        request: Request<v1::LocateImageRequest>,
+    ) -> Result<Response<v1::LocateImageResponse>, Status> {
+        let (node, _) = self.caller(&request)?;
+        self.images.locate(node, &request.into_inner().image).await.map(Response::new)
+    }
+
+    async fn authorize_image_read(
+        &self,
+        request: Request<v1::AuthorizeImageReadRequest>,
+    ) -> Result<Response<v1::AuthorizeImageReadResponse>, Status> {
+        self.caller(&request)?;
+        // An outdated replica may not know that the peer was removed.
+        self.core.require_fit()?;
+        self.images.authorize(&request.into_inner()).await.map(Response::new)
+    }
+
+    async fn kept_images(
+        &self,
+        request: Request<v1::KeptImagesRequest>,
+    ) -> Result<Response<v1::KeptImagesResponse>, Status> {
+        let (node, _) = self.caller(&request)?;
+        Ok(Response::new(v1::KeptImagesResponse { images: self.images.kept(node).await }))
     }
 
     async fn report_volumes(

@@ -219,7 +219,9 @@ mod tests {
             epoch: 1,
             description: Some((&NodeDescription::default()).into()),
         };
-        let late = Dispatcher::new(core.clone()).redescribe(node, &before, late).await;
+        let late = Dispatcher::new(core.clone(), crate::testing::credentials(&world))
+            .redescribe(node, &before, late)
+            .await;
 
         assert_eq!(late.unwrap_err().code(), Code::FailedPrecondition);
         let known = core.raft.snapshot().node(&node).cloned().unwrap();

@@ -126,7 +126,7 @@ mod tests {
     #[tokio::test]
     async fn reports_are_counted_while_they_wait() {
         let mut world = World::new().await;
-        let dispatcher = Dispatcher::new(world.core.clone());
+        let dispatcher = Dispatcher::new(world.core.clone(), crate::testing::credentials(&world));
         let mut report = || ObserveTask {
             task: TaskId::MIN,
             node: world.node,

@@ -7,7 +7,7 @@ use swarm_types::{Change, ClusterId, Group, OpenSession, Timestamp};
 
 use super::*;
 use crate::testing::many::{Many, Seat, code, eventually};
-use crate::testing::{World, certificate, key};
+use crate::testing::{World, certificate, credentials, key};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn managers_that_join_are_members_and_know_each_other() {
@@ -22,17 +22,6 @@ async fn managers_that_join_are_members_and_know_each_other() {
     many.admit(many.seats[2].node).await.unwrap();
     assert_eq!(many.leader().await.raft.info().voters.len(), 3, "asking again changes nothing");
     many.end().await;
-}
-
-/// Credentials of the test cluster's manager.
-fn credentials(world: &World) -> Credentials {
-    let root = world.core.raft.snapshot().cluster().unwrap().root_ca.clone();
-    let authority = swarm_crypto::ca::RootCa::from_pem(&root.cert, &root.key).unwrap();
-    let identity = Identity { node: world.node, role: NodeRole::Manager, cluster: world.cluster };
-    let (key, now) = (key(), Timestamp::now());
-    let chain = authority.issue(&key.csr().unwrap(), &identity, Duration::from_secs(3600), now);
-    let node = swarm_crypto::ca::NodeCertificate::new(chain.unwrap(), key).unwrap();
-    Credentials::node(&node, &root.cert).unwrap()
 }
 
 /// Results of all calls between managers with these credentials.

@@ -110,15 +110,6 @@ impl Tasks for Fake {
         Err(Status::unimplemented("nobody checks here"))
     }
 
-    type LoadImagesStream = Messages<v1::LoadResponse>;
-
-    async fn load_images(
-        &self,
-        _: Request<Streaming<v1::LoadRequest>>,
-    ) -> Result<Response<Self::LoadImagesStream>, Status> {
-        Err(Status::unimplemented("nobody loads here"))
-    }
-
     async fn logs(
         &self,
         request: Request<v1::LogsRequest>,

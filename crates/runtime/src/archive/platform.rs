@@ -24,6 +24,12 @@ impl Platform {
         Self::linux(std::env::consts::ARCH, "")
     }
 
+    /// The platform as specs name it, without the variant.
+    #[must_use]
+    pub fn for_spec(self) -> swarm_types::spec::task::Platform {
+        swarm_types::spec::task::Platform { architecture: self.architecture, os: self.os }
+    }
+
     fn linux(architecture: &str, variant: &str) -> Self {
         let architecture = go_architecture(architecture).to_owned();
         Self { os: "linux".to_owned(), architecture, variant: variant.to_owned() }

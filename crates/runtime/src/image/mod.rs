@@ -10,6 +10,8 @@
 //! - `by_digest`: loads the archive of a deployer.
 //! - `pull`: downloads an image from a registry. An interrupted pull keeps its parts for the next
 //!   attempt.
+//! - `held`: finds images for other nodes and reads their blobs. `pull::peer` copies an image from a node.
+//! - `omitted`: completes an archive with layers that the node has.
 //! - `push`: uploads an image to a registry.
 //! - `commit`: makes an image of a container.
 //! - `digest`: looks up a tag in its registry.
@@ -22,6 +24,8 @@ mod by_digest;
 mod commit;
 pub(crate) mod config;
 mod digest;
+mod held;
+mod omitted;
 mod pull;
 mod push;
 mod remove;
@@ -52,7 +56,9 @@ pub use crate::archive::import::Import;
 pub use commit::Commit;
 pub use config::{Healthcheck, ImageConfig};
 pub use digest::{Origin, Resolved};
-pub use pull::{Phase, Progress};
+pub use held::{BlobStream, HeldImage};
+pub use omitted::OmittedMember;
+pub use pull::{BlobSource, Phase, Progress};
 pub use push::Pushed;
 pub(crate) use remove::Dropped;
 pub use remove::{Removed, Spare};

@@ -6,6 +6,7 @@
 
 mod fetch;
 mod layers;
+mod peer;
 mod present;
 mod resolve;
 
@@ -20,6 +21,7 @@ use crate::reference;
 use crate::registry::Remote;
 use crate::{Auth, Error, Platform, RegistryError, Runtime, lease};
 pub(super) use fetch::Report;
+pub use peer::BlobSource;
 use resolve::Found;
 pub(super) use resolve::{current, platforms};
 
@@ -139,6 +141,7 @@ impl Runtime {
             let found = resolve::resolve(&remote, image, platform).await?;
             check_config(&found.config, found.manifest.layers.len(), platform)?;
             let store = Store::new(self, &lease);
+            store.keep_origin(&found, *auth == Auth::default()).await?;
             let pulled = store.pulled(&remote, name, &found, progress);
             self.images.disk.admit(&found.document.digest, pulled).await
         };

@@ -3,6 +3,7 @@
 //! Checks all nodes and the ways between them. A worker checks only itself. Fails if there are faults.
 
 mod findings;
+mod images;
 mod schedules;
 mod unhealthy;
 
@@ -105,9 +106,10 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
     let schedules =
         schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
     let deployments = client.deployments("", Stale).await?.value;
+    let images = client.image_copies().await?;
     let tasks = client.tasks(&TaskFilter::default(), Stale).await?.value;
     let cluster_backup = cluster.backup;
-    Ok(Facts { nodes, managers, cluster_backup, volumes, schedules, deployments, tasks })
+    Ok(Facts { nodes, images, managers, cluster_backup, volumes, schedules, deployments, tasks })
 }
 
 /// A fault or warning.

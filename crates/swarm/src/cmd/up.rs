@@ -37,7 +37,7 @@ pub(crate) struct Up {
     /// Also deploy the services of this profile; may be repeated [default: COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-    /// Build the images of the services that have `build`, and load them on all nodes
+    /// Build the images of the services that have `build`
     #[arg(long)]
     build: bool,
     /// Remove services that are no longer in the files

@@ -12,7 +12,7 @@ fn docker_cli_drives_service_lifecycle() {
     cluster.load_image();
     let docker = Docker::at(&cluster.dir().join("m1/run/docker.sock"));
 
-    an_image_for_all_nodes(&cluster);
+    a_tag_of_the_manager_runs_on_the_worker(&cluster);
     about_the_node(&docker);
     objects(&docker);
     a_job(&docker);
@@ -30,21 +30,21 @@ fn docker_cli_drives_service_lifecycle() {
     a_promotion(&docker, &worker);
 }
 
-/// Sites without a registry load archives on every node at once.
-fn an_image_for_all_nodes(cluster: &Cluster) {
+/// Docker's clients store no digest for an image that is in no registry.
+fn a_tag_of_the_manager_runs_on_the_worker(cluster: &Cluster) {
     let archive = cluster.dir().join("image.tar");
     std::fs::write(&archive, testbed::busybox_archive(Format::DockerArchive, Layers::Plain))
         .unwrap();
-    let load =
-        ["image", "load", "--all-nodes", "--name", "site:1", "-i", archive.to_str().unwrap()];
+    let _ = cluster
+        .swarm("m1", &["image", "load", "--name", "site:1", "-i", archive.to_str().unwrap()])
+        .ok();
+    let create = "service create --name site --no-resolve-image --mode replicated-job --network host \
+                  --constraint node.role==worker site:1 true";
 
-    let loaded = cluster.swarm("m1", &load);
+    let created = cluster.swarm("m1", &create.split(' ').collect::<Vec<_>>());
 
-    let mut lines: Vec<&str> = loaded.ok().lines().collect();
-    lines.sort_unstable();
-    assert_eq!(lines, ["Loaded image on m1: site:1", "Loaded image on w1: site:1"]);
-    let listed = cluster.swarm("w1", &["image", "ls", "--format", "{{.Repository}}"]);
-    assert!(listed.ok().lines().any(|name| name == "site"), "{listed}");
+    assert_eq!(created.code, Some(0), "{created}");
+    let _ = cluster.swarm("m1", &["service", "rm", "site"]).ok();
 }
 
 fn about_the_node(docker: &Docker) {

@@ -7,6 +7,7 @@ mod crashes;
 mod doctor;
 mod failover;
 mod forced;
+mod images;
 mod life;
 mod members;
 mod partitions;

@@ -72,7 +72,7 @@ fn an_image_of_another_node_is_found(cluster: &Cluster) {
     let archive = archive.display().to_string();
     let _ = cluster.swarm("w1", &["image", "load", "--name", &name, "-i", &archive]).ok();
     let created = cluster.swarm("m1", &create);
-    let warned = created.stderr.contains("own:1 was loaded from a file");
+    let warned = created.stderr.contains("gets the build of node w1");
     assert!(created.code == Some(0) && warned, "{created}");
 }
 

@@ -48,8 +48,6 @@ fn deploy_writes_only_changed_objects() {
     let mut lines: Vec<&str> = first.ok().lines().collect();
     lines[..2].sort_unstable();
     assert_eq!(lines, created);
-    // All three services have this image.
-    assert_eq!(first.stderr.matches("busybox:test was loaded from a file").count(), 1, "{first}");
     // The file names no number of replicas.
     let _ = folder.swarm(&["service", "scale", "--detach", "s_api=2"]).ok();
     assert_eq!(folder.swarm(&[&deploy[..], &["s"]].concat()).ok(), "");

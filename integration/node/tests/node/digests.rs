@@ -95,11 +95,10 @@ fn an_image_from_an_archive_runs_without_a_registry() {
     let line = ["service", "create", "-d", "--name", "app", "--network", "host"];
     let created = node.swarm(&[&line[..], &["busybox:test", "sleep", "100000"]].concat());
 
-    let warned = created.stderr.contains("busybox:test was loaded from a file");
-    assert!(created.ok().len() == 25 && warned, "{created}");
+    assert!(created.ok().len() == 25 && !created.stderr.contains("image"), "{created}");
     let _ = node.running("app", 1);
     let image = inspect(&node, "{{.Spec.TaskTemplate.ContainerSpec.Image}}");
-    assert_eq!(image, "busybox:test");
+    assert!(image.starts_with("busybox:test@sha256:"), "{image}");
 }
 
 #[test]

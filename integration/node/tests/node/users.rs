@@ -117,7 +117,9 @@ fn users_work_from_other_machines() {
 }
 
 fn commands_reach_other_nodes(ann: &Laptop<'_>, node: &Node) {
-    let _ = ann.swarm(&format!("image load --all-nodes -i {}", node.archive(Format::Oci))).ok();
+    let load = format!("image load -i {}", node.archive(Format::Oci));
+    let (first, second) = (ann.swarm(&load), ann.swarm(&load));
+    assert!(first.ok() == second.ok() && second.stderr.contains("Skipped"), "{first} {second}");
     let id = node.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
     let compose = format!(
         "services:

@@ -74,6 +74,7 @@ impl World {
             others: None,
             records: None,
             volumes: None,
+            peer_images: None,
             node,
             files,
             payloads,

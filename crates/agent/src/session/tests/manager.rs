@@ -167,6 +167,27 @@ impl Dispatcher for Desk {
         }))
     }
 
+    async fn locate_image(
+        &self,
+        _: Request<v1::LocateImageRequest>,
+    ) -> Answer<v1::LocateImageResponse> {
+        Ok(Response::new(v1::LocateImageResponse::default()))
+    }
+
+    async fn authorize_image_read(
+        &self,
+        _: Request<v1::AuthorizeImageReadRequest>,
+    ) -> Answer<v1::AuthorizeImageReadResponse> {
+        Err(Status::permission_denied("this manager grants no image"))
+    }
+
+    async fn kept_images(
+        &self,
+        _: Request<v1::KeptImagesRequest>,
+    ) -> Answer<v1::KeptImagesResponse> {
+        Ok(Response::new(v1::KeptImagesResponse::default()))
+    }
+
     async fn used_images(
         &self,
         request: Request<v1::UsedImagesRequest>,

@@ -173,11 +173,11 @@ pub(super) fn new_mark(volume: &Volume, operation: OperationId) -> CopyMark {
 
 /// Pulls the images that the node lacks, so that the tasks can start as soon as they arrive.
 pub(super) async fn pull_images(
-    runtime: &Runtime,
+    node: &NodeVolumes,
     images: &[ImagePull],
 ) -> Result<(), CopyFailure> {
     for ImagePull { image, registry_auth } in images {
-        fetch_image(runtime, image, registry_auth).await?;
+        fetch_image(&node.runtime, Some(&node.jobs.peer_images), image, registry_auth).await?;
     }
     Ok(())
 }

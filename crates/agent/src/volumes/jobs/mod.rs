@@ -31,6 +31,7 @@ use tracing::warn;
 
 use super::mounters::Mounters;
 use super::{CopyFailure, NodeVolumes};
+use crate::PeerImages;
 use crate::containers::Containers;
 pub use receiver::Peer;
 
@@ -71,6 +72,7 @@ pub(crate) struct Jobs {
     list: watch::Sender<Option<JobList>>,
     credentials: Credentials,
     standalone: Option<Containers>,
+    peer_images: PeerImages,
     scheduled: Semaphore,
     /// Standby rounds do not wait for backups, which may take hours.
     standby_rounds: Semaphore,
@@ -78,12 +80,17 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    pub(crate) fn new(credentials: Credentials, standalone: Option<Containers>) -> Self {
+    pub(crate) fn new(
+        credentials: Credentials,
+        standalone: Option<Containers>,
+        peer_images: PeerImages,
+    ) -> Self {
         let (list, checkpoints) = Default::default();
         Self {
             list,
             credentials,
             standalone,
+            peer_images,
             scheduled: Semaphore::new(MAX_SCHEDULED),
             standby_rounds: Semaphore::new(MAX_SCHEDULED),
             checkpoints,

@@ -153,7 +153,7 @@ impl NodeVolumes {
         if published.is_some_and(|copy| copy.mark == Some(new_mark(volume, job.id))) {
             return Ok(End { is_complete: true, ..End::default() });
         }
-        pull_images(&self.runtime, &job.images).await?;
+        pull_images(self, &job.images).await?;
         let is_standby = volume.operation().is_some_and(|it| it.kind == OperationKind::Standby);
         if !is_standby {
             self.check_only_tasks(volume.name()).await?;

@@ -26,7 +26,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     let replaced = if replaces { job.names() } else { Vec::new() };
     job.node.task_mounters(replaced.clone()).await?;
-    pull_images(runtime, &job.spec.images).await?;
+    pull_images(&job.node, &job.spec.images).await?;
     let staging = job.staging_dir().await?;
     for ((volume, repository), snapshot) in
         job.spec.volumes.iter().zip(&repositories).zip(snapshots)

@@ -79,7 +79,7 @@ impl Job {
 
     /// A standby copy cannot take the name of an old copy that a plain container mounts.
     async fn prepare_failover(&self) -> Result<PhaseResult, CopyFailure> {
-        pull_images(self.runtime(), &self.spec.images).await?;
+        pull_images(&self.node, &self.spec.images).await?;
         self.node.task_mounters(self.names()).await?;
         Ok(done(OperationPhase::Copying))
     }

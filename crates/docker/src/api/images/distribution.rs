@@ -17,7 +17,9 @@ pub(crate) async fn inspect(
     headers: HeaderMap,
 ) -> Outcome {
     let resolved = api.client.resolve_image(&name, &registry_auth(&headers)).await?;
-    let Some(ResolvedImage { digest, platforms, media_type, size_bytes }) = resolved else {
+    let ResolvedImage { digest, platforms, media_type, size_bytes, is_loaded: false, .. } =
+        resolved
+    else {
         let text = format!("image {name} was loaded from an archive: it has no registry");
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     };

@@ -11,13 +11,15 @@ use crate::archive::{
 use crate::registry::{Document, Remote};
 
 /// Indexes within indexes.
-const DEPTH: usize = 3;
+pub(super) const DEPTH: usize = 3;
 
 /// Everything about an image but its layers.
 #[derive(Debug)]
 pub(super) struct Found {
     /// Digest of the reference. It may belong to an index of several platforms.
     pub(super) origin: String,
+    /// The indexes that lead from `origin` to the manifest.
+    pub(super) indexes: Vec<Document>,
     pub(super) document: Document,
     pub(super) manifest: Manifest,
     pub(super) config: ImageDocument,
@@ -31,9 +33,10 @@ pub(super) async fn resolve(
 ) -> Result<Found, RegistryError> {
     let mut document = sorted(remote.manifest(which(image)?).await?)?;
     let origin = document.digest.clone();
+    let mut indexes = Vec::new();
     for _ in 0..DEPTH {
         if MANIFESTS.contains(&document.media_type.as_str()) {
-            return manifest(remote, origin, document).await;
+            return Ok(Found { indexes, ..manifest(remote, origin, document).await? });
         }
         let next = pick(&document, platform)?;
         let found = remote.manifest(checked(&next.digest)?).await?;
@@ -44,7 +47,7 @@ pub(super) async fn resolve(
                 announced: format!("{} bytes", next.size),
             });
         }
-        document = sorted(found)?;
+        indexes.push(std::mem::replace(&mut document, sorted(found)?));
     }
     Err(bad(&origin, &"too many indexes within indexes"))
 }
@@ -86,6 +89,13 @@ async fn manifest(
     origin: String,
     document: Document,
 ) -> Result<Found, RegistryError> {
+    let manifest = parse_manifest(&document)?;
+    let config_bytes = remote.small(&manifest.config.digest, manifest.config.size).await?;
+    Found::new(origin, document, manifest, config_bytes)
+}
+
+/// Reads a manifest, and checks the form of its digests.
+pub(super) fn parse_manifest(document: &Document) -> Result<Manifest, RegistryError> {
     let what = &document.digest;
     let manifest: Manifest =
         serde_json::from_slice(&document.bytes).map_err(|why| bad(what, &why))?;
@@ -96,10 +106,20 @@ async fn manifest(
     for part in manifest.layers.iter().chain([config]) {
         checked(&part.digest)?;
     }
-    let config_bytes = remote.small(&config.digest, config.size).await?;
-    let config: ImageDocument =
-        serde_json::from_slice(&config_bytes).map_err(|why| bad(&config.digest, &why))?;
-    Ok(Found { origin, document, manifest, config, config_bytes })
+    Ok(manifest)
+}
+
+impl Found {
+    pub(super) fn new(
+        origin: String,
+        document: Document,
+        manifest: Manifest,
+        config_bytes: Vec<u8>,
+    ) -> Result<Self, RegistryError> {
+        let config: ImageDocument = serde_json::from_slice(&config_bytes)
+            .map_err(|why| bad(&manifest.config.digest, &why))?;
+        Ok(Self { origin, indexes: Vec::new(), document, manifest, config, config_bytes })
+    }
 }
 
 /// The fields that distinguish the kinds of documents.
@@ -115,7 +135,7 @@ struct Shape {
 
 /// Determines the kind of a document. Refuses a document that can be read as two kinds: otherwise
 /// one digest could mean different images to different programs.
-fn sorted(mut document: Document) -> Result<Document, RegistryError> {
+pub(super) fn sorted(mut document: Document) -> Result<Document, RegistryError> {
     let what = document.digest.clone();
     let shape: Shape = serde_json::from_slice(&document.bytes).map_err(|why| bad(&what, &why))?;
     if shape.schema_version == 1 {
@@ -142,7 +162,10 @@ fn entries(index: &Document) -> Result<Vec<Descriptor>, RegistryError> {
 }
 
 /// The entry that fits the platform best; of equals the first.
-fn pick(document: &Document, platform: &archive::Platform) -> Result<Descriptor, RegistryError> {
+pub(super) fn pick(
+    document: &Document,
+    platform: &archive::Platform,
+) -> Result<Descriptor, RegistryError> {
     let fitting = entries(document)?.into_iter().filter_map(|entry| {
         let rank = platform.rank(entry.platform.as_ref())?;
         Some((rank, entry))
@@ -155,7 +178,7 @@ fn checked(digest: &str) -> Result<&str, RegistryError> {
     hex(digest).map(|_| digest).map_err(|why| bad(digest, &why))
 }
 
-fn bad(what: &str, why: &dyn std::fmt::Display) -> RegistryError {
+pub(super) fn bad(what: &str, why: &dyn std::fmt::Display) -> RegistryError {
     RegistryError::Document { what: what.into(), why: why.to_string() }
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Facts {
     pub(super) nodes: Vec<NodeFacts>,
     /// `None` without a backup repository, and on a worker.
     pub(super) cluster_backup: Option<swarm_client::ClusterBackupView>,
+    /// The images of services that no registry serves.
+    pub(super) images: Vec<swarm_proto::v1::ImageCopies>,
     pub(super) managers: Managers,
     pub(super) volumes: Vec<ClusterVolume>,
     pub(super) schedules: super::schedules::Facts,
@@ -72,6 +74,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     found.extend(between(facts));
     found.extend(facts.volumes.iter().filter_map(|volume| of_volume(volume, facts)));
     found.extend(facts.volumes.iter().flat_map(volume_faults));
+    found
+        .extend(facts.images.iter().filter_map(|it| super::images::finding(it, facts.nodes.len())));
     found.extend(without_backup(&facts.volumes));
     found.extend(super::schedules::findings(&facts.schedules));
     found.extend(facts.deployments.iter().filter_map(of_deployment));

@@ -1,6 +1,6 @@
 //! `swarm up --build`: builds the images of a project, on the node or with `docker buildx`.
 //!
-//! The images go to all nodes as archives, so a cluster needs no registry. Services get the digest of
+//! Nodes get the images from each other, so a cluster needs no registry. Services get the digest of
 //! their build as a label: another build of the same name replaces their tasks. The build of a deployer
 //! gets no tag on the nodes, so its services name the digest too.
 
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
-use swarm_client::{Client, Consistency, Image};
+use swarm_client::{BUILD_LABEL, Client, Consistency, Image};
 use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
 use swarm_types::host_powers::service_host_powers;
 use swarm_types::image::ImageRef;
@@ -22,8 +22,6 @@ use crate::output::Printer;
 
 /// Makes a builder for `docker buildx`; once is enough.
 const SETUP: &str = "docker buildx create --use";
-/// As Docker Compose labels its containers.
-const LABEL: &str = "com.docker.compose.image";
 
 /// Digests of builds, by the name of the image in the compose file.
 type Digests = BTreeMap<String, String>;
@@ -40,7 +38,7 @@ pub(super) async fn all(
     if others.is_empty() { Ok(Digests::new()) } else { build(files, &others, client, out).await }
 }
 
-/// Builds the images and loads them on every node. Returns the builds that got no tag there.
+/// Builds the images and loads them on the node. Returns the builds that got no tag there.
 async fn build(
     files: &[String],
     builds: &[Build],
@@ -74,7 +72,7 @@ async fn build(
     }
     let mut untagged = Digests::new();
     for build in builds {
-        let loaded = load::everywhere(&archive(build), None, client, out).await?;
+        let loaded = load::file(&archive(build), None, client, out).await?;
         if let Some(image) = loaded.into_iter().find(|it| !it.has_tag()) {
             untagged.insert(build.image.clone(), image.digest);
         }
@@ -103,7 +101,10 @@ pub(super) async fn mark(
             Some(built) => built.get(&build.image).map(String::as_str),
             None => rows.iter().find_map(|row| kept_build(service, &row.service.spec)),
         };
-        let Some(digest) = pinned.or_else(|| digest(&images, &build.image)) else {
+        // The node that has the tag may be gone, or this command may reach another manager.
+        let deployed = || rows.iter().find_map(|row| deployed_build(service, &row.service.spec));
+        let Some(digest) = pinned.or_else(|| digest(&images, &build.image)).or_else(deployed)
+        else {
             if build.is_named {
                 continue;
             }
@@ -114,7 +115,7 @@ pub(super) async fn mark(
             );
         };
         let TaskRuntime::Container(container) = &mut service.spec.task.runtime else { continue };
-        container.labels.insert(LABEL.to_owned(), digest.to_owned());
+        container.labels.insert(BUILD_LABEL.to_owned(), digest.to_owned());
         if pinned.is_some() {
             container.image = format!("{}@{digest}", build.image);
             // `--resolve-image changed` compares this label, and would keep the last build.
@@ -128,16 +129,25 @@ pub(super) async fn mark(
 /// The digest of the build without a tag that `service` takes over from `stored`. A deployer made that
 /// build, so it goes to no other service, and to none with host powers.
 fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
+    // The image of an admin's build has a digest too, but its label has only the tag.
     if stored.annotations.name != service.spec.annotations.name
+        || !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
         || service.networks.iter().any(|it| it.network == "host")
         || !service_host_powers(&service.spec).is_empty()
     {
         return None;
     }
     let stored = stored.task.container()?;
-    let digest = stored.labels.get(LABEL)?;
+    let digest = stored.labels.get(BUILD_LABEL)?;
     let expected: ImageRef = format!("{}@{digest}", service.spec.image()).parse().ok()?;
     (stored.image.parse() == Ok(expected)).then_some(digest.as_str())
+}
+
+/// The digest of the admin's build that `stored` runs under the image name of `service`.
+fn deployed_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
+    let is_same = stored.annotations.name == service.spec.annotations.name
+        && stored.annotations.labels.get(IMAGE_LABEL)? == service.spec.image();
+    stored.task.container()?.labels.get(BUILD_LABEL).map(String::as_str).filter(|_| is_same)
 }
 
 /// The digest of an image that was loaded. One from a registry is looked up there.

@@ -155,7 +155,7 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     let up = format!("up -d --file {} --project-name blog", at("built.yaml").display());
     let _ = manager.swarm(&words(&up)).ok();
     let inspect = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} blog_app";
-    assert_eq!(manager.swarm(&words(inspect)).ok(), "busybox:test");
+    assert_eq!(manager.swarm(&words(inspect)).ok(), format!("busybox:test@{before}"));
 }
 
 fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {

@@ -1,0 +1,175 @@
+//! Who may read an image, who pulls it, and who keeps it. No function here does I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ring::digest::{SHA256, digest};
+use swarm_proto::{field, v1};
+use swarm_state::Snapshot;
+use swarm_types::image::ImageRef;
+use swarm_types::{Node, NodeId, Task, TaskState};
+
+use super::{Holder, Survey};
+
+/// Nodes that keep an image that no registry has.
+const COPIES: usize = 2;
+/// Holders in one answer. Each holder that fails costs the caller time.
+const MAX_HOLDERS: usize = 3;
+
+/// `REPOSITORY@DIGEST`, or the full name with the tag if the image has no digest.
+pub(super) fn name(image: &ImageRef) -> String {
+    image.pinned_name().unwrap_or_else(|| image.canonical())
+}
+
+/// The images with a digest in present and previous specs, as `REPOSITORY@DIGEST`, with the names of their
+/// services.
+#[must_use]
+pub fn pinned_images(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<String>> {
+    let mut images = BTreeMap::<String, BTreeSet<String>>::new();
+    for service in snapshot.services() {
+        for spec in [&service.spec].into_iter().chain(service.previous.as_ref().map(|it| &it.spec))
+        {
+            if let Some(image) =
+                spec.image().parse::<ImageRef>().ok().and_then(|it| it.pinned_name())
+            {
+                images.entry(image).or_default().insert(service.spec.annotations.name.clone());
+            }
+        }
+    }
+    images
+}
+
+/// SHA-256 of each public key that a node may show.
+pub(super) fn keys(node: &Node) -> Vec<Vec<u8>> {
+    [&node.key_fingerprint, &node.manager_key]
+        .into_iter()
+        .filter(|it| !it.is_empty())
+        .cloned()
+        .collect()
+}
+
+fn is_named(text: &str, wanted: &str) -> bool {
+    text.parse::<ImageRef>().is_ok_and(|image| name(&image) == wanted)
+}
+
+/// The tasks of a node with that image that have not ended.
+fn tasks<'a>(snapshot: &'a Snapshot, node: NodeId, image: &str) -> Vec<&'a Task> {
+    let mut tasks = Vec::new();
+    for task in snapshot.tasks_on_node(&node) {
+        let runs_it = task.spec().container().is_some_and(|it| is_named(&it.image, image));
+        if runs_it && !task.status.state.is_terminal() {
+            tasks.push(&**task);
+        }
+    }
+    tasks
+}
+
+/// A node may read the images of its tasks, of the tasks that follow a volume to it, and those that it keeps.
+pub(super) fn may_read(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> bool {
+    let image = name(image);
+    let follows_volume = || {
+        let jobs = swarm_planner::volume_jobs(snapshot, node);
+        jobs.iter().flat_map(|job| &job.images).any(|it| is_named(&it.image, &image))
+    };
+    let keeps = || {
+        pinned_images(snapshot).contains_key(&image)
+            && keepers(snapshot, node, &image).contains(&node)
+    };
+    snapshot.node(&node).is_some_and(|it| it.revoked_at.is_none())
+        && (!tasks(snapshot, node, &image).is_empty() || follows_volume() || keeps())
+}
+
+/// An order of the nodes that differs for each `seed`, and that all managers compute alike.
+fn rank(seed: &str, node: NodeId) -> Vec<u8> {
+    digest(&SHA256, format!("{seed} {node}").as_bytes()).as_ref().to_vec()
+}
+
+/// The nodes with the platform of `like` that may be told to copy an image, in that order. With one holder,
+/// at least one of them lacks the image.
+fn keepers(snapshot: &Snapshot, like: NodeId, image: &str) -> Vec<NodeId> {
+    let candidates =
+        snapshot.nodes().filter(|node| node.is_up() && is_alike(snapshot, like, node.id));
+    let mut nodes: Vec<(bool, NodeId)> = candidates.map(|it| (!it.takes_tasks(), it.id)).collect();
+    nodes.sort_by_cached_key(|(is_drained, node)| (*is_drained, rank(image, *node)));
+    nodes.into_iter().take(COPIES).map(|(_, node)| node).collect()
+}
+
+/// A node has only the layers for its own platform.
+fn is_alike(snapshot: &Snapshot, one: NodeId, other: NodeId) -> bool {
+    let platform = |node: NodeId| snapshot.node(&node).map(|it| it.description.platform.clone());
+    platform(one) == platform(other)
+}
+
+/// Whether the node must have an image that a spec names: it is a holder, or the next one. A registry keeps
+/// the images that were pulled.
+pub(super) fn must_keep(
+    snapshot: &Snapshot,
+    node: NodeId,
+    image: &str,
+    holders: &[Holder],
+) -> bool {
+    if !holders.iter().any(|it| it.image.is_loaded && is_alike(snapshot, node, it.node)) {
+        return false;
+    }
+    let holds = |node: &NodeId| holders.iter().any(|it| it.node == *node);
+    holds(&node)
+        || holders.len() < COPIES
+            && keepers(snapshot, node, image).into_iter().find(|it| !holds(it)) == Some(node)
+}
+
+/// Where a node gets an image. `survey` is about this image only, and began after `snapshot` was taken.
+pub(super) fn locate(
+    snapshot: &Snapshot,
+    node: NodeId,
+    image: &ImageRef,
+    survey: &Survey,
+) -> v1::LocateImageResponse {
+    let (name, is_pinned) = (name(image), image.digest().is_some());
+    let services: Vec<_> =
+        tasks(snapshot, node, &name).iter().map(|it| it.template.service).collect();
+    let offer = |Holder { node: id, image: held }: &Holder| {
+        let holder = snapshot.node(id).filter(|_| *id != node && is_alike(snapshot, node, *id))?;
+        // Only a manager says what a tag means: a worker could put its own image into any service.
+        if !is_pinned && !(held.is_loaded && holder.is_manager()) {
+            return None;
+        }
+        let is_shared =
+            || tasks(snapshot, *id, &name).iter().any(|it| services.contains(&it.template.service));
+        Some((
+            rank(node.as_str(), *id),
+            v1::ImageHolder {
+                node: field::put_id(*id),
+                addr: holder.peer_addr()?.to_string(),
+                keys: keys(holder),
+                digest: image.digest().unwrap_or(&held.digest).to_owned(),
+                is_loaded: held.is_loaded,
+                is_public: held.is_public,
+                needs_login: !held.is_loaded && !held.is_public && !is_shared(),
+            },
+        ))
+    };
+    let mut holders: Vec<_> = survey.holders.iter().flatten().filter_map(offer).collect();
+    holders.sort_by_key(|(rank, it)| (it.needs_login, rank.clone()));
+    let holders: Vec<_> = holders.into_iter().take(MAX_HOLDERS).map(|(_, it)| it).collect();
+    let puller = (is_pinned && holders.is_empty()).then(|| puller(snapshot, node, &name, survey));
+    let puller = puller.flatten().filter(|task| task.node != Some(node));
+    v1::LocateImageResponse {
+        holders,
+        puller: puller.map(|task| field::put_id(task.id)).unwrap_or_default(),
+    }
+}
+
+/// The oldest task that waits for the image on a node that answers. Later tasks do not change the choice.
+fn puller<'a>(
+    snapshot: &'a Snapshot,
+    like: NodeId,
+    image: &str,
+    survey: &Survey,
+) -> Option<&'a Task> {
+    let serves = |node: &NodeId| snapshot.node(node).is_some_and(|it| it.peer_addr().is_some());
+    let nodes = survey.responsive.iter().filter(|it| serves(it) && is_alike(snapshot, like, **it));
+    let waiting = nodes.flat_map(|node| tasks(snapshot, *node, image)).filter(|task| {
+        (TaskState::Assigned..=TaskState::Preparing).contains(&task.status.state)
+            && task.desired <= TaskState::Running
+    });
+    waiting.min_by_key(|task| (task.meta.created_at, task.id))
+}

@@ -1,0 +1,92 @@
+use swarm_types::object::node::NodeState;
+use swarm_types::spec::node::{NodeRole, NodeSpec};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::{Change, Node, Service};
+
+use super::*;
+use crate::testing::{World, manager};
+
+fn image() -> String {
+    format!("docker.io/library/web@sha256:{}", "a".repeat(64))
+}
+
+/// A manager and four workers that are ready, and a service of [`image`] without tasks.
+async fn cluster() -> (World, Vec<NodeId>) {
+    let (mut world, mut nodes) = (World::new().await, Vec::new());
+    for role in [NodeRole::Manager].into_iter().chain([NodeRole::Worker; 4]) {
+        let spec = NodeSpec { role, ..NodeSpec::default() };
+        let mut node = Node { role, spec, ..manager(world.ids.draw()) };
+        (node.status.state, node.status.addr) = (NodeState::Ready, "192.0.2.1".to_owned());
+        node.description.peer_port = 2377;
+        nodes.push(node.id);
+        world.change(Change::CreateNode(Box::new(node))).await;
+    }
+    let mut spec = ServiceSpec::default();
+    "web".clone_into(&mut spec.annotations.name);
+    if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+        container.image = image();
+    }
+    let service = Service {
+        id: world.ids.draw(),
+        meta: Default::default(),
+        spec,
+        previous: None,
+        endpoint: Default::default(),
+        update_status: None,
+        job: None,
+    };
+    world.change(Change::CreateService(Box::new(service))).await;
+    (world, nodes)
+}
+
+fn holder(node: NodeId, is_loaded: bool, is_public: bool) -> Holder {
+    Holder { node, image: v1::HeldImage { is_loaded, is_public, ..v1::HeldImage::default() } }
+}
+
+#[tokio::test]
+async fn loaded_image_with_one_holder_gets_one_more_that_may_read_it() {
+    let (world, nodes) = cluster().await;
+    let (snapshot, image) = (world.core.raft.snapshot(), image());
+    let keepers = |holders: &[Holder]| -> Vec<NodeId> {
+        let all = nodes.iter().copied();
+        all.filter(|node| decide::must_keep(&snapshot, *node, &image, holders)).collect()
+    };
+    let may_read = |node, image: &str| decide::may_read(&snapshot, node, &image.parse().unwrap());
+
+    for &first in &nodes {
+        let kept = keepers(&[holder(first, true, false)]);
+        assert!(kept.len() == 2 && kept.contains(&first), "{first}: {kept:?}");
+        assert!(kept.iter().all(|node| *node == first || may_read(*node, &image)));
+    }
+    assert_eq!(
+        keepers(&[holder(nodes[0], true, false), holder(nodes[1], true, false)]),
+        nodes[..2]
+    );
+    assert!(keepers(&[holder(nodes[0], false, true)]).is_empty(), "a registry has it");
+    assert!(nodes.iter().all(|node| !may_read(*node, &image.replace("web", "other"))));
+}
+
+#[tokio::test]
+async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
+    let (world, nodes) = cluster().await;
+    let (snapshot, pinned) = (world.core.raft.snapshot(), image());
+    for (image, holder, needs_login) in [
+        (pinned.as_str(), holder(nodes[1], false, false), Some(true)),
+        (pinned.as_str(), holder(nodes[1], false, true), Some(false)),
+        (pinned.as_str(), holder(nodes[1], true, false), Some(false)),
+        ("web:1", holder(nodes[0], true, false), Some(false)),
+        ("web:1", holder(nodes[0], false, true), None),
+        ("web:1", holder(nodes[1], true, false), None),
+    ] {
+        let survey = Survey { holders: vec![vec![holder.clone()]], ..Survey::default() };
+
+        let found = decide::locate(&snapshot, nodes[4], &image.parse().unwrap(), &survey);
+
+        assert_eq!(
+            found.holders.first().map(|it| it.needs_login),
+            needs_login,
+            "{image} {holder:?}"
+        );
+    }
+}

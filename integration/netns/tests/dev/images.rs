@@ -1,0 +1,120 @@
+//! Nodes get images from each other.
+
+use std::fs;
+
+use netns_test::Cluster;
+use node_test::{Ran, until};
+use testbed::{Config, Format, Front, Layers, Registry, busybox};
+
+const CREATE: &str =
+    "service create --network host --restart-condition none --stop-grace-period 0s";
+
+fn swarm(cluster: &Cluster, node: &str, line: &str) -> Ran {
+    cluster.swarm(node, &line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// Each name gives another digest.
+fn image(name: &str) -> testbed::Image {
+    busybox(name, &Config { env: vec![format!("NAME={name}")], ..Config::default() }, Layers::Gzip)
+}
+
+/// Loads an image on one node, and returns its `REPOSITORY@DIGEST`.
+fn load(cluster: &Cluster, node: &str, repository: &str) -> String {
+    let (path, image) = (cluster.dir().join("image.tar"), image(&format!("{repository}:1")));
+    image.write(Format::Oci, fs::File::create(&path).unwrap()).unwrap();
+    let _ = swarm(cluster, node, &format!("image load -i {}", path.display())).ok();
+    format!("{repository}@{}", image.digest())
+}
+
+fn has(cluster: &Cluster, node: &str, image: &str) -> bool {
+    swarm(cluster, node, &format!("image inspect {image}")).code == Some(0)
+}
+
+fn until_copies(cluster: &Cluster, nodes: &[&str], image: &str, count: usize) {
+    until("the image has its copies", || {
+        let holders: Vec<_> = nodes.iter().filter(|node| has(cluster, node, image)).collect();
+        if holders.len() == count { Ok(()) } else { Err(format!("{holders:?}")) }
+    });
+}
+
+#[test]
+fn worker_without_a_registry_gets_only_the_images_that_it_may_have() {
+    let cluster = Cluster::up(1);
+    let kept = load(&cluster, "m1", "kept");
+    let _ = swarm(&cluster, "m1", &format!("{CREATE} -d --name kept --replicas 0 kept:1")).ok();
+    // The registry listens on the loopback address of m1, which w1 does not reach.
+    let dir = tempfile::tempdir().unwrap();
+    let login = Front { login: Some(("ann".into(), "pw".into())), ..Front::default() };
+    let (open, strict) = cluster.netns("m1").run(|| {
+        let open = Registry::start(dir.path(), &Front::default());
+        for name in ["public", "private"] {
+            image(&format!("{name}:1")).push(&open.host(), name, "1").unwrap();
+        }
+        (open, Registry::start(dir.path(), &login))
+    });
+    let auths = format!(r#"{{"auths":{{"{}":{{"auth":"YW5uOnB3"}}}}}}"#, strict.host());
+    fs::write(dir.path().join("config.json"), auths).unwrap();
+    let run = |name: &str, node: &str, image: &str| {
+        let line = format!(
+            "{CREATE} --name {name} --constraint node.hostname=={node} --with-registry-auth {image} sleep 999"
+        );
+        let words: Vec<_> =
+            ["exec", "m1", "--", "swarm"].into_iter().chain(line.split(' ')).collect();
+        let output = cluster.command(&words).env("DOCKER_CONFIG", dir.path()).output().unwrap();
+        assert!(output.status.success(), "{name}: {output:?}");
+    };
+
+    let _ = load(&cluster, "w1", "built");
+    run("built", "m1", "built:1");
+    let (public, private) =
+        (format!("{}/public:1", open.host()), format!("{}/private", strict.host()));
+    run("first", "m1", &public);
+    run("second", "w1", &public);
+    run("owner", "m1", &format!("{private}:1"));
+
+    let private = format!("{private}@{}", image("private:1").digest());
+    let thief = format!(
+        "{CREATE} -d --name thief --no-resolve-image --constraint node.hostname==w1 {private}"
+    );
+    let _ = swarm(&cluster, "m1", &thief).ok();
+    until("the task is rejected", || {
+        let tasks = swarm(&cluster, "m1", "service ps thief");
+        if tasks.stdout.contains("Rejected") { Ok(()) } else { Err(tasks.to_string()) }
+    });
+    assert!(has(&cluster, "m1", &private) && !has(&cluster, "w1", &private));
+
+    until_copies(&cluster, &["m1", "w1"], &kept, 2);
+    let _ = swarm(&cluster, "w1", "image prune --all --force").ok();
+    assert!(has(&cluster, "w1", &kept));
+    let removed = swarm(&cluster, "w1", &format!("image rm {kept}"));
+    assert!(removed.refusal().contains("a service needs it"), "{removed}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn late_node_gets_a_loaded_image_after_its_first_holder_is_lost() {
+        let cluster = Cluster::up(2);
+        let image = load(&cluster, "w1", "built");
+        let _ = swarm(
+            &cluster,
+            "m1",
+            &format!("{CREATE} -d --name app --replicas 0 built:1 sleep 999"),
+        )
+        .ok();
+        until_copies(&cluster, &["m1", "w1", "w2"], &image, 2);
+
+        let _ = cluster.dev(&["kill", "w1"]).ok();
+        until_copies(&cluster, &["m1", "w2"], &image, 2);
+        let _ = cluster.dev(&["up", "--workers", "3"]).ok();
+
+        let _ = swarm(
+            &cluster,
+            "m1",
+            "service update --constraint-add node.hostname==w3 --replicas 1 app",
+        )
+        .ok();
+        assert!(has(&cluster, "w3", &image));
+    }
+}
