@@ -204,7 +204,7 @@ impl Dirty {
                 &service.spec.annotations.name
             }
             Event::Updated { old: Object::Task(old), new: Object::Task(new) }
-                if old.status.progress() != new.status.progress() =>
+                if (old.desired, old.status.progress()) != (new.desired, new.status.progress()) =>
             {
                 &new.template.service_annotations.name
             }

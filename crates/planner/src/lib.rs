@@ -34,6 +34,7 @@ mod rebalance;
 mod rollback_target;
 mod round;
 mod schedule;
+mod sidecars;
 mod versions;
 mod volumes;
 
@@ -47,6 +48,7 @@ pub use plan::{MAX_CHANGES, Plan, Why};
 pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
+pub use sidecars::review_sidecars;
 pub use versions::{Rotation, Version, rotation};
 pub use volumes::{
     JobReport, NO_REPOSITORY, OperationRequest, Removal, VolumeDecision, VolumeReview, VolumeState,

@@ -25,7 +25,7 @@ use crate::deployment::jobs::must_not_start;
 use crate::orchestrate::dependencies::UnmetDependency;
 use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
 use crate::volumes::mounts::TrackedMount;
-use crate::{MAX_CHANGES, Plan, Why};
+use crate::{MAX_CHANGES, Plan, Why, sidecars};
 
 /// A task without a node.
 pub(crate) struct PendingTask {
@@ -39,6 +39,8 @@ pub(crate) struct PendingTask {
     pub(crate) job_iteration: Option<u64>,
     /// Its node, if the node is fixed.
     pub(crate) node: Option<NodeId>,
+    /// The task that a sidecar joins, once the scheduler has chosen it.
+    pub(crate) primary: Option<TaskId>,
     /// Whether it waits for the end of its predecessors in the slot.
     pub(crate) is_held: bool,
     /// The node of its predecessor, if that task is about to end.
@@ -60,6 +62,7 @@ impl PendingTask {
             template: Arc::clone(&task.template),
             job_iteration: task.job_iteration,
             node: task.node,
+            primary: None,
             is_held: task.desired == TaskState::Ready,
             leaves: None,
             since: task.meta.created_at,
@@ -234,13 +237,16 @@ impl<'a> PlanBuilder<'a> {
         }
         let followed = std::mem::take(&mut self.followed);
         for service in followed.iter().filter_map(|id| self.view.service(id)) {
-            let name = service.spec.annotations.name.to_ascii_lowercase();
-            awaited.entry(name).or_default().insert(service.id);
+            let names = sidecars::primary_names(service);
+            for name in names.chain([service.spec.annotations.name.as_str()]) {
+                awaited.entry(name.to_ascii_lowercase()).or_default().insert(service.id);
+            }
         }
         awaited
     }
 
-    /// Requests that the whole service is planned again when one of its tasks makes progress.
+    /// Requests that the whole service is planned again when a task of it or of its primary makes
+    /// progress.
     pub(crate) fn follow(&mut self, service: ServiceId) {
         self.followed.insert(service);
     }
@@ -344,6 +350,7 @@ impl<'a> PlanBuilder<'a> {
         let change = Change::AssignTask(Box::new(AssignTask {
             task: waiting.task,
             node: node.id,
+            primary: waiting.primary,
             generic,
             volumes: volumes.iter().map(TrackedMount::mount).collect(),
             message: message.to_owned(),

@@ -11,7 +11,7 @@ use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, reap, schedule, volumes,
+    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, reap, schedule, sidecars, volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -189,10 +189,12 @@ fn plan_tasks(
             Allocated::Ready => {}
         }
         let cancelled = deployment::jobs::cancellation(builder.view, &found);
-        if let Some(unmet) =
-            cancelled.or_else(|| orchestrate::unmet_dependency(builder.view, &found))
-        {
+        let unmet = cancelled.or_else(|| orchestrate::unmet_dependency(builder.view, &found));
+        if let Some(unmet) = unmet.or_else(|| sidecars::missing_primary(builder.view, &found)) {
             builder.hold_back(service, unmet);
+        }
+        if sidecars::primary_names(&found).next().is_some() {
+            builder.follow(service);
         }
     }
     allocate::tasks(builder, &tasks);

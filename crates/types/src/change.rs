@@ -397,6 +397,8 @@ pub struct AssignTask {
     pub task: TaskId,
     /// Its node.
     pub node: NodeId,
+    /// As in [`Task::primary`](crate::Task::primary).
+    pub primary: Option<TaskId>,
     /// User-defined resources taken from the node.
     pub generic: Vec<GenericResource>,
     /// Its volumes. Those with the scope `single` are bound to the node, or must be there already.

@@ -153,6 +153,7 @@ impl Default for ContainerSpec {
             ipc: String::new(),
             pid: String::new(),
             userns_mode: String::new(),
+            network_mode: String::new(),
             shm_size_bytes: 0,
             api_role: None,
             attached: false,

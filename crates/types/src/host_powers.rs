@@ -6,6 +6,7 @@ use crate::apparmor;
 use crate::spec::container::{ContainerSpec, Privileges, Seccomp};
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::{PublishMode, ServiceSpec};
+use crate::spec::sidecar::{SHAREABLE, service_of};
 use crate::spec::task::{NetworkTarget, TaskSpec};
 
 /// Log drivers that only write the container's own log files.
@@ -106,6 +107,8 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
         ulimits, mounts,
         // The runtime only accepts parameters of the container's own namespaces.
         sysctls: _,
+        // A sidecar has the powers of its primary. `access` checks both specs.
+        network_mode: _,
         image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,
@@ -123,7 +126,8 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
         ("pid", pid, "sees and may end all processes of its node"),
         ("ipc", ipc, "reads and writes the shared memory of its node"),
     ] {
-        powers.extend((!mode.is_empty()).then(|| escape(format!("{key} {mode}"), effect)));
+        let is_confined = mode.is_empty() || mode == SHAREABLE || service_of(mode).is_some();
+        powers.extend((!is_confined).then(|| escape(format!("{key} {mode}"), effect)));
     }
     if !userns_mode.is_empty() {
         powers.push(power(format!("userns_mode {userns_mode}"), "has the users of its node"));

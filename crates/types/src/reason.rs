@@ -68,6 +68,8 @@ pub enum Reason {
     /// An operation on a volume starts, goes on, or ends. A task that stops for it is replaced under
     /// every restart policy.
     VolumeOperation,
+    /// The task of a sidecar is replaced, because the task whose namespaces it shares ends.
+    PrimaryEnded,
 }
 
 impl fmt::Display for Reason {
@@ -104,6 +106,7 @@ impl fmt::Display for Reason {
             Self::Restarted => "a user restarts the task",
             Self::AttachTimeout => "its container does not wait any longer",
             Self::VolumeOperation => "an operation on a volume needs it",
+            Self::PrimaryEnded => "the task whose namespaces it shares ends",
         })
     }
 }

@@ -64,6 +64,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         ran_at: Timestamp(0),
         earlier_attempts: 0,
         is_move: false,
+        primary: None,
         earlier_starts: Vec::new(),
         networks: Vec::new(),
         generic: Vec::new(),

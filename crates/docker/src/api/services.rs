@@ -135,6 +135,7 @@ fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
             it.privileges.apparmor_profile.clone_from(profile);
         }
         it.devices.clone_from(&known.devices);
+        it.network_mode.clone_from(&known.network_mode);
         it.ipc.clone_from(&known.ipc);
         it.pid.clone_from(&known.pid);
         it.userns_mode.clone_from(&known.userns_mode);

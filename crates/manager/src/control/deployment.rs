@@ -279,7 +279,7 @@ fn refused(error: DeployError) -> Status {
         DeployError::Missing { .. } => Status::not_found(text),
         DeployError::Foreign { .. } | DeployError::NameTaken { .. } => Status::already_exists(text),
         DeployError::NotUpdatable { .. } => Status::unimplemented(text),
-        DeployError::Volumes { .. } => Status::invalid_argument(text),
+        DeployError::Placement { .. } => Status::invalid_argument(text),
         DeployError::NoRollbackTarget { .. } => Status::failed_precondition(text),
         DeployError::Refused(refusal) => errors::refused(&refusal),
     }

@@ -210,6 +210,7 @@ mod tests {
         let assign = AssignTask {
             task: id,
             node: world.node,
+            primary: None,
             generic: Vec::new(),
             message: String::new(),
             volumes: Vec::new(),

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    VolumeReview, check_scheduled_job, review_volumes, service_progress, update_service,
+    VolumeReview, check_scheduled_job, review_sidecars, review_volumes, service_progress,
+    update_service,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -284,7 +285,7 @@ impl Control {
     }
 }
 
-/// Checks the volumes of a spec. A repeated request gets the first answer, so it is not checked.
+/// Checks the volumes and sidecars of a spec. A repeated request gets the first answer, so it is not checked.
 fn reviewed(
     snapshot: &Snapshot,
     request: &RequestId,
@@ -294,7 +295,11 @@ fn reviewed(
     if snapshot.request(request).is_some() {
         return Ok(VolumeReview::default());
     }
-    review_volumes(snapshot, id, snapshot.service(&id).map(|it| &it.spec), spec).map_err(invalid)
+    let old = snapshot.service(&id).map(|it| &it.spec);
+    let warnings = review_sidecars(snapshot, old, spec).map_err(invalid)?;
+    let mut review = review_volumes(snapshot, id, old, spec).map_err(invalid)?;
+    review.warnings.extend(warnings);
+    Ok(review)
 }
 
 /// The warnings about a spec, except those about its volumes. `stored` is the present spec; `None` for a

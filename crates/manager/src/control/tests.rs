@@ -300,6 +300,7 @@ pub(super) async fn report(
         Change::AssignTask(Box::new(AssignTask {
             task,
             node,
+            primary: None,
             generic,
             message,
             volumes: Vec::new(),

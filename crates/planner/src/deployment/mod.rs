@@ -108,9 +108,9 @@ pub enum DeployError {
         /// The part that may not change.
         reason: NotUpdatable,
     },
-    /// The tasks of a service could never run where their data is.
+    /// The tasks of a service could never run where their data or their primary is.
     #[error("service {service}: {message}")]
-    Volumes {
+    Placement {
         /// Its name.
         service: String,
         /// The problem, and what to do.

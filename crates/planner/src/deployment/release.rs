@@ -23,6 +23,7 @@ use super::{
     is_unfinished, jobs, newest, services_of,
 };
 use crate::orchestrate::replaced_tasks;
+use crate::sidecars::review_sidecars;
 use crate::volumes::review_volumes;
 
 /// The changes of one stack that will be written together.
@@ -141,9 +142,12 @@ impl<'v> Release<'v> {
         for id in written(&self.changes) {
             let Some(new) = after.service(&id).cloned() else { continue };
             let old = self.view.service(&id).map(|it| &it.spec);
-            let review = review_volumes(&after, id, old, &new.spec).map_err(|message| {
-                DeployError::Volumes { service: new.spec.annotations.name.clone(), message }
-            })?;
+            let refused = |message| DeployError::Placement {
+                service: new.spec.annotations.name.clone(),
+                message,
+            };
+            plan.warnings.extend(review_sidecars(&after, old, &new.spec).map_err(refused)?);
+            let review = review_volumes(&after, id, old, &new.spec).map_err(refused)?;
             after = after.after(&review.changes)?;
             plan.changes.extend(review.changes);
             plan.warnings.extend(review.warnings);

@@ -18,6 +18,7 @@ use swarm_types::{Reason, Service, Task, TaskId, TaskState, Template};
 use super::dependencies::is_meant_to_end;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
+use crate::sidecars;
 
 /// A service with the desired state of its tasks.
 pub(super) struct DesiredService<'a> {
@@ -65,7 +66,7 @@ impl<'a> DesiredService<'a> {
         let runs_to_end = !rotated.is_empty() && is_meant_to_end(view, service);
         let present = (service.meta.spec_version, &service.spec);
         let (version, spec) = spec_of_run(view, service, tasks).unwrap_or(present);
-        let constraints = Constraints::read(&spec.task.placement.constraints);
+        let constraints = Constraints::read(&sidecars::constraints(view, spec));
         let template = Arc::new(Template::of(service.id, version, spec));
         Self { service, template, constraints, versions, rotated, runs_to_end }
     }

@@ -114,6 +114,7 @@ impl NewTask<'_> {
             template: self.template(),
             job_iteration: self.desired.iteration(),
             node: self.node(),
+            primary: None,
             is_held: desired == TaskState::Ready,
             leaves: self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node),
             since,

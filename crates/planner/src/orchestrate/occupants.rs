@@ -11,6 +11,7 @@ use super::desired::DesiredService;
 use super::slot::Slot;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint;
+use crate::sidecars;
 
 /// Whether a task can stay on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +23,7 @@ pub(super) enum Tenure {
     Leaves(Reason),
     /// The node is down. It may come back with the task.
     Away,
-    /// The node was removed, or it no longer has the resources for the task.
+    /// The node was removed, or it no longer has the resources for the task, or its primary ends.
     Lost(Reason),
 }
 
@@ -31,6 +32,15 @@ impl Tenure {
     pub(super) fn of(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>, task: &Task) -> Self {
         let Some(id) = task.node else { return Self::Stays };
         let Some(node) = builder.view.node(&id) else { return Self::Lost(Reason::NodeInvalid) };
+        if let Some(primary) = task.primary {
+            if !builder.view.task(&primary).is_some_and(|it| sidecars::is_live(it)) {
+                return Self::Lost(Reason::PrimaryEnded);
+            }
+            // A sidecar leaves its node only together with its primary.
+            if node.status.state == NodeState::Down || node.gives_up_tasks() {
+                return Self::Stays;
+            }
+        }
         if node.status.state == NodeState::Down {
             return Self::Away;
         }

@@ -17,6 +17,7 @@ use super::restart;
 use super::slot::Slot;
 use super::succession::{deadline, good_at, is_over};
 use crate::plan_builder::PlanBuilder;
+use crate::sidecars;
 
 /// Progress of the replacement in one slot.
 pub(super) struct Progress {
@@ -222,7 +223,9 @@ pub(super) fn is_busy(
     match good_at(new, monitor) {
         // The state may have rejected only the group that stops the old task, which then still
         // runs.
-        Some(at) if is_over(at, monitor, builder.now) => occupants.outgoing.is_some(),
+        Some(at) if is_over(at, monitor, builder.now) => {
+            occupants.outgoing.is_some() || sidecars::are_starting(builder, desired.service, new)
+        }
         // Until it is good, or misses its deadline.
         good => {
             good.or(limit).into_iter().for_each(|at| builder.wake(desired.service.id, at));

@@ -14,8 +14,8 @@ use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{restart, restart_delay, stop};
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
-use crate::schedule;
 use crate::volumes::placement::writes_same_copy;
+use crate::{schedule, sidecars};
 
 /// Time in which a node that returns reports the tasks that ended while it was away, as after a reboot.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
@@ -154,6 +154,8 @@ fn order(
     match desired.order() {
         _ if old.tenure == Tenure::Away => UpdateOrder::StopFirst,
         _ if writes_same_copy(builder.view, new, old.task) => UpdateOrder::StopFirst,
+        // The sidecars of a slot can serve only one of the two tasks.
+        _ if sidecars::has_sidecars(builder.view, desired.service) => UpdateOrder::StopFirst,
         _ if new.is_move => UpdateOrder::StartFirst,
         UpdateOrder::StartFirst if shares && !schedule::has_capacity(builder.view, new) => {
             UpdateOrder::StopFirst
@@ -229,7 +231,8 @@ fn replace_ended(
     if is_held {
         return shut_down(builder, desired, newest, None);
     }
-    let lost = Tenure::of(builder, desired, newest).reason().is_some();
+    let cause = Tenure::of(builder, desired, newest).reason();
+    let lost = cause.is_some();
     let delay_ends = restart_delay::delay_ends(newest, &slot.tasks, builder.now);
     if !lost && delay_ends > builder.now {
         // The task ended before its start time. Without this wait, a task that can never be
@@ -237,7 +240,8 @@ fn replace_ended(
         builder.wake(desired.service.id, delay_ends);
         return;
     }
-    let replace = restart::allowed(newest, &slot.tasks, builder.now, lost);
+    let replace = restart::is_unconditional(newest, cause)
+        || restart::allowed(newest, &slot.tasks, builder.now, lost);
     // If a task is lost because of its node, its replacement does not get a new restart delay, only
     // the remaining part of the old one.
     let delay = newest.spec().restart.delay;

@@ -5,7 +5,7 @@
 //! chooses the surplus slots again, so their replacements in progress could otherwise exceed the
 //! parallelism.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_types::{ObjectId, Reason, Task, TaskState};
@@ -14,9 +14,9 @@ use super::desired::DesiredService;
 use super::scale_up_cursor::ScaleUpCursor;
 use super::slot::{Slot, slots};
 use super::{Served, Slots, removal, remove, scale_down, serve};
-use crate::MAX_CHANGES;
 use crate::ended::is_over;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
+use crate::{MAX_CHANGES, sidecars};
 
 /// Maximum number of ended tasks that a plan removes from one slot. An unlimited history would fill
 /// the plan and delay other services.
@@ -33,10 +33,13 @@ pub(super) fn service(
     let now = builder.now;
     let (held, dead): (Vec<_>, Vec<_>) =
         slots(tasks).into_iter().partition(|slot| slot.is_held(now));
-    let (stay, go) = scale_down::choose(held, replicas);
+    let paired = sidecars::primary_slots(builder.view, desired.service);
+    let (held, unpaired) = scale_down::keep_paired(held, &paired, replicas);
+    let (stay, mut go) = scale_down::choose(held, replicas);
+    go.extend(unpaired);
     let mut dead: BTreeMap<u64, Slot<'_>> =
         dead.into_iter().map(|slot| (slot.number, slot)).collect();
-    let fill = free_numbers(&stay, replicas - stay.len());
+    let fill = paired_numbers(&stay, &paired, replicas - stay.len());
     let fill: Vec<_> =
         fill.into_iter().map(|number| dead.remove(&number).unwrap_or(Slot::new(number))).collect();
 
@@ -55,6 +58,16 @@ pub(super) fn service(
     for slot in dead.into_values() {
         give_up(builder, desired, &slot, Reason::SlotUnused);
     }
+}
+
+/// Numbers for `count` new slots: the free ones of `paired` first, then the lowest of the others.
+fn paired_numbers(slots: &[Slot<'_>], paired: &BTreeSet<u64>, count: usize) -> Vec<u64> {
+    if paired.is_empty() {
+        return free_numbers(slots, count);
+    }
+    let taken: BTreeSet<u64> = slots.iter().map(|slot| slot.number).collect();
+    let others = free_numbers(slots, count).into_iter().filter(|it| !paired.contains(it));
+    paired.difference(&taken).copied().chain(others).take(count.min(MAX_CHANGES)).collect()
 }
 
 /// The lowest free slot numbers, but not more than a plan can fill.

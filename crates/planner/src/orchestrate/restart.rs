@@ -148,8 +148,17 @@ pub(super) fn was_cancelled(task: &Task) -> bool {
 }
 
 fn is_restarted(task: &Task) -> bool {
-    task.desired == TaskState::Shutdown
-        && matches!(task.desired_reason, Some(Reason::Restarted | Reason::VolumeOperation))
+    task.desired == TaskState::Shutdown && is_unconditional(task, task.desired_reason)
+}
+
+/// Whether a task that stops for this reason is replaced under every policy, and uses no attempt.
+pub(super) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
+    match reason {
+        Some(Reason::Restarted | Reason::VolumeOperation) => true,
+        // Only its restart policy says whether a job may run twice.
+        Some(Reason::PrimaryEnded) => task.job_iteration.is_none(),
+        _ => false,
+    }
 }
 
 /// When a task started, or could have started. The window does not include the restart delay and

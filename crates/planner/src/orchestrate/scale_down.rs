@@ -1,6 +1,6 @@
 //! Chooses the slots that a scale-down removes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::slot::Slot;
 
@@ -29,6 +29,23 @@ pub(super) fn choose(mut slots: Vec<Slot<'_>>, keep: usize) -> (Vec<Slot<'_>>, V
     ranked.sort_by_key(|(rank, _)| *rank);
     let mut stay: Vec<Slot<'_>> = ranked.into_iter().map(|(_, slot)| slot).collect();
     let go = stay.split_off(keep.min(stay.len()));
+    (stay, go)
+}
+
+/// Splits off the slots of a sidecar whose number its primary lacks, as far as the primary has enough
+/// other slots. `paired` has the numbers of the primary; it is empty for other services.
+pub(super) fn keep_paired<'t>(
+    slots: Vec<Slot<'t>>,
+    paired: &BTreeSet<u64>,
+    replicas: usize,
+) -> (Vec<Slot<'t>>, Vec<Slot<'t>>) {
+    if paired.is_empty() {
+        return (slots, Vec::new());
+    }
+    let (mut stay, mut unpaired): (Vec<_>, Vec<_>) =
+        slots.into_iter().partition(|slot| paired.contains(&slot.number));
+    let go = unpaired.split_off(replicas.saturating_sub(paired.len()).min(unpaired.len()));
+    stay.append(&mut unpaired);
     (stay, go)
 }
 

@@ -56,8 +56,11 @@ pub(crate) enum Filled {
 pub(crate) fn resume(builder: &mut PlanBuilder<'_>, id: ServiceId, fill: ScaleUpCursor) -> Filled {
     let service = builder.view.service(&id).cloned();
     // The dependencies of a service are checked when the whole service is planned.
-    let resumable =
-        |it: &Arc<Service>| it.meta.version == fill.version && it.spec.depends_on.is_empty();
+    let resumable = |it: &Arc<Service>| {
+        it.meta.version == fill.version
+            && it.spec.depends_on.is_empty()
+            && it.spec.task.primary().is_none()
+    };
     let Some(service) = service.filter(resumable) else { return Filled::Changed };
     let desired = DesiredService::of(builder.view, &service, &[]);
     let taken = builder.view.tasks_in_slots(&id, fill.next, fill.last).next().map(|task| task.slot);

@@ -22,6 +22,7 @@ use super::decision_tree::Level;
 use super::filter::first_refusal;
 use super::node_info::used;
 use super::requirements::Requirements;
+use crate::sidecars::Primaries;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
 const MIN_UPTIME: Duration = Duration::from_secs(60);
@@ -76,6 +77,7 @@ pub fn moves(view: &Snapshot, most: usize) -> Vec<Move<'_>> {
 /// Where the tasks of a cluster are. A task that is being replaced counts where its successor is.
 pub(crate) struct Balance<'v> {
     view: &'v Snapshot,
+    primaries: Primaries,
     node_set: NodeSet,
     /// The time; `None` for a forecast, in which all running tasks may move.
     now: Option<Timestamp>,
@@ -100,8 +102,16 @@ impl<'v> Balance<'v> {
     /// Counts the tasks of the snapshot, to which the node set belongs.
     pub(crate) fn of(view: &'v Snapshot, node_set: NodeSet, now: Option<Timestamp>) -> Self {
         let (services, totals) = (BTreeMap::new(), BTreeMap::new());
-        let mut balance =
-            Self { view, node_set, now, services, totals, moving: 0, steady_at: None };
+        let mut balance = Self {
+            view,
+            primaries: Primaries::of(view),
+            node_set,
+            now,
+            services,
+            totals,
+            moving: 0,
+            steady_at: None,
+        };
         for service in view.services().filter(|service| !service.spec.mode.is_job()) {
             if let Some(placed) = balance.count(service) {
                 balance.services.insert(service.id, placed);
@@ -153,7 +163,10 @@ impl<'v> Balance<'v> {
         // A limited number of restarts also limits the replacements.
         let restarts =
             spec.restart.condition == RestartCondition::Any && spec.restart.max_attempts == 0;
+        let is_alone =
+            task.primary.is_none() && !self.primaries.has(&task.template.service_annotations);
         serves
+            && is_alone
             && takes
             && restarts
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)

@@ -132,9 +132,10 @@ pub(super) fn volume_refusal(rule: &VolumeRule) -> String {
             format!("volume {volume} was created with options, and only on other nodes")
         }
         VolumeRule::Group(group) => format!(
-            "all tasks of {} share volumes, so one node must satisfy their constraints and have \
+            "all tasks of {} share {}, so one node must satisfy their constraints and have \
              capacity for their reservations",
-            group.services.join(", ")
+            group.services.join(", "),
+            group.shared
         ),
         VolumeRule::Blocked(reason) => reason.clone(),
     }

@@ -17,6 +17,7 @@ mod in_place;
 mod node_info;
 pub(crate) mod platform;
 mod requirements;
+mod sidecars;
 #[cfg(test)]
 mod testing;
 mod volumes;
@@ -74,14 +75,21 @@ pub(crate) fn place(
     context: SchedulerContext<'_>,
     waiting: Vec<PendingTask>,
 ) {
+    let primaries = crate::sidecars::Primaries::of(builder.view);
     let (preset, open): (Vec<_>, Vec<_>) =
-        waiting.into_iter().partition(|waiting| waiting.node.is_some());
+        sidecars::bind(builder, waiting).into_iter().partition(|waiting| waiting.node.is_some());
     let mut charges =
         Charges { node_set: context.node_set, made: Vec::new(), corrected: Vec::new() };
     charges.correct_waiting(builder.view);
     let (view, failures) = (builder.view, context.failures);
     for group in preset.into_iter().map(|waiting| vec![waiting]).chain(groups(open)) {
         let Some(first) = group.first() else { continue };
+        if first.node.is_none() && primaries.has(&first.template.service_annotations) {
+            group
+                .iter()
+                .for_each(|it| sidecars::place_primary(builder, &mut charges, failures, it));
+            continue;
+        }
         if may_have_volumes(view, &first.template) {
             group
                 .iter()
@@ -229,7 +237,8 @@ fn confirm(
         }
     }
     if !take_over(builder, charges, requirements, waiting, CONFIRMED) {
-        builder.explain(waiting, &refusals.message(&volumes.rule));
+        let text = sidecars::explain(view, waiting, refusals.message(&volumes.rule));
+        builder.explain(waiting, &text);
     }
 }
 

@@ -1,13 +1,15 @@
 //! Finds the group of a volume: the `single` volumes that must be on one node with it, because tasks
-//! mount them together, directly or by way of other volumes.
+//! mount them together, directly or by way of other volumes. Sidecars count as part of their primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::{Service, Volume};
+use swarm_types::{NodeId, Service, Template, Volume, VolumeId};
 
-use super::mounts::{Mounter, concurrency};
+use super::mounts::{Mounter, concurrency, services_by_volume};
+use super::placement::new_volume;
+use crate::sidecars::{self, Primaries};
 
 /// Maximum number of slots of a service that are examined, besides the slot of the volume.
 const MAX_SLOTS: u64 = 64;
@@ -44,6 +46,64 @@ impl<'v> VolumeGroup<'v> {
     }
 }
 
+/// The services that must run on the node of a new task, and their `single` volumes in its slot. `own` are
+/// those of the task.
+pub(super) fn members<'v>(
+    view: &'v Snapshot,
+    template: &Template,
+    slot: u64,
+    own: Vec<&Volume>,
+) -> (Vec<&'v Service>, Vec<Volume>) {
+    let mut volumes: Vec<Volume> = own.into_iter().cloned().collect();
+    let users = services_by_volume(view, slot);
+    let service = template.service.and_then(|id| view.service(&id));
+    let mut found: Vec<&Service> = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
+    // The task may have an older spec than its service, with other volumes.
+    found.retain(|it| volumes.is_empty() || Some(it.id) != template.service);
+    let (mut members, mut visited) = (Vec::<&Service>::new(), 0);
+    loop {
+        let Some(service) = found.pop() else {
+            let Some(volume) = volumes.get(visited) else { return (members, volumes) };
+            visited += 1;
+            found.extend(users.get(volume.name()).into_iter().flatten().copied());
+            continue;
+        };
+        if members.iter().any(|member| member.id == service.id) {
+            continue;
+        }
+        members.push(service);
+        found.extend(sidecars::family(view, service));
+        let mounter = Mounter::of_service(service);
+        for mount in mounter.in_slot(view, slot) {
+            // A service that waits for a dependency has not made the managers track its volumes.
+            let planned = || new_volume(view, VolumeId::MIN, &mounter, slot, &mount);
+            let volume =
+                view.volume_by_name(&mount.name).map_or_else(planned, |it| Volume::clone(it));
+            let is_new = volumes.iter().all(|it| it.name() != mount.name);
+            if volume.scope == VolumeScope::Single && is_new {
+                volumes.push(volume);
+            }
+        }
+    }
+}
+
+/// The nodes on which other primaries among the `members` run. Their sidecars will create volumes there.
+pub(super) fn anchors(
+    view: &Snapshot,
+    template: &Template,
+    slot: u64,
+    members: &[&Service],
+) -> BTreeSet<NodeId> {
+    let primaries = Primaries::of(view);
+    let others = members.iter().filter(|it| {
+        Some(it.id) != template.service
+            && it.spec.task.primary().is_none()
+            && primaries.has(&it.spec.annotations)
+    });
+    let tasks = others.flat_map(|it| view.tasks_in_slot(&it.id, slot));
+    tasks.filter(|task| sidecars::is_live(task)).filter_map(|task| task.node).collect()
+}
+
 struct Slot<'v> {
     service: &'v Service,
     volumes: Vec<&'v Volume>,
@@ -51,13 +111,18 @@ struct Slot<'v> {
 }
 
 fn slots_with_volumes(view: &Snapshot, also: u64) -> Vec<Slot<'_>> {
-    let mut slots = Vec::new();
+    let (mut slots, primaries) = (Vec::new(), Primaries::of(view));
     for service in view.services() {
-        let mounter = Mounter::of_service(service);
-        let tasks = concurrency(&service.spec).filter(|_| mounter.may_have_volumes(view));
+        let is_alone =
+            service.spec.task.primary().is_none() && !primaries.has(&service.spec.annotations);
+        let family =
+            if is_alone { vec![service.as_ref()] } else { sidecars::family(view, service) };
+        let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
+        let has_volumes = mounters.iter().any(|it| it.may_have_volumes(view));
+        let tasks = concurrency(&service.spec).filter(|_| has_volumes);
         let Some(tasks) = tasks else { continue };
         for slot in BTreeSet::from_iter((1..=tasks.min(MAX_SLOTS)).chain([also])) {
-            let mounts = mounter.in_slot(view, slot);
+            let mounts: Vec<_> = mounters.iter().flat_map(|it| it.in_slot(view, slot)).collect();
             let volumes = mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
             let volumes = volumes.map(AsRef::as_ref).filter(|it| it.scope == VolumeScope::Single);
             let has_task = (1..=tasks).contains(&slot);

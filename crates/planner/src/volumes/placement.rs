@@ -1,7 +1,8 @@
 //! The nodes on which a task finds its volumes.
 //!
 //! Services that share a `single` volume form a group, also by way of a third service. The first
-//! task of a group chooses the node for all of them, so their constraints and reservations count.
+//! task of a group chooses the node for all of them, so their constraints and reservations count. A
+//! service and its sidecars form such a group too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +13,18 @@ use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
-    Change, IdSource, Meta, Node, NodeId, Service, Task, Template, Timestamp, Volume, VolumeId,
+    Change, IdSource, Meta, Node, NodeId, Task, Template, Timestamp, Volume, VolumeId,
 };
 
-use super::hostname;
 use super::locate::{discover, holders, locate, unavailable};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_shared_by_slots, options, services_by_volume,
 };
+use super::{group, hostname};
 use crate::plan_builder::NewBindings;
 use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::platform;
+use crate::sidecars::Primaries;
 
 /// Level of the cluster from which the managers track volumes.
 const TRACKED_FROM: u32 = 2;
@@ -54,6 +56,8 @@ pub(crate) enum VolumeRule {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) services: Vec<String>,
+    /// What keeps them together, for the user.
+    pub(crate) shared: &'static str,
     /// The nodes that satisfy the constraints and platforms of all services.
     pub(crate) nodes: BTreeSet<NodeId>,
     pub(crate) nano_cpus: i64,
@@ -121,7 +125,7 @@ fn rule(
         return Ok(pinned);
     }
     if !singles.is_empty() {
-        return group(view, slot, singles, new);
+        return group(view, template, slot, singles, new);
     }
     let prepared = |volume: &Volume| {
         let name = volume.name();
@@ -131,7 +135,14 @@ fn rule(
         (!nodes.is_empty()).then(|| VolumeRule::Prepared { volume: name.to_owned(), nodes })
     };
     let mut prepared = volumes().filter(|_| !template.global).filter_map(|it| prepared(it));
-    Ok(prepared.next().unwrap_or(VolumeRule::Any))
+    let chooses_node = !template.global && template.spec.primary().is_none();
+    match prepared.next() {
+        Some(prepared) => Ok(prepared),
+        None if chooses_node && Primaries::of(view).has(&template.service_annotations) => {
+            group(view, template, slot, Vec::new(), new)
+        }
+        None => Ok(VolumeRule::Any),
+    }
 }
 
 /// The rule for the node that has some of these volumes; `None` if none of them has a node yet.
@@ -187,42 +198,27 @@ pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) ->
     )
 }
 
-/// The rule for a task whose `single` volumes have no node yet.
-fn group<'v>(
-    view: &'v Snapshot,
+/// The rule for a task that has sidecars, or whose `single` volumes have no node yet.
+fn group(
+    view: &Snapshot,
+    template: &Template,
     slot: u64,
-    own: Vec<&'v Volume>,
+    own: Vec<&Volume>,
     new: &NewBindings,
 ) -> Result<VolumeRule, String> {
-    let mut volumes: Vec<Volume> = own.into_iter().cloned().collect();
-    let users = services_by_volume(view, slot);
-    let mut members: Vec<&Service> = Vec::new();
-    let mut visited = 0;
-    while let Some(volume) = volumes.get(visited) {
-        visited += 1;
-        for service in users.get(volume.name()).into_iter().flatten() {
-            if members.iter().any(|member| member.id == service.id) {
-                continue;
-            }
-            members.push(service);
-            let mounter = Mounter::of_service(service);
-            for mount in mounter.in_slot(view, slot) {
-                // A service that waits for a dependency has not made the managers track its volumes.
-                let planned = || new_volume(view, VolumeId::MIN, &mounter, slot, &mount);
-                let volume =
-                    view.volume_by_name(&mount.name).map_or_else(planned, |it| Volume::clone(it));
-                if is_single(&volume) && volumes.iter().all(|it| it.name() != mount.name) {
-                    volumes.push(volume);
-                }
-            }
-        }
-    }
-    let suits_all = |node: &Node| members.iter().all(|member| suits(&member.spec, node));
+    let shared = if own.is_empty() { "namespaces" } else { "volumes" };
+    let (members, volumes) = group::members(view, template, slot, own);
+    let anchors = group::anchors(view, template, slot, &members);
+    let suits_all = |node: &Node| {
+        members.iter().all(|member| suits(&member.spec, node))
+            && anchors.iter().all(|anchor| *anchor == node.id)
+    };
     if let Some(pinned) = pinned(view, &Vec::from_iter(&volumes), suits_all, new)? {
         return Ok(pinned);
     }
     let mut group = Group {
         services: members.iter().map(|it| it.spec.annotations.name.clone()).collect(),
+        shared,
         nodes: view.nodes().filter(|node| suits_all(node)).map(|node| node.id).collect(),
         nano_cpus: 0,
         memory_bytes: 0,
@@ -240,7 +236,8 @@ fn group<'v>(
         add(&mut group.nano_cpus, reserved.nano_cpus);
         add(&mut group.memory_bytes, reserved.memory_bytes);
         add(&mut tasks, 1);
-        for task in view.tasks_of_service(&member.id).filter(|task| task.may_run()) {
+        let counts = |task: &Task| task.may_run() && (is_shared || task.slot == slot);
+        for task in view.tasks_of_service(&member.id).filter(|task| counts(task)) {
             let Some(node) = task.node else { continue };
             let (held, reserved) =
                 (group.held.entry(node).or_default(), &task.spec().resources.reservations);

@@ -26,6 +26,7 @@ mod restart;
 mod rotation;
 mod schedule;
 mod scheduled_runs;
+mod sidecars;
 mod stopped_nodes;
 mod update;
 mod volumes;

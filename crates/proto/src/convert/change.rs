@@ -163,7 +163,14 @@ mirror!(CreateTask {
     earlier_attempts: same,
     is_move: same,
 } as { start_after_ns = start_after: time, earlier_starts_ns = earlier_starts: times });
-mirror!(AssignTask { task: id, node: id, generic: list, volumes: list, message: same });
+mirror!(AssignTask {
+    task: id,
+    node: id,
+    primary: maybe_id,
+    generic: list,
+    volumes: list,
+    message: same,
+});
 mirror!(ObserveTask { task: id, node: id, session: id, status: need });
 mirror!(OpenSession {
     node: id,

@@ -49,6 +49,7 @@ mirror!(ContainerSpec {
     ipc: same,
     pid: same,
     userns_mode: same,
+    network_mode: same,
     shm_size_bytes: same,
     api_role: maybe_word,
     attached: same,

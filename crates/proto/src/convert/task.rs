@@ -23,7 +23,7 @@ words! {
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
         VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
-        RunEnded, RunTimedOut
+        RunEnded, RunTimedOut, PrimaryEnded
     }
 }
 
@@ -81,6 +81,7 @@ pub(crate) fn with_template(it: &Task, template: WireTemplate) -> v1::Task {
         desired_reason: maybe_word::enc(&it.desired_reason),
         status: need::enc(&it.status),
         replaces: maybe_id::enc(&it.replaces),
+        primary: maybe_id::enc(&it.primary),
         start_after_ns: time::enc(&it.start_after),
         ran_at_ns: time::enc(&it.ran_at),
         networks: list::enc(&it.networks),
@@ -113,6 +114,7 @@ pub(crate) fn resolve(
         desired_reason: maybe_word::dec(it.desired_reason, "desired_reason")?,
         status: need::dec(it.status, "status")?,
         replaces: maybe_id::dec(it.replaces, "replaces")?,
+        primary: maybe_id::dec(it.primary, "primary")?,
         start_after: time::dec(it.start_after_ns, "start_after_ns")?,
         ran_at: time::dec(it.ran_at_ns, "ran_at_ns")?,
         networks: list::dec(it.networks, "networks")?,

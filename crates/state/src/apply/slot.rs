@@ -136,5 +136,6 @@ fn task(
         earlier_attempts: new.earlier_attempts,
         earlier_starts: new.earlier_starts.clone(),
         is_move: new.is_move,
+        primary: None,
     }
 }

@@ -54,7 +54,7 @@ impl Txn {
             return invalid(format!("task {} belongs on another node", task.id));
         }
         self.need::<Node>(assign.node)?;
-        task.node = Some(assign.node);
+        (task.node, task.primary) = (Some(assign.node), assign.primary);
         task.generic.clone_from(&assign.generic);
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
         task.status = self.status(TaskState::Assigned, &assign.message);

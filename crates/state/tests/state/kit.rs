@@ -198,7 +198,14 @@ pub(crate) fn open_as(node: NodeId, session: SessionId, hostname: &str, boot_id:
 
 pub(crate) fn assign(task: TaskId, node: NodeId) -> Change {
     let (generic, message) = (vec![], "assigned".to_owned());
-    Change::AssignTask(Box::new(AssignTask { task, node, generic, message, volumes: Vec::new() }))
+    Change::AssignTask(Box::new(AssignTask {
+        task,
+        node,
+        primary: None,
+        generic,
+        message,
+        volumes: Vec::new(),
+    }))
 }
 
 pub(crate) fn observe(task: TaskId, node: NodeId, session: SessionId, state: TaskState) -> Change {

@@ -52,6 +52,8 @@ pub struct Task {
     pub earlier_starts: Vec<Timestamp>,
     /// It takes over from a task that could stay, because its node has fewer tasks.
     pub is_move: bool,
+    /// The task in whose namespaces a sidecar runs; `None` before its assignment.
+    pub primary: Option<TaskId>,
     /// Addresses.
     pub networks: Vec<NetworkAttachment>,
     /// User-defined resources given to it.

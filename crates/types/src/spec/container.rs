@@ -80,9 +80,12 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Devices of the node that the container may use.
     pub devices: Vec<Device>,
-    /// IPC namespace: empty for one of its own, `host` for the node's.
+    /// Network namespace: empty for the networks of the task, `service:NAME` for that of its
+    /// [primary](super::sidecar).
+    pub network_mode: String,
+    /// IPC namespace: empty or `shareable` for one of its own, `host` for the node's, or `service:NAME`.
     pub ipc: String,
-    /// PID namespace: empty for one of its own, `host` for the node's.
+    /// PID namespace: empty for one of its own, `host` for the node's, or `service:NAME`.
     pub pid: String,
     /// User namespace: empty for the daemon's default, `host` for the node's.
     pub userns_mode: String,

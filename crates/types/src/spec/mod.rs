@@ -8,6 +8,7 @@ pub mod network;
 pub mod node;
 pub mod secret;
 pub mod service;
+pub mod sidecar;
 pub mod stack;
 pub mod task;
 

@@ -52,6 +52,7 @@ fn task(of: &ServiceRow, slot: u64, node: Option<&Node>, state: TaskState) -> Ta
         earlier_attempts: 0,
         earlier_starts: Vec::new(),
         is_move: false,
+        primary: None,
         volumes: Vec::new(),
     }
 }

@@ -46,6 +46,7 @@ async fn assign(world: &mut World, task: TaskId) {
     let assign = AssignTask {
         task,
         node: world.node,
+        primary: None,
         generic: Vec::new(),
         message: String::new(),
         volumes: Vec::new(),

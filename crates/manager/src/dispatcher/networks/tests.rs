@@ -93,6 +93,7 @@ impl Cluster {
         let assign = AssignTask {
             task: id,
             node: world.node,
+            primary: None,
             generic: Vec::new(),
             message: String::new(),
             volumes: Vec::new(),

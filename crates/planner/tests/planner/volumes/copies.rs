@@ -58,7 +58,14 @@ fn state_refuses_another_node_and_another_copy_while_a_task_should_run() {
     let (generic, message) = (Vec::new(), String::new());
 
     for change in [
-        Change::AssignTask(Box::new(AssignTask { task, node: other, generic, volumes, message })),
+        Change::AssignTask(Box::new(AssignTask {
+            task,
+            node: other,
+            primary: None,
+            generic,
+            volumes,
+            message,
+        })),
         Change::AdoptVolume { volume, node: other, name: "pg".to_owned() },
         Change::ResetVolume(volume),
         Change::RemoveVolume(volume),

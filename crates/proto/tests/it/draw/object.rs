@@ -67,7 +67,8 @@ fields! {
     Gap { after, until }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
-        networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move
+        networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
+        primary
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus { state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning }
@@ -122,6 +123,7 @@ cases! {
         |_| Reason::Paused, |_| Reason::Update, |_| Reason::NotReplaced, |_| Reason::MayStart,
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
+        |_| Reason::PrimaryEnded,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
     RunOutcome [

@@ -36,7 +36,7 @@ fields! {
         stop_signal, tty, open_stdin, read_only, mounts, stop_grace_period, healthcheck, hosts,
         dns, secrets, configs, isolation, sysctls, capability_add, capability_drop, ulimits,
         oom_score_adj, pull, shutdown_delay, stop_after_disconnect, privileged, devices, ipc, pid, userns_mode,
-        shm_size_bytes, api_role, attached, domain_name
+        network_mode, shm_size_bytes, api_role, attached, domain_name
     }
     Device { source, target, permissions }
     PullOptions { registry_auth }

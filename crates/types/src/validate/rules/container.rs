@@ -12,6 +12,7 @@ use crate::host_powers;
 use crate::image::ImageRef;
 use crate::signal;
 use crate::spec::container::{ContainerSpec, Device, HealthConfig, Ulimit};
+use crate::spec::sidecar::{SHAREABLE, service_of};
 
 pub(super) const RULES: &[Rule<ContainerSpec>] = &[
     Rule {
@@ -226,10 +227,12 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
     Rule {
         id: "namespace-mode",
         field: "TaskTemplate.ContainerSpec",
-        says: "IpcMode, PidMode and UsernsMode can be host, or empty for the default",
+        says: "IpcMode, PidMode and UsernsMode can be host, or empty for the default; the first two \
+               also service:NAME, and IpcMode shareable",
         found: |it| {
-            let modes = [&it.ipc, &it.pid, &it.userns_mode];
-            first_bad(modes, |mode| mode.is_empty() || mode == "host")
+            let ipc = Some(&it.ipc).filter(|mode| *mode != SHAREABLE);
+            let own = ipc.into_iter().chain([&it.pid]).filter(|mode| service_of(mode).is_none());
+            first_bad(own.chain([&it.userns_mode]), |mode| mode.is_empty() || mode == "host")
         },
         breaks: |it| it.pid = "container:web".to_owned(),
     },

@@ -12,6 +12,7 @@ mod network;
 mod node;
 mod secret;
 mod service;
+mod sidecar;
 mod task;
 
 pub use self::secret::MAX_CONFIG_SIZE;
@@ -70,6 +71,7 @@ impl Spec for ServiceSpec {
             broken(container::RULES, container).chain(broken(files::RULES, container))
         });
         broken(service::RULES, self)
+            .chain(broken(sidecar::RULES, self))
             .chain(broken(task::RULES, &self.task))
             .chain(container)
             .collect()
@@ -92,6 +94,7 @@ impl Spec for ServiceSpec {
             }
         };
         negatives(service::RULES, |spec: &mut Self, breaks| breaks(spec))
+            .chain(negatives(sidecar::RULES, |spec: &mut Self, breaks| breaks(spec)))
             .chain(negatives(task::RULES, |spec: &mut Self, breaks| breaks(&mut spec.task)))
             .chain(negatives(container::RULES, container))
             .chain(negatives(files::RULES, container))

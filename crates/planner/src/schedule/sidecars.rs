@@ -1,0 +1,93 @@
+//! Places a sidecar on the node of its primary, and a primary where its sidecars fit too.
+
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::sidecar::MAX_CHAIN;
+use swarm_types::{Change, Reason, Task, TaskState, Template};
+
+use super::{Charges, Failures, volumes};
+use crate::plan_builder::{PendingTask, PlanBuilder};
+use crate::sidecars;
+use crate::volumes::mounts::Mounter;
+use crate::volumes::placement::{TaskVolumes, VolumeRule, may_have_volumes, suits};
+
+/// Gives each sidecar its primary and that node. Returns the tasks to place. The sidecars come first,
+/// because their primaries have counted on the capacity.
+pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> Vec<PendingTask> {
+    let (view, mut bound, mut others) = (builder.view, Vec::new(), Vec::new());
+    for task in waiting {
+        if task.template.spec.primary().is_none() {
+            others.push(task);
+            continue;
+        }
+        match sidecars::primary_task(view, &task) {
+            Ok(primary) => {
+                if may_have_volumes(view, &task.template) {
+                    follow_volumes(builder, primary);
+                }
+                bound.push(PendingTask { node: primary.node, primary: Some(primary.id), ..task });
+            }
+            Err(why) => builder.explain(&task, &why),
+        }
+    }
+    bound.append(&mut others);
+    bound
+}
+
+/// Restarts a primary whose sidecars have their data on another node, as after `swarm volume move`.
+fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
+    let (view, mut root) = (builder.view, primary);
+    for _ in 0..MAX_CHAIN {
+        let Some(next) = root.primary.and_then(|id| view.task(&id)) else { break };
+        root = next.as_ref();
+    }
+    let Some(service) = root.service().and_then(|id| view.service(&id)) else { return };
+    let rule = TaskVolumes::of(view, &root.template, root.slot, &builder.bindings).rule;
+    let VolumeRule::Pinned { node, problem: None, .. } = rule else { return };
+    let can_move = !root.template.global
+        && root.node != Some(node)
+        && view.node(&node).is_some_and(|node| suits(&service.spec, node));
+    if can_move && root.wanted() && !builder.touched(root.id) {
+        let (desired, reason) = (TaskState::Shutdown, Reason::VolumeOperation);
+        let stop = Change::SetDesired { task: root.id, desired, reason };
+        builder.decide_on(root, reason, Vec::new(), vec![stop]);
+    }
+}
+
+/// Places a task that has sidecars. They get their node in the next round, so their reservations and new
+/// volumes count on that node for the rest of this one.
+pub(super) fn place_primary(
+    builder: &mut PlanBuilder<'_>,
+    charges: &mut Charges<'_>,
+    failures: &Failures,
+    waiting: &PendingTask,
+) {
+    let (view, before) = (builder.view, charges.made.len());
+    volumes::place(builder, charges, failures, waiting);
+    let Some(node) = charges.made.get(before).map(|(node, ..)| *node) else { return };
+    let Some(service) = waiting.template.service.and_then(|id| view.service(&id)) else { return };
+    for sidecar in sidecars::family(view, service).into_iter().filter(|it| it.id != service.id) {
+        let mut present = view.tasks_in_slot(&sidecar.id, waiting.slot);
+        if !present.any(|task| task.may_run() && task.node == Some(node)) {
+            let template = Template::of(sidecar.id, sidecar.meta.spec_version, &sidecar.spec);
+            charges.add(node, &Arc::new(template), Vec::new());
+        }
+        for mount in Mounter::of_service(sidecar).in_slot(view, waiting.slot) {
+            if view.volume_by_name(&mount.name).is_none_or(|volume| volume.node.is_none()) {
+                builder.bindings.entry(mount.name).or_insert(node);
+            }
+        }
+    }
+}
+
+/// Adds to the `refusal` of a sidecar's node why no other node counts.
+pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: String) -> String {
+    let node = waiting.primary.and(waiting.node).and_then(|id| view.node(&id));
+    let Some((node, primary)) = node.zip(waiting.template.spec.primary()) else { return refusal };
+    format!(
+        "must run beside service {primary} on {}: {refusal}; `swarm service update --force {primary}` \
+         places both again",
+        node.description.hostname
+    )
+}

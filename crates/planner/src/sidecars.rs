@@ -1,0 +1,184 @@
+//! Sidecars: services whose tasks run in namespaces of the tasks of another service, their primary.
+//!
+//! The scheduler binds each task of a sidecar to one task of the primary: the one in the same slot, or on
+//! the same node. The binding never changes. When that task ends, the orchestrator replaces the sidecar's
+//! task. So a sidecar follows each update, drain and failure of its primary without a rule for each.
+
+mod review;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::{DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::spec::sidecar::MAX_CHAIN;
+use swarm_types::{Service, Task, TaskState, Template};
+
+pub use review::review_sidecars;
+
+use crate::orchestrate::dependencies::UnmetDependency;
+use crate::orchestrate::is_over;
+use crate::plan_builder::{PendingTask, PlanBuilder};
+
+/// How long an update waits for the sidecars of a new task before it goes on to the next slot.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval at which that update looks at the sidecars.
+const START_POLL: Duration = Duration::from_secs(1);
+
+/// The names of all services that have sidecars, in lower case.
+pub(crate) struct Primaries(BTreeSet<String>);
+
+impl Primaries {
+    /// Reads all services.
+    pub(crate) fn of(view: &Snapshot) -> Self {
+        let names = view.services().filter_map(|it| it.spec.task.primary());
+        Self(names.map(str::to_ascii_lowercase).collect())
+    }
+
+    /// Whether the service with this name has sidecars.
+    pub(crate) fn has(&self, service: &Annotations) -> bool {
+        !self.0.is_empty() && self.0.contains(&service.name.to_ascii_lowercase())
+    }
+}
+
+/// The primaries that tasks of the service may have: those of its present and its previous spec.
+pub(crate) fn primary_names(service: &Service) -> impl Iterator<Item = &str> {
+    let previous = service.previous.as_ref().and_then(|it| it.spec.task.primary());
+    service.spec.task.primary().into_iter().chain(previous)
+}
+
+fn primary_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v Service> {
+    view.service_by_name(spec.task.primary()?).map(AsRef::as_ref)
+}
+
+/// The primary of a spec, then the primary of that service, and so on.
+fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Service> {
+    let first = primary_of(view, spec);
+    std::iter::successors(first, |it| primary_of(view, &it.spec)).take(MAX_CHAIN).collect()
+}
+
+/// The direct sidecars of a service that want tasks.
+fn sidecars_of<'v>(view: &'v Snapshot, primary: &ServiceSpec) -> Vec<&'v Service> {
+    let is_sidecar = |it: &&Service| {
+        it.spec.task.is_sidecar_of(&primary.annotations.name)
+            && it.spec.mode != ServiceMode::Replicated { replicas: 0 }
+    };
+    view.services().map(AsRef::as_ref).filter(is_sidecar).collect()
+}
+
+/// Whether a service has sidecars that run continuously.
+pub(crate) fn has_sidecars(view: &Snapshot, service: &Service) -> bool {
+    sidecars_of(view, &service.spec).iter().any(|it| !it.spec.mode.is_job())
+}
+
+/// The services whose tasks share a node with those of `service`, including that service. The first one is
+/// the primary of all others. Reads all services.
+pub(crate) fn family<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
+    let mut members = vec![chain(view, &service.spec).pop().unwrap_or(service)];
+    let mut visited = 0;
+    while let Some(member) = members.get(visited) {
+        visited += 1;
+        let mut found = sidecars_of(view, &member.spec);
+        found.retain(|sidecar| members.iter().all(|it| it.id != sidecar.id));
+        members.append(&mut found);
+    }
+    if members.iter().all(|it| it.id != service.id) {
+        members.push(service);
+    }
+    members
+}
+
+/// The constraints for the nodes of a spec. A global sidecar only has tasks where its primary has them.
+pub(crate) fn constraints(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+    let primaries = if spec.mode.is_global() { chain(view, spec) } else { Vec::new() };
+    let specs = [spec].into_iter().chain(primaries.into_iter().map(|it| &it.spec));
+    specs.flat_map(|it| it.task.placement.constraints.iter().cloned()).collect()
+}
+
+/// The numbers of the slots of a sidecar's primary; empty for other services.
+pub(crate) fn primary_slots(view: &Snapshot, service: &Service) -> BTreeSet<u64> {
+    let Some(primary) = primary_of(view, &service.spec) else { return BTreeSet::new() };
+    let tasks = view.tasks_of_service(&primary.id);
+    let kept = tasks.filter(|task| task.desired < TaskState::Remove && !task.template.global);
+    kept.map(|task| task.slot).collect()
+}
+
+/// Whether sidecars can join a task, or stay in it.
+pub(crate) fn is_live(task: &Task) -> bool {
+    task.wanted() && task.may_run()
+}
+
+/// Holds a sidecar back while its primary has no task at all.
+pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    let name = service.spec.task.primary()?;
+    let explanation = match view.service_by_name(name) {
+        Some(primary) if view.tasks_of_service(&primary.id).any(|it| is_live(it)) => return None,
+        Some(_) => format!("waiting for service {name} to run"),
+        None => format!("waiting for service {name}, which does not exist"),
+    };
+    Some(UnmetDependency { service: name.to_owned(), explanation })
+}
+
+/// The task that a sidecar's task joins. A replicated job can join a task of any slot.
+///
+/// # Errors
+///
+/// The sentence for `service ps` if the primary has no such task now.
+pub(crate) fn primary_task<'v>(
+    view: &'v Snapshot,
+    waiting: &PendingTask,
+) -> Result<&'v Task, String> {
+    let name = waiting.template.spec.primary().unwrap_or_default();
+    let primary = view.service_by_name(name);
+    let primary =
+        primary.ok_or_else(|| format!("waiting for service {name}, which does not exist"))?;
+    let tasks: Vec<_> = match (waiting.node, waiting.job_iteration) {
+        (Some(node), _) => view.tasks_of_service_on_node(&primary.id, &node).collect(),
+        (None, Some(_)) => view.tasks_of_service(&primary.id).collect(),
+        (None, None) => view.tasks_in_slot(&primary.id, waiting.slot).collect(),
+    };
+    let live = tasks.into_iter().filter(|task| is_live(task));
+    // During an update of the primary, the task that serves comes before its successor.
+    let best = live.max_by_key(|it| (!view.is_lost(it), it.slot == waiting.slot, it.desired));
+    let place = match (waiting.node, waiting.job_iteration) {
+        (Some(_), _) => " on this node".to_owned(),
+        (None, Some(_)) => String::new(),
+        (None, None) => format!(" in slot {}", waiting.slot),
+    };
+    let task = best.ok_or_else(|| format!("waiting for service {name} to run{place}"))?;
+    if !task.status.is_healthy() && needs_health(view, &waiting.template, name) {
+        return Err(format!("waiting for service {name} to be healthy{place}"));
+    }
+    Ok(task.as_ref())
+}
+
+/// A sidecar that depends on the health of its primary does so at each start: the firewall of a new VPN task
+/// is not up before.
+fn needs_health(view: &Snapshot, sidecar: &Template, primary: &str) -> bool {
+    let Some(service) = sidecar.service.and_then(|id| view.service(&id)) else { return false };
+    service.spec.depends_on.iter().any(|it| {
+        it.condition == DependencyCondition::Healthy && it.service.eq_ignore_ascii_case(primary)
+    })
+}
+
+/// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do.
+pub(crate) fn are_starting(builder: &mut PlanBuilder<'_>, service: &Service, task: &Task) -> bool {
+    let (view, now) = (builder.view, builder.now);
+    if is_over(task.ran_at.after(START_TIMEOUT), START_TIMEOUT, now) {
+        return false;
+    }
+    let is_starting = |sidecar: &Service| {
+        let tasks = view.tasks_in_slot(&sidecar.id, task.slot);
+        let tasks = tasks.filter(|it| it.wanted() && (!it.template.global || it.node == task.node));
+        let tasks: Vec<_> = tasks.collect();
+        let serves =
+            |it: &Task| it.status.state == TaskState::Running && it.primary == Some(task.id);
+        !sidecar.spec.mode.is_job() && !tasks.is_empty() && !tasks.iter().any(|it| serves(it))
+    };
+    let waits = sidecars_of(view, &service.spec).into_iter().any(is_starting);
+    if waits {
+        builder.wake(service.id, now.after(START_POLL));
+    }
+    waits
+}

@@ -1,0 +1,117 @@
+//! Checks a new spec against its primary and its sidecars.
+
+use swarm_state::Snapshot;
+use swarm_types::host_powers::service_host_powers;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateOrder};
+use swarm_types::spec::sidecar::{MAX_CHAIN, SHAREABLE, service_of};
+
+use super::{chain, sidecars_of};
+
+/// Reviews the spec of a service, and returns warnings. `old` is its present spec; `None` for a new service.
+///
+/// # Errors
+///
+/// A message for the user if a sidecar could never run. A fault that the old spec also has is no error, so
+/// that a sidecar whose primary was removed can still be changed.
+pub fn review_sidecars(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<Vec<String>, String> {
+    let known = old.map(|old| faults(view, old)).unwrap_or_default();
+    if let Some(fault) = faults(view, new).into_iter().find(|it| !known.contains(it)) {
+        return Err(fault);
+    }
+    if let Some(primary) = chain(view, new).first().map(|it| &it.spec)
+        && let Some((wanted, limit)) = replicas(new).zip(replicas(primary))
+        && wanted > limit.max(old.and_then(replicas).unwrap_or(1))
+    {
+        let name = &primary.annotations.name;
+        return Err(format!(
+            "too many replicas: each task joins one task of service {name}, which has {limit}; \
+             scale {name} to {wanted} first"
+        ));
+    }
+    let known = old.map(|old| warnings(view, old)).unwrap_or_default();
+    Ok(warnings(view, new).into_iter().filter(|it| !known.contains(it)).collect())
+}
+
+fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+    let sidecars = sidecars_of(view, spec).into_iter();
+    let mut faults: Vec<String> = sidecars.filter_map(|it| mismatch(&it.spec, spec)).collect();
+    let Some(name) = spec.task.primary() else { return faults };
+    let above = chain(view, spec);
+    let is_cycle = above.iter().any(|it| it.spec.task.is_sidecar_of(&spec.annotations.name));
+    faults.extend(match above.first() {
+        None => Some(format!("cannot join service {name}: there is no such service")),
+        Some(_) if is_cycle => {
+            Some(format!("cannot join service {name}: the services would join each other"))
+        }
+        Some(_) if above.len() >= MAX_CHAIN => {
+            Some(format!("cannot join service {name}: a chain has at most {MAX_CHAIN} services"))
+        }
+        Some(primary) => mismatch(spec, &primary.spec),
+    });
+    faults
+}
+
+/// Why the tasks of `sidecar` cannot join those of `primary`.
+fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
+    let (own, name) = (&sidecar.annotations.name, &primary.annotations.name);
+    let joins_ipc = service_of(&sidecar.task.container()?.ipc).is_some();
+    let is_shareable = [SHAREABLE, "host"].contains(&primary.task.container()?.ipc.as_str());
+    let is_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
+    let why = if primary.mode.is_job() {
+        format!("{name} is a job")
+    } else if sidecar.mode.is_global() != primary.mode.is_global() && !is_any_task {
+        "only one of them is global; give both the same mode".to_owned()
+    } else if joins_ipc && !is_shareable {
+        format!("the IPC namespace of {name} is private; give it `--ipc shareable`")
+    } else if primary.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(own)) {
+        format!("{name} waits for {own} to start; remove that from its depends_on")
+    } else {
+        return None;
+    };
+    Some(format!("service {own} cannot join service {name}: {why}"))
+}
+
+fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
+    let as_sidecar = chain(view, spec).into_iter().take(1).map(|it| (spec, &it.spec));
+    let as_primary = sidecars_of(view, spec).into_iter().map(|it| (&it.spec, spec));
+    let mut warnings = Vec::new();
+    for (sidecar, primary) in as_sidecar.chain(as_primary) {
+        let (own, name) = (&sidecar.annotations.name, &primary.annotations.name);
+        if let Some((tasks, slots)) = replicas(sidecar).zip(replicas(primary))
+            && tasks != slots
+            && tasks > 0
+        {
+            warnings.push(format!(
+                "service {name} has {slots} replicas and its sidecar {own} has {tasks}: each task \
+                 of {own} needs its own task of {name}; scale both to the same number"
+            ));
+        }
+        let starts_first =
+            primary.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
+        if starts_first && !sidecar.mode.is_job() {
+            warnings.push(format!(
+                "service {name} has the sidecar {own}, so its old task stops first, despite the \
+                 order start-first"
+            ));
+        }
+        let reaches_host = service_host_powers(primary).iter().any(|it| it.is_escape);
+        let joins_pid = sidecar.task.container().is_some_and(|it| service_of(&it.pid).is_some());
+        if reaches_host && joins_pid && service_host_powers(sidecar).is_empty() {
+            warnings.push(format!(
+                "service {own} sees the processes of service {name}, which has host access"
+            ));
+        }
+    }
+    warnings
+}
+
+const fn replicas(spec: &ServiceSpec) -> Option<u64> {
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => Some(replicas),
+        _ => None,
+    }
+}
