@@ -62,8 +62,8 @@ pub use build::{Build, BuildError, BuildOptions};
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat, Log, Mount,
-    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, Status, TmpfsOptions,
-    Ulimit, Unpacking,
+    Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp, SharedNetwork, Status,
+    TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};

@@ -100,6 +100,7 @@ fn health_check(check: &HealthConfig) -> Checked {
 
 fn namespaces(spec: &ContainerSpec, request: &CreateContainerRequest) -> Checked {
     let options = request.options.clone().unwrap_or_default();
+    refuse(!spec.network_mode.is_empty(), "only a service can join the network of a service")?;
     refuse(spec.ipc == "none", "not supported yet: --ipc none: use private")?;
     for (name, mode, known) in [
         ("IPC", &spec.ipc, &["", HOST, "private", "shareable"][..]),

@@ -12,6 +12,7 @@ use swarm_types::log::{LogDriver, LogFiles};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{self, ContainerSpec};
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
+use swarm_types::spec::sidecar::SHAREABLE;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::unsupported::UNSUPPORTED;
 use swarm_types::{Role, Task, log};
@@ -101,6 +102,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         devices: spec.devices.clone(),
         host_pid: spec.pid == HOST,
         host_ipc: spec.ipc == HOST,
+        shareable_ipc: spec.ipc == SHAREABLE,
         init: spec.init.unwrap_or(false),
         tty: spec.tty,
         open_stdin: spec.open_stdin,

@@ -147,14 +147,18 @@ impl Containerd {
         let mut config = config::container(task, &self.node)?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
+        self.join_primary(task, &mut config).await?;
         let outdated = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
         config.image = self.fetch(spec).await?;
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
         }
         let payloads = self.payloads.files(task, &self.node)?;
-        let connected = self.attach(task).await?;
-        self.add_network(task, &mut config, connected.as_ref()).await?;
+        let mut connected = None;
+        if !task.spec().shares_network() {
+            connected = self.attach(task).await?;
+            self.add_network(task, &mut config, connected.as_ref()).await?;
+        }
         config.files.retain(|file| payloads.iter().all(|it| it.target != file.target));
         config.files.extend(payloads);
         let attached = connected.map(|it| it.attached);
@@ -218,6 +222,7 @@ impl Executor for Containerd {
             // Another program starts the container of an attachment.
             return Ok(0);
         }
+        self.check_primary(task).await?;
         if let Some(volumes) = &self.volumes {
             let config = config::container(task, &self.node)?;
             volumes.before_start(task, &config, self.others.as_ref()).await?;
@@ -253,6 +258,7 @@ impl Executor for Containerd {
         }
         let delay = task.spec().container().map(|spec| spec.shutdown_delay);
         sleep(delay.unwrap_or_default()).await;
+        self.sidecars_ended(task.id).await;
     }
 
     async fn check(&self, task: &Task) -> Result<Option<Check>, ExecError> {
@@ -295,6 +301,9 @@ impl Executor for Containerd {
     }
 
     async fn stop(&self, task: TaskId, grace: Duration) -> Result<Option<Exit>, ExecError> {
+        if self.has_running_sidecar(task).await? {
+            self.detach(task).await?;
+        }
         let ended = match self.runtime.stop(task.as_str(), None, grace).await {
             Err(Error::NotFound { .. }) => None,
             // A task that is stopped on request does not count as killed for lack of memory.

@@ -29,7 +29,6 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateC
     let other = |id, name| swarm_proto::field::id(id, name).ok().map(|id: TaskId| id.to_string());
     config.pid_of = other(&options.pid_of[..], "pid_of");
     config.ipc_of = other(&options.ipc_of[..], "ipc_of");
-    config.shareable_ipc = task.spec().container().is_some_and(|it| it.ipc == "shareable");
     config.shim = Some(options.runtime).filter(|name| !RUNC.contains(&name.as_str()));
     config.masked_paths = options.masked_paths.map(|it| it.paths);
     config.read_only_paths = options.read_only_paths.map(|it| it.paths);

@@ -11,6 +11,7 @@ pub(crate) mod image;
 mod mounts;
 pub(crate) mod plain;
 pub(crate) mod resolv;
+mod sidecar;
 pub(crate) mod template;
 
 use std::error::Error;
@@ -59,7 +60,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
         command: &[String],
         limit: Duration,
     ) -> impl Future<Output = Probed> + Send;
-    /// Resolves when a stopping task gets no new connections and its shutdown delay is over.
+    /// Resolves when a stopping task gets no new connections, its shutdown delay is over, and its
+    /// sidecars have ended.
     fn deregistered(&self, task: &Task) -> impl Future<Output = ()> + Send;
     /// Sends the stop signal, then SIGKILL after `grace`. Returns the exit, or `None` if there was
     /// no process. `Ok` for a container that has stopped or never existed.

@@ -54,6 +54,7 @@ pub use config::{
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
+pub use shared_namespaces::SharedNetwork;
 pub use size::ContainerSize;
 pub(crate) use spec::CAPABILITIES;
 pub use spec::CgroupSupport;

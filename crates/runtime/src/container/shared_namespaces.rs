@@ -1,4 +1,4 @@
-//! Lets a container share the process ids or the shared memory of another one.
+//! Lets a container share the network, the process ids or the shared memory of another one.
 //!
 //! A mount cannot be bound from another container. So a container that others may join has its `/dev/shm`
 //! on the host, from each start until its task is deleted.
@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use containerd_client::services::v1::Container;
+use futures::future::BoxFuture;
 use oci_spec::runtime::{LinuxNamespaceType, Mount, Spec};
 use serde::{Deserialize, Serialize};
 
 use super::{ContainerConfig, RecordExtension, Status, list};
 use crate::volumes::options;
-use crate::{Error, Runtime};
+use crate::{Error, File, Network, Runtime};
 
 const SHM: &str = "/dev/shm";
 
@@ -28,7 +29,43 @@ pub(super) struct Ipc {
     tmpfs: Option<String>,
 }
 
+/// The network of a container, for another container that joins it.
+#[derive(Clone, Debug)]
+pub struct SharedNetwork {
+    /// Its namespace.
+    pub network: Network,
+    /// `None` if it has the name of the host.
+    pub hostname: Option<String>,
+    /// Its mounts directly in `/etc`.
+    pub files: Vec<File>,
+}
+
 impl Runtime {
+    /// The network with which a container was created.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when there is no container with this id.
+    pub fn network_of<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<SharedNetwork, Error>> {
+        Box::pin(async move {
+            let spec = list::spec(&self.container(id).await?)?;
+            let linux = spec.linux().as_ref();
+            let mut all = linux.and_then(|it| it.namespaces().as_ref()).into_iter().flatten();
+            let network = match all.find(|it| it.typ() == LinuxNamespaceType::Network) {
+                Some(namespace) => Network::Netns(namespace.path().clone().unwrap_or_default()),
+                None => Network::Host,
+            };
+            let file = |mount: &Mount| {
+                let target = mount.destination().to_str()?.to_owned();
+                let is_in_etc = mount.destination().parent() == Some(Path::new("/etc"));
+                mount.source().clone().filter(|_| is_in_etc).map(|source| File { source, target })
+            };
+            let files = spec.mounts().iter().flatten().filter_map(file).collect();
+            let hostname = spec.hostname().clone().filter(|name| !name.is_empty());
+            Ok(SharedNetwork { network, hostname, files })
+        })
+    }
+
     /// Moves the `/dev/shm` in the spec of a shareable container to the host.
     pub(super) fn plan_ipc(&self, config: &ContainerConfig, spec: &mut Spec) -> Ipc {
         let tmpfs = own_shm(spec).filter(|_| config.shareable_ipc).map(|mount| {

@@ -65,6 +65,16 @@ struct Process {
     /// afterwards. For shared storage that must not have two writers; 0s turns it off
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration, allow_hyphen_values = true)]
     stop_after_disconnect: Option<Duration>,
+    /// Run each task in the network of a task of another service, and on its node; "" ends that
+    #[arg(long, value_name = "service:NAME")]
+    network_mode: Option<String>,
+    /// PID namespace to join: host, or service:NAME; "" for one of its own
+    #[arg(long, value_name = "MODE")]
+    pid: Option<String>,
+    /// IPC namespace: host, service:NAME, or shareable for one that other services may join; "" for a
+    /// private one
+    #[arg(long, value_name = "MODE")]
+    ipc: Option<String>,
     /// Isolation of Windows containers: default, process, hyperv
     #[arg(long, value_name = "NAME", value_parser = isolation)]
     isolation: Option<Isolation>,
@@ -201,6 +211,9 @@ impl Process {
         set(&mut it.stop_grace_period, self.stop_grace_period);
         set(&mut it.shutdown_delay, self.shutdown_delay);
         set(&mut it.stop_after_disconnect, self.stop_after_disconnect);
+        set(&mut it.network_mode, self.network_mode);
+        set(&mut it.pid, self.pid);
+        set(&mut it.ipc, self.ipc);
         set(&mut it.isolation, self.isolation);
         set(&mut it.privileges.credential_spec, self.credential_spec.map(|it| it.0));
         Ok(())

@@ -123,6 +123,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "pid"
         | "ipc" => "Container",
         "network"
+        | "network_mode"
         | "endpoint_mode"
         | "host"
         | "dns"

@@ -9,5 +9,6 @@ mod interrupted;
 mod names;
 mod secrets;
 mod shop;
+mod sidecars;
 mod up;
 mod volumes;

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use swarm_proto::v1::ContainerNetwork;
 use swarm_types::spec::service::{PortConfig, PublishMode};
+use swarm_types::spec::sidecar::service_of;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::text::grammar::port_key;
 
@@ -15,7 +16,16 @@ use crate::schema::{
 };
 
 impl Instance<'_> {
+    /// Docker's form of a namespace mode by which a sidecar joins its primary; `None` for other modes.
+    pub(super) fn joined_mode(&self, mode: &str) -> Option<String> {
+        let primary = service_of(mode).and(self.local.task.primary)?;
+        Some(format!("container:{}", primary.to_hex()))
+    }
+
     pub(super) fn network_mode(&self) -> String {
+        if let Some(mode) = self.joined_mode(&self.spec.network_mode) {
+            return mode;
+        }
         let first = self.local.task.spec().networks.first().map(|it| words::network(it.target));
         match self.notation.network_mode.as_str() {
             "" | "default" => first
@@ -32,7 +42,7 @@ impl Instance<'_> {
             .local
             .container
             .as_ref()
-            .filter(|_| !self.notation.network_mode.starts_with("container:"));
+            .filter(|_| !self.network_mode().starts_with("container:"));
         let netns = own.map(|it| it.netns.clone()).unwrap_or_default();
         // The namespace lasts as long as its container. Its id must still not find that container.
         let sandbox_id = self.local.task.id.to_hex().chars().rev().collect();
@@ -55,7 +65,7 @@ impl Instance<'_> {
     /// Its networks by name; by id where the name is not known, as on a worker.
     pub fn endpoints(&self, names: &NetworkNames) -> BTreeMap<String, EndpointSettings> {
         let task = &self.local.task;
-        if self.notation.network_disabled || self.notation.network_mode.starts_with("container:") {
+        if self.notation.network_disabled || self.network_mode().starts_with("container:") {
             return BTreeMap::new();
         }
         let mut endpoints: BTreeMap<_, _> = self

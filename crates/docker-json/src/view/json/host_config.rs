@@ -67,9 +67,13 @@ impl Instance<'_> {
             cap_add: spec.capability_add,
             cap_drop: spec.capability_drop,
             group_add: spec.groups,
-            ipc_mode: shared_mode(&options.ipc_of).unwrap_or_else(|| or(&spec.ipc, "private")),
+            ipc_mode: shared_mode(&options.ipc_of)
+                .or_else(|| self.joined_mode(&spec.ipc))
+                .unwrap_or_else(|| or(&spec.ipc, "private")),
             oom_score_adj: spec.oom_score_adj,
-            pid_mode: shared_mode(&options.pid_of).unwrap_or(spec.pid),
+            pid_mode: shared_mode(&options.pid_of)
+                .or_else(|| self.joined_mode(&spec.pid))
+                .unwrap_or(spec.pid),
             privileged: spec.privileged,
             readonly_rootfs: spec.read_only,
             security_opt,

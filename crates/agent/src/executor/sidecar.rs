@@ -1,0 +1,130 @@
+//! Puts the task of a sidecar into the namespaces of its primary.
+//!
+//! A sidecar that shares a network never gets links of its own. It joins the file of the primary's namespace,
+//! whose name has the id of that task. The primary's links and that file go when it ends, so the sidecar
+//! then has no way out, and cannot start.
+//!
+//! A VPN removes its tunnel when it stops, and the sidecar's packets would then take the primary's link. So
+//! a primary gets its stop signal only after its sidecars have ended, or after it has lost its links.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use swarm_runtime::{ContainerConfig, Error, File, Status};
+use swarm_types::spec::sidecar::service_of;
+use swarm_types::{Task, TaskId};
+use tokio::time::timeout;
+
+use super::ExecError;
+use super::containerd::{Containerd, local, read};
+
+/// How long a primary waits for the end of its sidecars. Managers wait at least 60 s for the primary.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The files that belong to a network.
+const NETWORK_FILES: [&str; 3] = ["/etc/hosts", "/etc/resolv.conf", "/etc/hostname"];
+
+impl Containerd {
+    /// Points the configuration of a sidecar at its primary. Does nothing for other tasks.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Waits`] while the primary has no container.
+    pub(super) async fn join_primary(
+        &self,
+        task: &Task,
+        config: &mut ContainerConfig,
+    ) -> Result<(), ExecError> {
+        let Some((primary, spec)) = primary_of(task)?.zip(task.spec().container()) else {
+            return Ok(());
+        };
+        let shared = match self.runtime.network_of(primary.as_str()).await {
+            Err(Error::NotFound { .. }) => return Err(waits_for(primary)),
+            found => found.map_err(|error| read("prepare", error))?,
+        };
+        config.pid_of = service_of(&spec.pid).map(|_| primary.to_string());
+        config.ipc_of = service_of(&spec.ipc).map(|_| primary.to_string());
+        if task.spec().shares_network() {
+            // A secret or a bind of the primary can have the same target.
+            let is_generated = |file: &File| {
+                let directory = file.source.parent().and_then(|it| it.parent());
+                NETWORK_FILES.contains(&file.target.as_str())
+                    && directory == Some(self.files.as_path())
+            };
+            config.files = shared.files.into_iter().filter(is_generated).collect();
+            (config.network, config.hostname) = (shared.network, shared.hostname);
+        }
+        let list = self.sidecar_list(primary);
+        let listed =
+            fs::create_dir_all(&list).and_then(|()| fs::write(list.join(task.id.as_str()), ""));
+        listed.map_err(local("prepare"))
+    }
+
+    /// Checks that a sidecar can start.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Waits`] unless its primary runs. If that task has ended, the managers stop the sidecar.
+    pub(super) async fn check_primary(&self, task: &Task) -> Result<(), ExecError> {
+        match primary_of(task)? {
+            Some(primary) if !self.has_process(primary).await? => Err(waits_for(primary)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Resolves when the sidecars of a task have ended, or after [`STOP_TIMEOUT`].
+    pub(super) async fn sidecars_ended(&self, task: TaskId) {
+        let ended = async {
+            for sidecar in self.sidecars(task) {
+                if self.has_process(sidecar).await.unwrap_or(false) {
+                    // `has_running_sidecar` finds a sidecar for which the wait has failed.
+                    let _ = self.runtime.wait(sidecar.as_str()).await;
+                }
+            }
+        };
+        let _ = timeout(STOP_TIMEOUT, ended).await;
+    }
+
+    /// Whether a sidecar runs in the namespaces of the task.
+    pub(super) async fn has_running_sidecar(&self, task: TaskId) -> Result<bool, ExecError> {
+        for sidecar in self.sidecars(task) {
+            if self.has_process(sidecar).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn has_process(&self, task: TaskId) -> Result<bool, ExecError> {
+        match self.runtime.status(task.as_str()).await {
+            Ok(Status::Running { .. } | Status::Paused { .. }) => Ok(true),
+            Ok(_) | Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(read("look for", error)),
+        }
+    }
+
+    /// The tasks that have joined a task, also those that have ended.
+    fn sidecars(&self, primary: TaskId) -> Vec<TaskId> {
+        let entries = fs::read_dir(self.sidecar_list(primary)).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// A directory with an empty file for each sidecar. It is removed with the files of the primary.
+    fn sidecar_list(&self, primary: TaskId) -> PathBuf {
+        self.files.join(primary.as_str()).join(".sidecars")
+    }
+}
+
+/// The task that a sidecar joins; `None` for other tasks.
+fn primary_of(task: &Task) -> Result<Option<TaskId>, ExecError> {
+    let Some(service) = task.spec().primary() else { return Ok(None) };
+    let unbound = || ExecError::Spec {
+        field: "TaskTemplate",
+        why: format!("only the task of a service can join service {service}"),
+    };
+    task.primary.map(Some).ok_or_else(unbound)
+}
+
+fn waits_for(primary: TaskId) -> ExecError {
+    ExecError::Waits(format!("task {primary}, whose namespaces it shares, does not run"))
+}

@@ -1,0 +1,69 @@
+//! Services that run in the namespaces of another service.
+
+use netns_test::Cluster;
+use node_test::until;
+
+use crate::files::Folder;
+
+/// At its stop signal, `vpn` records whether `app` still runs.
+const FILE: &str = r#"services:
+  vpn:
+    image: busybox:test
+    command: [sh, -c, "trap 'pidof httpd > /data/at-stop; exit' TERM; sleep 1000000 & wait"]
+    restart: always
+    volumes: [/data]
+  app:
+    image: busybox:test
+    command: httpd -f
+    network_mode: service:vpn
+    pid: service:vpn
+    ipc: service:vpn
+    volumes_from: [vpn]
+"#;
+
+const IDENTITY: &str = "for it in net pid ipc; do readlink /proc/self/ns/$it; done; hostname; \
+                        cat /etc/resolv.conf /etc/hosts";
+
+#[test]
+fn sidecar_runs_only_in_the_namespaces_of_its_primary() {
+    let cluster = Cluster::up(1);
+    cluster.load_image();
+    let folder = Folder::new(&cluster, "m1");
+    folder.write("compose.yaml", FILE);
+    let exec = |task: &str, script: &str| folder.swarm(&["exec", task, "sh", "-c", script]);
+    let tasks = |service: &str| {
+        let format = "{{.ID}} {{.CurrentState}} {{.Error}}";
+        let filter = "desired-state=running";
+        let list = ["service", "ps", "--no-trunc", "--filter", filter, "--format", format, service];
+        folder.swarm(&list).ok().to_owned()
+    };
+    let identity = || {
+        let [vpn, app] = ["s_vpn.1", "s_app.1"].map(|task| exec(task, IDENTITY).ok().to_owned());
+        assert_eq!(app, vpn);
+        vpn
+    };
+
+    let _ = folder.swarm(&["up", "-p", "s"]).ok();
+    let first = identity();
+    let _ = exec("s_vpn.1", "echo shm > /dev/shm/file; echo volume > /data/file").ok();
+    assert_eq!(exec("s_app.1", "cat /dev/shm/file /data/file").ok(), "shm\nvolume");
+
+    let old = tasks("s_app").split(' ').next().unwrap().to_owned();
+    let _ = folder.swarm(&["service", "update", "--detach", "--force", "s_vpn"]).ok();
+    until("the sidecar runs in the new primary", || match tasks("s_app") {
+        new if new.contains(" Running") && !new.contains(&old) => Ok(()),
+        new => Err(new),
+    });
+    assert_ne!(identity(), first);
+    assert_eq!(exec("s_app.1", "cat /data/at-stop").ok(), "", "the sidecar stops first");
+
+    let _ = folder.swarm(&["service", "rm", "s_vpn"]).ok();
+    until("the sidecar waits", || {
+        let format = "{{.CurrentState}} {{.Error}}";
+        let list = folder.swarm(&["service", "ps", "--no-trunc", "--format", format, "s_app"]);
+        let all = list.ok().to_owned();
+        let waits = all.contains("waiting for service s_vpn, which does not exist");
+        if waits && !all.contains("Running ") { Ok(()) } else { Err(all) }
+    });
+    let _ = folder.swarm(&["down", "-p", "s"]).ok();
+}
