@@ -3,7 +3,7 @@
 //! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
 //! if a service with host powers uses it, because new content would run with these powers. A volume is
 //! also reserved if any other service mounts it that the deployer may not change. Specs that a rollback
-//! can restore count too.
+//! can restore count too. A sidecar and its primary are only a deployer's together.
 
 use std::collections::BTreeSet;
 
@@ -130,6 +130,7 @@ impl<'a> Ownership<'a> {
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
     ) -> Result<(), Denied> {
+        self.check_namespaces(new)?;
         for source in volume_sources(&new.task) {
             let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
             self.check_mount(source, new.annotations.stack(), is_new)?;
@@ -151,6 +152,24 @@ impl<'a> Ownership<'a> {
         let configs =
             configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
         by_id.chain(secrets).chain(configs).try_for_each(|payload| self.check_payload(&payload))
+    }
+
+    /// Refuses a spec whose primary or sidecar is not the deployer's. Each of the two reaches the network,
+    /// the processes and through them the files of the other.
+    fn check_namespaces(&self, spec: &ServiceSpec) -> Result<(), Denied> {
+        let is_joined = |other: &&&ServiceSpec| {
+            spec.task.is_sidecar_of(&other.annotations.name)
+                || other.task.is_sidecar_of(&spec.annotations.name)
+        };
+        let powerful = self.powerful.iter().find(is_joined).map(|it| (it, "has host access"));
+        let locked = || self.locked.iter().find(is_joined).map(|it| (it, "is not the deployer's"));
+        let Some((other, why)) = powerful.or_else(locked) else { return Ok(()) };
+        let action = format!(
+            "change or enter service {}: it shares namespaces with service {}, which {why}, now or \
+             after a rollback",
+            spec.annotations.name, other.annotations.name
+        );
+        Err(self.caller.deny(action, ADMIN))
     }
 
     /// Checks a secret or config that a spec names, or that a write changes.

@@ -8,7 +8,8 @@ use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_powers::service_host_powers;
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
+use swarm_types::spec::sidecar::MAX_CHAIN;
+use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Principal, Template};
 
@@ -40,6 +41,10 @@ pub(crate) fn check_write(
         return Err(own.caller.deny(action, ADMIN));
     }
     check_container_labels(own, old, new)?;
+    // A later service with that name must be the caller's too.
+    if let Some(primary) = new.task.primary().filter(|it| after.service_by_name(it).is_none()) {
+        own.check_name("sidecar of service", primary, stack)?;
+    }
     own.check_data(after, old, new)?;
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
@@ -176,8 +181,8 @@ fn check_networks(
     granted: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), Denied> {
-    let known = granted.map_or(&[][..], |it| &it.task.networks);
-    for joined in spec.task.networks.iter().filter(|it| !known.contains(it)) {
+    let known = granted.map(|it| reached_networks(state, it)).unwrap_or_default();
+    for joined in reached_networks(state, spec).into_iter().filter(|it| !known.contains(it)) {
         let NetworkTarget::Network(id) = joined.target else { continue };
         let Some(network) = state.network(&id).map(|it| &it.spec.annotations) else { continue };
         let name = &network.name;
@@ -186,6 +191,16 @@ fn check_networks(
         }
     }
     Ok(())
+}
+
+/// The networks of a spec, and those of its primary, of that service's primary, and so on.
+fn reached_networks<'s>(
+    state: &'s Snapshot,
+    spec: &'s ServiceSpec,
+) -> Vec<&'s NetworkAttachmentConfig> {
+    let primary = |it: &&'s ServiceSpec| Some(&state.service_by_name(it.task.primary()?)?.spec);
+    let chain = std::iter::successors(Some(spec), primary).take(MAX_CHAIN + 1);
+    chain.flat_map(|it| &it.task.networks).collect()
 }
 
 /// The ports of `granted` count as granted.

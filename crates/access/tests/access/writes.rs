@@ -580,3 +580,39 @@ fn labels_that_mislead_admins_are_refused() {
     let verdict = world.write(&ann(), &[create_network(network, false)]);
     assert_verdict(verdict, PREDEFINED_LABEL, "predefined");
 }
+
+#[test]
+fn deployer_joins_only_services_that_it_may_change() {
+    let mut world = World::new();
+    let mut proxy = spec("shop_proxy", "shop");
+    world.join(&mut proxy, "bank_data");
+    world.apply(&[create(proxy)]);
+    for (primary, expected) in [
+        ("shop_web", ""),
+        ("SHOP_agent", "which has host access"),
+        ("shop_sibling", "which is not the deployer's"),
+        ("bank_db", "which is not the deployer's"),
+        ("loose", "which is not the deployer's"),
+        ("bank_later", "use a name that begins with shop_"),
+        ("shop_proxy", "use network bank_data"),
+    ] {
+        let mut new = spec("shop_new", "shop");
+        container(&mut new).pid = format!("service:{primary}");
+        assert_verdict(world.write(&ann(), &[create(new)]), expected, primary);
+    }
+}
+
+#[test]
+fn host_powers_of_a_sidecar_or_primary_reserve_both() {
+    for (powerful, other) in [("shop_web", "shop_side"), ("shop_side", "shop_web")] {
+        let mut world = World::new();
+        let mut sidecar = spec("shop_side", "shop");
+        container(&mut sidecar).network_mode = "service:shop_web".into();
+        world.apply(&[create(sidecar)]);
+        world.apply(&[world.update(powerful, |it| container(it).privileged = true)]);
+
+        let change = world.update(other, |it| container(it).args = vec!["evil".into()]);
+
+        assert_verdict(world.write(&ann(), &[change]), "shares namespaces with", other);
+    }
+}
