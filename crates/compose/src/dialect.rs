@@ -17,6 +17,7 @@ use crate::convert::{self, DEFAULT_NETWORK, Stack, host};
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, FileObject, Service};
+use crate::sharing::names_other;
 
 /// Folders that belong to the system of each node.
 const SYSTEM: [&str; 10] = [
@@ -49,7 +50,6 @@ pub(crate) fn stack(
     host: &dyn ClientHost,
 ) -> Read<Stack> {
     for (key, service) in &mut config.services {
-        check_namespaces(service, &Path::of(&["services", key]))?;
         if matches!(service.network_mode.as_str(), "host" | "none") {
             if !service.networks.is_empty() {
                 let path = Path::of(&["services", key, "network_mode"]);
@@ -118,20 +118,6 @@ fn is_never_restarted(service: &Service) -> bool {
     service.deploy.restart_policy.is_none() && matches!(service.restart.as_str(), "" | "no")
 }
 
-/// Refuses a service that would run outside of the namespace that it asks for. Without the network
-/// of its VPN, an application would send its traffic past the VPN.
-fn check_namespaces(service: &Service, path: &Path) -> Read<()> {
-    let modes =
-        [("network_mode", &service.network_mode), ("pid", &service.pid), ("ipc", &service.ipc)];
-    for (key, mode) in modes {
-        if mode.starts_with("service:") || mode.starts_with("container:") {
-            let reason = format!("{mode} is not supported yet: tasks share nothing with others");
-            return Err(path.child(key).fault(reason));
-        }
-    }
-    Ok(())
-}
-
 /// A service starts after those that it depends on or links to, also without a condition.
 fn order_starts(config: &mut Config) {
     let services = config.services.iter();
@@ -166,7 +152,10 @@ fn add_aliases(config: &mut Config) {
     }
     for (key, service) in &mut config.services {
         let aliases = aliases.remove(key).unwrap_or_default();
-        if aliases.is_empty() || host::network(service).is_some() {
+        if aliases.is_empty()
+            || host::network(service).is_some()
+            || names_other(&service.network_mode)
+        {
             continue;
         }
         if service.networks.is_empty() {

@@ -42,7 +42,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
                  labels links logging mem_limit mem_reservation memswap_limit network_mode networks \
                  oom_score_adj pid pids_limit platform ports privileged profiles read_only restart \
                  scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal sysctls \
-                 tmpfs tty ulimits user userns_mode volumes working_dir",
+                 tmpfs tty ulimits user userns_mode volumes volumes_from working_dir",
             ),
             (Ignored("use labels"), "annotations"),
             (Ignored("`swarm service logs` shows the output"), "attach"),
@@ -69,7 +69,6 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
             (Unsupported("run it as a service"), "provider"),
             (Unsupported("all containers run with runc"), "runtime"),
             (Unsupported("mount /var/run/docker.sock"), "use_api_socket"),
-            (Unsupported("name the volumes in each service"), "volumes_from"),
         ],
     ),
     ("services.*.configs.*", &[(Honoured, "gid mode source target uid")]),

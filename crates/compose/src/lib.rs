@@ -22,6 +22,7 @@ mod keys;
 mod merge;
 mod model;
 mod review;
+mod sharing;
 mod tags;
 mod tree;
 mod write;
@@ -213,18 +214,21 @@ impl Project {
         if let Some(refused) = self.refused.iter().find(is_deployed) {
             return Err(self.fault(refused.clone()));
         }
+        let mut config = self.config.clone();
+        let warnings = sharing::resolve(&mut config).map_err(|fault| self.fault(fault))?;
         let stack = match self.dialect {
             Dialect::Stack => {
-                convert::stack(&self.config, &self.disabled, name, host).map(|mut it| {
+                convert::stack(&config, &self.disabled, name, host).map(|mut it| {
                     // As Docker does: stacks are written for networks with other subnets.
                     let services = it.services.iter_mut().flat_map(|service| &mut service.networks);
                     services.for_each(|network| network.address.clear());
                     it
                 })
             }
-            Dialect::Compose => dialect::stack(self.config.clone(), &self.disabled, name, host),
+            Dialect::Compose => dialect::stack(config, &self.disabled, name, host),
         };
         let mut stack = stack.map_err(|fault| self.fault(fault))?;
+        stack.warnings.extend(warnings);
         if self.leaves_out {
             stack.leave_out_unsupported();
         }

@@ -140,6 +140,7 @@ model! {
         user: String,
         userns_mode: String,
         volumes: Vec<ServiceVolume>,
+        volumes_from: Vec<String>,
         working_dir: String,
         #[serde(flatten)]
         extras: Extras,

@@ -41,7 +41,7 @@ mod tests {
     fn settings_that_only_swarm_applies_are_named() {
         let text = "
 services:
-  plain: {image: a, pid: 'service:agent', ipc: private, cap_add: [NET_ADMIN]}
+  plain: {image: a, ipc: private, cap_add: [NET_ADMIN]}
   agent: {image: a, privileged: true, devices: [/dev/kvm], pid: host, network_mode: host}
 ";
         let lines = crate::tests::read(text).unwrap().applied_unlike_docker();

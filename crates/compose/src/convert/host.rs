@@ -2,7 +2,9 @@
 
 use swarm_types::apparmor;
 use swarm_types::spec::container::{CredentialSpec, Device, Privileges, Seccomp};
+use swarm_types::spec::sidecar::{SERVICE_MODE, SHAREABLE, service_of};
 
+use super::Namespace;
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::Service;
@@ -33,7 +35,18 @@ pub(super) fn devices(service: &Service, path: &Path) -> Read<Vec<Device>> {
     service.devices.iter().enumerate().map(device).collect()
 }
 
-/// The mode in a spec. Modes that name another container have no meaning in a cluster.
+/// The mode in a spec if it names a service, with the full name of that service.
+pub(super) fn joined(mode: &str, namespace: &Namespace<'_>) -> Option<String> {
+    service_of(mode).map(|key| format!("{SERVICE_MODE}{}", namespace.name("", key)))
+}
+
+/// The IPC mode in a spec.
+pub(super) fn ipc(mode: &str, namespace: &Namespace<'_>) -> String {
+    let own = || if mode == SHAREABLE { mode.to_owned() } else { shared(mode) };
+    joined(mode, namespace).unwrap_or_else(own)
+}
+
+/// The mode in a spec if it names no service.
 pub(super) fn shared(mode: &str) -> String {
     if mode == HOST { mode.to_owned() } else { String::new() }
 }

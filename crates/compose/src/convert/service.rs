@@ -21,6 +21,7 @@ use crate::IMAGE_LABEL;
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, FileObject, FileReference, HealthCheck, Port, Service, Ulimit};
+use crate::sharing::names_other;
 
 const COMPLETED: &str = "service_completed_successfully";
 /// Words for the places where a port is published; the empty one is the default.
@@ -76,6 +77,7 @@ pub(super) fn service(
         endpoint: endpoint(service, &path)?,
         depends_on: depends_on(service, config, namespace, &path)?,
     };
+    check_shared_network(service, &spec, &path)?;
     Ok(StackService {
         spec,
         networks: networks(key, service, config, namespace, &path)?,
@@ -89,6 +91,16 @@ pub(super) fn service(
             .as_ref()
             .is_some_and(|it| !it.failure_action.is_empty()),
     })
+}
+
+fn check_shared_network(service: &Service, spec: &ServiceSpec, path: &Path) -> Read<()> {
+    let networks =
+        (spec.task.shares_network() && !service.networks.is_empty()).then_some("networks");
+    let Some(key) = networks.or_else(|| spec.own_network_setting()) else { return Ok(()) };
+    let mode = &service.network_mode;
+    Err(path
+        .child(key)
+        .fault(format!("conflicts with network_mode {mode}; move it to that service")))
 }
 
 fn check_image(service: &Service, path: &Path) -> Read<()> {
@@ -140,8 +152,9 @@ fn container(
         privileges: host::privileges(service, path)?,
         privileged: service.privileged,
         devices: host::devices(service, path)?,
-        ipc: host::shared(&service.ipc),
-        pid: host::shared(&service.pid),
+        network_mode: host::joined(&service.network_mode, namespace).unwrap_or_default(),
+        ipc: host::ipc(&service.ipc, namespace),
+        pid: host::joined(&service.pid, namespace).unwrap_or_else(|| host::shared(&service.pid)),
         userns_mode: host::shared(&service.userns_mode),
         shm_size_bytes: host::shm_size(service, path)?,
         init: service.init,
@@ -292,6 +305,9 @@ fn networks(
     namespace: &Namespace<'_>,
     path: &Path,
 ) -> Read<Vec<Attachment>> {
+    if names_other(&service.network_mode) {
+        return Ok(Vec::new());
+    }
     if let Some(network) = host::network(service) {
         let network = network.to_owned();
         return Ok(vec![Attachment { network, ..Attachment::default() }]);

@@ -114,7 +114,7 @@ fn deploy_becomes_mode_and_rollout() {
 #[test]
 fn keys_without_an_effect_are_named() {
     let stack = stack(
-        "services: {a: {image: a, pid: 'container:b', security_opt: ['no-new-privileges:true'],
+        "services: {a: {image: a, pid: x, security_opt: ['no-new-privileges:true'],
          container_name: x}, b: {image: b, build: ., restart: always}}",
     );
     assert_eq!(stack.warnings[0], "Ignoring unsupported options: build, pid");
@@ -130,11 +130,11 @@ fn each_key_that_docker_ignores_is_named() {
         ("cgroup_parent", "x"),
         ("domainname", "x"),
         ("external_links", "[x]"),
-        ("ipc", "'service:b'"),
+        ("ipc", "x"),
         ("links", "[b]"),
         ("mac_address", "'02:42:ac:11:00:02'"),
         ("network_mode", "host, ports: [80]"),
-        ("pid", "'service:b'"),
+        ("pid", "x"),
         ("security_opt", "['seccomp:profile.json']"),
         ("userns_mode", "x"),
     ] {

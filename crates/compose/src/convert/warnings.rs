@@ -2,6 +2,7 @@
 
 use super::host;
 use crate::model::{Config, Service};
+use crate::sharing::names_other;
 
 /// Whether a service sets a key.
 type IsSet = fn(&Service) -> bool;
@@ -13,11 +14,13 @@ const IGNORED: [(&str, IsSet); 12] = [
     ("cgroup_parent", |it| !it.cgroup_parent.is_empty()),
     ("domainname", |it| !it.domainname.is_empty()),
     ("external_links", |it| !it.external_links.is_empty()),
-    ("ipc", |it| !host::is_known_mode(&it.ipc)),
+    ("ipc", |it| !host::is_known_mode(&it.ipc) && !names_other(&it.ipc)),
     ("links", |it| !it.links.is_empty()),
     ("mac_address", |it| !it.mac_address.is_empty()),
-    ("network_mode", |it| !it.network_mode.is_empty() && host::network(it).is_none()),
-    ("pid", |it| !host::is_known_mode(&it.pid)),
+    ("network_mode", |it| {
+        !it.network_mode.is_empty() && host::network(it).is_none() && !names_other(&it.network_mode)
+    }),
+    ("pid", |it| !host::is_known_mode(&it.pid) && !names_other(&it.pid)),
     ("security_opt", |it| !it.security_opt.iter().all(|option| host::is_known_option(option))),
     ("userns_mode", |it| !host::is_known_mode(&it.userns_mode)),
 ];
@@ -25,9 +28,9 @@ const IGNORED: [(&str, IsSet); 12] = [
 /// Keys that Docker ignores and Swarm applies.
 const APPLIED: [(&str, IsSet); 8] = [
     ("devices", |it| !it.devices.is_empty()),
-    ("ipc", |it| !host::shared(&it.ipc).is_empty()),
-    ("network_mode", |it| host::network(it).is_some()),
-    ("pid", |it| !host::shared(&it.pid).is_empty()),
+    ("ipc", |it| !host::shared(&it.ipc).is_empty() || names_other(&it.ipc)),
+    ("network_mode", |it| host::network(it).is_some() || names_other(&it.network_mode)),
+    ("pid", |it| !host::shared(&it.pid).is_empty() || names_other(&it.pid)),
     ("privileged", |it| it.privileged),
     ("security_opt", |it| it.security_opt.iter().any(|option| host::is_known_option(option))),
     ("shm_size", |it| !it.shm_size.is_empty()),

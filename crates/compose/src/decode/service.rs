@@ -6,9 +6,8 @@ use crate::fields::{Fields, Item, Read};
 use crate::model::{CredentialSpec, Dependency, Service, ServiceNetwork};
 
 /// Keys of older versions, with their replacements.
-const FORBIDDEN: [(&str, &str); 7] = [
+const FORBIDDEN: [(&str, &str); 6] = [
     ("volume_driver", "define a volume below the top-level volumes, with its driver"),
-    ("volumes_from", "define a volume below the top-level volumes and name it in each service"),
     ("cpu_quota", "set resource limits using deploy.resources"),
     ("cpu_shares", "set resource limits using deploy.resources"),
     ("cpuset", "set resource limits using deploy.resources"),
@@ -73,6 +72,7 @@ fn file_keys(from: &mut Fields, to: &mut Service, context: &Context<'_>) -> Read
     to.volumes = from.read("volumes", |item| {
         item.items()?.into_iter().map(|item| mounts::volume(item, context)).collect()
     })?;
+    to.volumes_from = from.read("volumes_from", Item::texts)?;
     let references = |item: Item| item.items()?.into_iter().map(mounts::reference).collect();
     to.secrets = from.read("secrets", references)?;
     to.configs = from.read("configs", references)?;

@@ -10,11 +10,6 @@ fn up(text: &str) -> Stack {
     project.and_then(|it| it.stack("shop", &client())).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn refusal(text: &str) -> String {
-    let project = read_as(text, Dialect::Compose);
-    project.and_then(|it| it.stack("shop", &client())).unwrap_err().to_string()
-}
-
 #[test]
 fn service_restarts_only_with_restart_policy() {
     let policy = |dialect, text: &str| {
@@ -72,19 +67,6 @@ networks: {back: {driver: bridge, driver_opts: {com.docker.network.bridge.name: 
     });
     assert_eq!(back, Some(&Default::default()), "bridge is the network that swarm makes");
     assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
-}
-
-#[test]
-fn a_namespace_of_another_service_is_refused() {
-    for key in ["network_mode", "pid", "ipc"] {
-        let refusal = refusal(&format!(
-            "services: {{a: {{image: a, {key}: 'service:vpn'}}, vpn: {{image: b}}}}"
-        ));
-        assert!(
-            refusal.contains(&format!("services.a.{key}: service:vpn is not supported")),
-            "{refusal}"
-        );
-    }
 }
 
 #[test]

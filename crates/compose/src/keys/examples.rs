@@ -8,7 +8,7 @@ use crate::tests::{client, read_as};
 
 /// Keys whose effect other tests show, or that have none: images are not built, all ports are exposed,
 /// and names of ports are for people.
-const ELSEWHERE: [&str; 11] = [
+const ELSEWHERE: [&str; 12] = [
     "include.*.path",
     "include.*.project_directory",
     "services.*.build",
@@ -20,6 +20,7 @@ const ELSEWHERE: [&str; 11] = [
     "services.*.ports.*.app_protocol",
     "services.*.ports.*.name",
     "services.*.profiles",
+    "services.*.volumes_from",
 ];
 
 /// An example key with its value, and the part of the specs that it causes.
