@@ -80,6 +80,8 @@ pub struct Attached {
     pub address: Option<IpAddr>,
     /// Its default route; `None` with [`Mode::None`].
     pub gateway: Option<IpAddr>,
+    /// Whether it reaches other hosts by IPv6, and its ports take clients with IPv6.
+    pub has_ipv6: bool,
     /// The ports in the order of the request, with the chosen port numbers.
     pub ports: Vec<HostPort>,
 }

@@ -5,7 +5,7 @@
 //! [`Endpoint::serving`] is true.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
@@ -158,6 +158,11 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// All addresses of the link. `key` is its IPv4 address.
+    pub(crate) fn addresses(&self, key: Ipv4Addr) -> Vec<IpAddr> {
+        [IpAddr::V4(key)].into_iter().chain(self.ipv6.map(IpAddr::V6)).collect()
+    }
+
     /// Whether the task's own names and `tasks.SERVICE` resolve to this address. Programs that form
     /// a cluster must find each other before they are healthy.
     #[must_use]
@@ -182,6 +187,14 @@ pub struct NetworkService {
     /// The stack whose tasks resolve the aliases; empty if all tasks do.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stack: String,
+}
+
+impl NetworkService {
+    /// Its virtual addresses of both IP versions.
+    pub(crate) fn virtual_ips(&self) -> Vec<IpAddr> {
+        let ipv6 = self.virtual_ipv6.map(IpAddr::V6);
+        self.virtual_ip.map(IpAddr::V4).into_iter().chain(ipv6).collect()
+    }
 }
 
 /// One port published on every node.

@@ -16,13 +16,14 @@ use crate::netlink::route;
 use crate::observe::Kernel;
 
 /// The containers behind UDP ports, by address of the host and port. `None` means all addresses.
-pub(crate) type Receivers = BTreeMap<(Option<Ipv4Addr>, u16), Ipv4Addr>;
+pub(crate) type Receivers = BTreeMap<(Option<IpAddr>, u16), Ipv4Addr>;
 
 /// The UDP ports that these leases publish.
 pub(crate) fn receivers<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Receivers {
     let of_lease = |lease: &'a Lease| {
         let ports = lease.ports.iter().filter(|port| port.protocol == Protocol::Udp);
-        ports.filter_map(|port| Some(((port.address, port.published), lease.address?)))
+        let ports = ports.filter(|port| port.takes_ipv4());
+        ports.filter_map(|port| Some(((port.only_at(), port.published), lease.address?)))
     };
     leases.into_iter().flat_map(of_lease).collect()
 }
@@ -36,7 +37,7 @@ pub(crate) fn redirect(kernel: &mut Kernel, receivers: &Receivers) -> Result<(),
         let own = route::addresses(&mut kernel.route)?;
         conntrack::forget(&mut kernel.nft, Filter::Udp, |flow| {
             let (IpAddr::V4(to), port) = flow.call.to else { return false };
-            let receiver = receivers.get(&(Some(to), port)).or(receivers.get(&(None, port)));
+            let receiver = receivers.get(&(Some(to.into()), port)).or(receivers.get(&(None, port)));
             receiver.is_some_and(|receiver| flow.reply.from.0 != *receiver)
                 && (to.is_loopback() || own.iter().any(|own| own.network.ip() == to))
         })

@@ -69,6 +69,14 @@ pub enum NetError {
     /// The kernel lacks the ciphers for encrypted networks, or IPsec.
     #[error("the kernel of this host cannot encrypt networks: {ENCRYPTION_REMEDY}")]
     NoEncryption,
+    /// A network with IPv6 cannot work for this task on this node.
+    #[error("network {network} has IPv6, but {why}")]
+    NoIpv6 {
+        /// Name of the network.
+        network: String,
+        /// The reason, and what to do.
+        why: &'static str,
+    },
     /// This version does not support the request. Nothing was changed.
     #[error("not supported yet: {0}")]
     Unsupported(&'static str),

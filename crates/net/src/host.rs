@@ -5,7 +5,7 @@ mod removal;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ use crate::mesh::Balancer;
 use crate::netlink::route;
 use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
-use crate::{datagrams, firewall, host_settings, names, netns, ports, ruleset, subnet};
+use crate::{datagrams, firewall, host_settings, ipv6, names, netns, ports, ruleset, subnet};
 
 #[derive(Debug)]
 pub(crate) struct HostNetwork {
@@ -137,7 +137,10 @@ impl HostNetwork {
     }
 
     fn repair_with(&self, kernel: &mut Kernel) -> Result<(), NetError> {
+        // The leases do not tell whether tasks use IPv6 before the networks have arrived.
+        let has_ipv6 = self.bridge_has_ipv6(kernel)?;
         let settings = diff::settings(&self.bridge).into_iter().map(|(name, _)| name);
+        let settings = settings.filter(|name| !(has_ipv6 && name.ends_with("disable_ipv6")));
         let seen = observe::host(kernel, &self.bridge, settings)?;
         let ops = {
             let leases = self.leases();
@@ -175,7 +178,7 @@ impl HostNetwork {
         let held: BTreeSet<_> = held.map(|port| (port.protocol, port.published)).collect();
         drop(leases);
         ports.retain(|port| {
-            let at = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port.published);
+            let at = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port.published));
             held.contains(&(port.protocol, port.published))
                 || !clients.contains(&port.published) && !ports::is_free(port.protocol, at)
         });
@@ -193,9 +196,11 @@ impl HostNetwork {
         let netns = self.namespaces.join(names::netns(id));
         let request = self.external_request(id, &netns, request)?;
         let request = gateway_or_none(&request, &networks)?;
+        ipv6::check(&request, &networks)?;
         self.unlink_task(id, &self.left(id, &request.networks))?;
         let before = self.leases().get(id).map(ruleset::elements).unwrap_or_default();
         let lease = self.lease(id, &request)?;
+        self.sync_ipv6_if_used()?;
         let elements = ruleset::elements(&lease);
         let dropped: Vec<_> =
             before.into_iter().filter(|(key, _)| !elements.iter().any(|(k, _)| k == key)).collect();
@@ -256,7 +261,8 @@ impl HostNetwork {
     fn attached(&self, netns: PathBuf, first: Option<IpAddr>, lease: Lease) -> Attached {
         let gateway = lease.address.map(|_| IpAddr::V4(self.gateway.ip()));
         let address = first.or(lease.address.map(IpAddr::V4));
-        Attached { netns, address, gateway, ports: lease.ports }
+        let has_ipv6 = self.routes_ipv6(&lease);
+        Attached { netns, address, gateway, has_ipv6, ports: lease.ports }
     }
 
     /// Whether tasks of this host need the kernel's entries for an address. If another program
@@ -290,6 +296,7 @@ impl HostNetwork {
         }
         self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref()))?;
         self.leases().release(id)?;
+        self.sync_ipv6_if_used()?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
     }
 
@@ -306,7 +313,7 @@ impl HostNetwork {
         self.encryption.set_keys(None);
         self.with(|kernel| remove_networks(kernel, &self.namespaces, |vni| vni < FIRST_LOCAL))?;
         self.encryption.set_removed();
-        Ok(())
+        self.sync_ipv6()
     }
 
     fn scope<'a>(&'a self, id: &'a str, netns: &'a Path, inside: &'a str) -> Scope<'a> {

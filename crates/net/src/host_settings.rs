@@ -15,6 +15,9 @@ const FILE: &str = "settings";
 /// Settings that other bridges, such as Docker's, need too.
 const FORWARDING: [&str; 2] = [diff::FORWARD, mesh::ipv6::FORWARD];
 
+/// [`diff::BRIDGE_RULES`] for IPv6.
+const BRIDGE_RULES_IPV6: &str = "net/bridge/bridge-nf-call-ip6tables";
+
 /// Sizes of tables that all namespaces of a host share. When one is full, new connections fail.
 /// Larger values on the host stay.
 const TABLE_SIZES: [(&str, u32); 5] = [
@@ -40,6 +43,13 @@ pub(crate) fn remember(state: &Path) -> Result<(), NetError> {
 
 /// Makes this host forward IPv6 packets.
 pub(crate) fn forward_ipv6(state: &Path) -> Result<(), NetError> {
+    // It follows the setting for IPv4, which stays on for the bridges of other programs.
+    let [ipv4, ipv6] = [diff::BRIDGE_RULES, BRIDGE_RULES_IPV6].map(sysctl::read);
+    if (ipv4.as_deref(), ipv6.as_deref()) == (Some("0"), Some("1")) {
+        save(state, BRIDGE_RULES_IPV6, "1")?;
+        let written = sysctl::write(BRIDGE_RULES_IPV6, "0");
+        written.map_err(|source| NetError::kernel(BRIDGE_RULES_IPV6, source))?;
+    }
     if sysctl::read(mesh::ipv6::FORWARD).as_deref() != Some("0") {
         return Ok(());
     }
@@ -70,7 +80,7 @@ pub(crate) fn enlarge_tables(state: &Path) -> Result<(), NetError> {
 pub(crate) fn restore(state: &Path, has_other_bridges: bool) -> Result<(), NetError> {
     let is_ours = |name: &str| {
         (FORWARDING.contains(&name) && !has_other_bridges)
-            || name == diff::BRIDGE_RULES
+            || [diff::BRIDGE_RULES, BRIDGE_RULES_IPV6].contains(&name)
             || TABLE_SIZES.iter().any(|(table, _)| *table == name)
     };
     let saved = file::read(&state.join(FILE))?.unwrap_or_default();

@@ -17,6 +17,7 @@
 //! - `overlay`: the namespace of a cluster network; `links`: a task's links to them; `networks`:
 //!   applies the networks that managers send; `scope`: finds the parts that a change affects.
 //! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
+//! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.
@@ -42,6 +43,7 @@ mod host_facts;
 mod host_port;
 mod host_settings;
 mod icmp;
+mod ipv6;
 mod lease;
 mod links;
 mod listening_ports;
@@ -79,6 +81,7 @@ pub use cluster::{
 pub use error::{Lack, NetError};
 pub use external::ExternalLink;
 pub use host_port::HostPort;
+pub use ipv6::check_ipv6;
 pub use mac::{InvalidMac, MacAddress};
 pub use mesh::Balancer;
 pub use net::Net;

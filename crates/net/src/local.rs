@@ -21,7 +21,7 @@ use crate::netlink::route::{self, Address, Pair, RouteSocket};
 use crate::observe::Kernel;
 use crate::overlay::{self, OverlayNetns};
 use crate::scope::Named;
-use crate::{apply, mac, names, netns, sysctl};
+use crate::{apply, ipv6, mac, names, netns, sysctl};
 
 /// Creates or corrects the host's link to a network. The calling thread is in the host's namespace.
 /// Returns true if the link is new.
@@ -59,6 +59,7 @@ fn sync_link(
         sysctl::write(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
         host.send([route::set_up(&name)])?;
     }
+    ipv6::sync_local_link(host, &name, network)?;
     Ok(!is_whole)
 }
 

@@ -22,7 +22,7 @@ use crate::netlink::conntrack::Connection;
 use crate::netlink::route::{self, RouteSocket};
 use crate::netlink::{Socket, nft};
 use crate::scope::{Named, Scope, Stale};
-use crate::{diff, host_settings, names, netns, reset, sysctl, virtual_ip};
+use crate::{diff, host_settings, ipv6, names, netns, reset, sysctl, virtual_ip};
 
 /// The subnets of a task except the ingress network, each with the task's address.
 fn users(networks: &[Arc<ClusterNetwork>], lease: &Lease) -> Vec<(Ipv4Network, Ipv4Addr)> {
@@ -107,6 +107,7 @@ impl HostNetwork {
         if !scope.named.values().any(is_same) {
             outcome.note(self.sync_mesh());
         }
+        outcome.note(self.sync_ipv6());
         let concerned =
             |lease: &Lease| lease.networks.iter().any(|it| scope.changed.contains(&it.network));
         for (id, lease) in self.connected().iter().filter(|(_, lease)| concerned(lease)) {
@@ -164,7 +165,10 @@ impl HostNetwork {
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };
         let named = || self.networks.named().clone().unwrap_or_default();
-        let with_ipv6 = file == names::ingress() && self.networks.serve_ipv6();
+        let with_ipv6 = match file == names::ingress() {
+            true => self.networks.serve_ipv6(),
+            false => self.networks.have_ipv6(),
+        };
         let ended =
             netns::visit(&netns, || reset::clear(stale, with_ipv6, named)).map_err(failed)?;
         if !ended.is_empty() {
@@ -210,6 +214,7 @@ impl HostNetwork {
         let networks = lease.networks.iter().map(|one| named.get(&one.network).cloned());
         // If a network is missing in the list, the task is about to end.
         let Some(networks) = networks.collect::<Option<Vec<_>>>() else { return Ok(()) };
+        let routes_ipv6 = ipv6::is_routed(lease, &networks);
         let ingress = networks.iter().position(|network| network.ingress);
         let side = ingress.map(|place| TaskSide {
             network: &networks[place],
@@ -221,6 +226,7 @@ impl HostNetwork {
                 router: self.gateway.ip(),
             }),
             ipv6: mesh::ipv6::is_on(&networks[place]),
+            routes_ipv6,
             neighbours: users(&networks, lease),
         });
         let known = self.networks.right().remove(id);
@@ -234,6 +240,7 @@ impl HostNetwork {
                     written |= mesh::task_table(side).sync(&mut nft)?;
                 }
             }
+            ipv6::sync_task(route, (id, lease), &networks, self.gateway)?;
             if let Some(side) = &side {
                 mesh::sync_routes(&mut route.again()?, side)?;
             }

@@ -1,12 +1,13 @@
 //! Finds free ports of this host.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrIn, bind, setsockopt, socket, sockopt,
+    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, setsockopt, socket,
+    sockopt,
 };
 use rand::RngExt;
 use swarm_types::spec::service::Protocol;
@@ -49,18 +50,22 @@ fn ranges(text: &str) -> Vec<(u16, u16)> {
 ///
 /// Checks this by binding the port for a moment. That fails if a process listens there, but not
 /// because of old connections. If the kernel lacks the protocol, the port counts as free.
-pub(crate) fn is_free(protocol: Protocol, at: SocketAddrV4) -> bool {
+pub(crate) fn is_free(protocol: Protocol, at: SocketAddr) -> bool {
     let (kind, number) = match protocol {
         Protocol::Tcp => (SockType::Stream, SockProtocol::Tcp),
         Protocol::Udp => (SockType::Datagram, SockProtocol::Udp),
         Protocol::Sctp => (SockType::Stream, SockProtocol::Sctp),
     };
     let flags = SockFlag::SOCK_CLOEXEC;
-    let Ok(probe) = socket(AddressFamily::Inet, kind, flags, number) else { return true };
+    let family = if at.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
+    let Ok(probe) = socket(family, kind, flags, number) else { return true };
+    if at.is_ipv6() && setsockopt(&probe, sockopt::Ipv6V6Only, &true).is_err() {
+        return false;
+    }
     if protocol == Protocol::Tcp && setsockopt(&probe, sockopt::ReuseAddr, &true).is_err() {
         return false;
     }
-    bind(probe.as_raw_fd(), &SockaddrIn::from(at)) != Err(Errno::EADDRINUSE)
+    bind(probe.as_raw_fd(), &SockaddrStorage::from(at)) != Err(Errno::EADDRINUSE)
 }
 
 #[cfg(test)]
@@ -77,7 +82,7 @@ mod tests {
     fn a_listener_is_seen() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let is_free = |at: [u8; 4]| is_free(Protocol::Tcp, SocketAddrV4::new(at.into(), port));
+        let is_free = |at: [u8; 4]| is_free(Protocol::Tcp, SocketAddr::from((at, port)));
 
         assert!(!is_free([0; 4]) && !is_free([127, 0, 0, 1]) && is_free([127, 0, 0, 2]));
     }

@@ -8,7 +8,7 @@
 //! All ports of the bridge are isolated. Containers on the network `bridge` reach each other through
 //! the host, which answers their ARP requests and forwards packets among the set `peers`.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::Ipv4Network;
 use swarm_types::spec::service::Protocol;
@@ -120,7 +120,14 @@ pub(crate) fn elements(lease: &Lease) -> Vec<Element> {
     let element = |port: &HostPort| (key(port), data(address, port.target));
     let peer = lease.is_peer.then(|| (address.octets().to_vec(), Vec::new()));
     let sender = lease.mac.map(|mac| (mac.0.to_vec(), address.octets().to_vec()));
-    lease.ports.iter().map(element).chain(peer).chain(sender).collect()
+    lease
+        .ports
+        .iter()
+        .filter(|port| port.takes_ipv4())
+        .map(element)
+        .chain(peer)
+        .chain(sender)
+        .collect()
 }
 
 fn key(port: &HostPort) -> Vec<u8> {
@@ -131,7 +138,9 @@ fn key(port: &HostPort) -> Vec<u8> {
     };
     let [high, low] = port.published.to_be_bytes();
     let mut key = vec![protocol.to_le_bytes()[0], 0, 0, 0, high, low, 0, 0];
-    key.extend(port.address.iter().flat_map(Ipv4Addr::octets));
+    if let Some(IpAddr::V4(address)) = port.only_at() {
+        key.extend(address.octets());
+    }
     key
 }
 

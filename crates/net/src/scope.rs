@@ -2,7 +2,7 @@
 //! connections end. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use swarm_types::spec::service::Protocol;
@@ -38,6 +38,8 @@ pub(crate) struct Stale {
     /// Running tasks that stopped serving. Their connections stay, but each client's next datagram
     /// goes to a serving task.
     pub(crate) leaving: BTreeSet<Ipv4Addr>,
+    /// The IPv6 addresses of tasks in `ended` and `leaving`, each with the task's IPv4 address.
+    pub(crate) ipv6: BTreeMap<Ipv6Addr, Ipv4Addr>,
     /// Connections to tasks that are gone, which IPVS has forgotten. Their clients do not know yet.
     pub(crate) ended_by_ipvs: Vec<Connection>,
 }
@@ -64,6 +66,7 @@ impl Stale {
         self.ended.extend(other.ended);
         self.unlisted.extend(other.unlisted);
         self.leaving.extend(other.leaving);
+        self.ipv6.extend(other.ipv6);
         self.ended_by_ipvs.extend(other.ended_by_ipvs);
     }
 
@@ -72,6 +75,11 @@ impl Stale {
         let is_used =
             |address: &Ipv4Addr| named.values().any(|it| it.endpoints.contains_key(address));
         self.ended.retain(|address| !is_used(address));
+        for (address, endpoint) in named.values().flat_map(|it| &it.endpoints) {
+            if let Some(task) = endpoint.ipv6.and_then(|ipv6| self.ipv6.get_mut(&ipv6)) {
+                *task = *address;
+            }
+        }
         self.unlisted.retain(|id, _| named.contains_key(id));
         for (id, network) in &mut self.unlisted {
             network.clone_from(&named[id]);
@@ -96,7 +104,7 @@ impl Stale {
 
     pub(crate) fn fate(&self, connection: &Connection) -> Fate {
         let translated = connection.reply.from != connection.call.to;
-        let leaves = is_in(&self.leaving, connection.reply.from.0);
+        let leaves = self.is_in(&self.leaving, connection.reply.from.0);
         match self.ends(connection) {
             true => Fate::Ends,
             false if connection.protocol == UDP && translated && leaves => Fate::Moves,
@@ -107,11 +115,19 @@ impl Stale {
     /// Whether the remote end of a connection is gone.
     fn ends(&self, connection: &Connection) -> bool {
         let (caller, callee) = (connection.call.from.0, connection.reply.from.0);
-        is_in(&self.ended, caller)
-            || is_in(&self.ended, callee)
+        self.is_in(&self.ended, caller)
+            || self.is_in(&self.ended, callee)
             // A caller outside the cluster may have an address from the same subnet, so check only
             // the callee.
             || self.unlisted.values().any(|network| lacks(network, callee))
+    }
+
+    fn is_in(&self, tasks: &BTreeSet<Ipv4Addr>, address: IpAddr) -> bool {
+        let known = match address {
+            IpAddr::V6(address) => self.ipv6.get(&address).copied(),
+            IpAddr::V4(_) => None,
+        };
+        known.or(ipv6::original(address)).is_some_and(|address| tasks.contains(&address))
     }
 }
 
@@ -135,7 +151,7 @@ impl Scope {
         };
         let changed = named.iter().filter(differs).map(|(id, _)| id.clone()).collect();
         let (mut ended, mut leaving) = (BTreeSet::new(), BTreeSet::new());
-        let mut leaving_mesh = BTreeSet::new();
+        let (mut leaving_mesh, mut ipv6) = (BTreeSet::new(), BTreeMap::new());
         for (id, old) in before {
             let Some(new) = named.get(id).filter(|new| *new != old) else { continue };
             for (address, endpoint) in &old.endpoints {
@@ -145,11 +161,12 @@ impl Scope {
                         leaving.insert(*address);
                         leaving_mesh.extend(gets_datagrams(now).then_some(*address));
                     }
-                    Some(_) => {}
+                    Some(_) => continue,
                 }
+                ipv6.extend(endpoint.ipv6.map(|own| (own, *address)));
             }
         }
-        let stale = Stale { ended, leaving, ..Stale::default() };
+        let stale = Stale { ended, leaving, ipv6, ..Stale::default() };
         let local = |all: &Named| -> Vec<Arc<ClusterNetwork>> {
             all.values().filter(|network| network.is_local()).cloned().collect()
         };
@@ -162,11 +179,13 @@ fn gets_datagrams(endpoint: &Endpoint) -> bool {
     endpoint.ports.iter().any(|port| port.protocol == Protocol::Udp)
 }
 
-fn is_in(tasks: &BTreeSet<Ipv4Addr>, address: IpAddr) -> bool {
-    ipv6::original(address).is_some_and(|address| tasks.contains(&address))
-}
-
 fn lacks(network: &ClusterNetwork, address: IpAddr) -> bool {
+    if let (IpAddr::V6(address), Some(gateway)) = (address, network.ipv6_gateway) {
+        return gateway.contains(address)
+            && address != gateway.ip()
+            && network.endpoints.values().all(|it| it.ipv6 != Some(address))
+            && network.services.values().all(|it| it.virtual_ipv6 != Some(address));
+    }
     let Some(address) = ipv6::original(address) else { return false };
     let is_virtual = || network.services.values().any(|one| one.virtual_ip == Some(address));
     network.subnet.contains(address)

@@ -76,7 +76,8 @@ impl HostNetwork {
 fn segment_size(underlay_mtu: u32, network: &ClusterNetwork) -> Option<u16> {
     let fits = largest_mtu(underlay_mtu, network.encrypted);
     // The header of IPv6 is 20 bytes longer.
-    let headers = if network.ipv6 { TCP_HEADERS + 20 } else { TCP_HEADERS };
+    let has_ipv6 = network.ipv6 || network.ipv6_gateway.is_some();
+    let headers = if has_ipv6 { TCP_HEADERS + 20 } else { TCP_HEADERS };
     let segment = u16::try_from(fits.checked_sub(headers)?).ok()?;
     (fits < network.mtu && segment > 0).then_some(segment)
 }

@@ -5,7 +5,7 @@
 //! change.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use crate::balance;
@@ -18,41 +18,45 @@ const TABLE: &str = "swarm-vip";
 
 /// The table of a task on these networks.
 pub(crate) fn table(task: &str, networks: &[Arc<ClusterNetwork>]) -> Table {
-    let mut services = BTreeMap::new();
-    for network in networks.iter().filter(|network| !network.ingress) {
-        let mut backends = network.backends(task);
-        let virtual_ips = network.services.iter().filter_map(|(id, service)| {
-            let backends = backends.remove(id.as_str()).unwrap_or_default();
-            Some((
-                service.virtual_ip?,
-                Vec::from_iter(backends.iter().map(|(address, _)| *address)),
-            ))
-        });
-        services.extend(virtual_ips);
-    }
+    let networks = networks.iter().filter(|network| !network.ingress);
+    let services: BTreeMap<_, _> = networks.flat_map(|network| backends(task, network)).collect();
     let (idle, busy): (Vec<_>, Vec<_>) =
-        services.into_iter().partition(|(_, backends): &(_, Vec<Ipv4Addr>)| backends.is_empty());
-    let idle: Vec<Ipv4Addr> = idle.into_iter().map(|(address, _)| address).collect();
-    let refuse = vec![Rule(vec![Expr::New, Expr::Ipv4, Expr::ToOneOf(idle.clone()), Expr::Reject])];
-    let lead = |(address, _): &(Ipv4Addr, _)| (*address, address.to_string());
-    let leads = Expr::ByDestination(busy.iter().map(lead).collect());
-    let leads = vec![Rule(vec![Expr::Ipv4, leads])];
+        services.into_iter().partition(|(_, backends): &(_, Vec<IpAddr>)| backends.is_empty());
+    let (mut refuse, mut leads) = (Vec::new(), Vec::new());
+    for (version, is_ipv6) in [(Expr::Ipv4, false), (Expr::Ipv6, true)] {
+        let of = |all: &[(IpAddr, Vec<IpAddr>)]| -> Vec<IpAddr> {
+            all.iter().map(|(address, _)| *address).filter(|it| it.is_ipv6() == is_ipv6).collect()
+        };
+        let (idle, busy) = (of(&idle), of(&busy));
+        if !idle.is_empty() {
+            refuse.push(Rule(vec![Expr::New, version.clone(), Expr::ToOneOf(idle), Expr::Reject]));
+        }
+        if !busy.is_empty() {
+            let chains = busy.into_iter().map(|address| (address, chain_of(address))).collect();
+            leads.push(Rule(vec![version, Expr::ByDestination(chains)]));
+        }
+    }
     let mut chains = Vec::new();
     for (hook, word) in [(Hook::Prerouting, "prerouting"), (Hook::Output, "output")] {
-        if !idle.is_empty() {
+        if !refuse.is_empty() {
             let name = format!("refuse-{word}");
             chains.push(RuleChain::base(&name, "filter", hook, -150, refuse.clone()));
         }
-        if !busy.is_empty() {
+        if !leads.is_empty() {
             chains.push(RuleChain::base(word, "nat", hook, -100, leads.clone()));
         }
     }
     chains.extend(busy.into_iter().map(|(address, backends)| RuleChain {
-        name: address.to_string(),
+        name: chain_of(address),
         hook: None,
         rules: round(task, address, backends),
     }));
     Table { family: Family::Inet, name: TABLE, chains }
+}
+
+/// `nft` reads no colon in a name.
+fn chain_of(address: IpAddr) -> String {
+    address.to_string().replace(':', "-")
 }
 
 /// The table of a namespace without cluster networks.
@@ -64,7 +68,7 @@ pub(crate) fn none() -> Table {
 pub(crate) fn sample() -> Table {
     let address = Ipv4Addr::new(10, 0, 0, 1);
     let balance = vec![Rule(vec![Expr::Balance(vec![address.into()])])];
-    let refuse = vec![Rule(vec![Expr::New, Expr::ToOneOf(vec![address]), Expr::Reject])];
+    let refuse = vec![Rule(vec![Expr::New, Expr::ToOneOf(vec![address.into()]), Expr::Reject])];
     let chains = vec![
         RuleChain::base("output", "nat", Hook::Output, -100, balance),
         RuleChain::base("refuse-output", "filter", Hook::Output, -150, refuse),
@@ -72,13 +76,30 @@ pub(crate) fn sample() -> Table {
     Table { family: Family::Inet, name: TABLE, chains }
 }
 
+/// Each virtual address of a network, with the addresses to which it leads from `task`.
+fn backends(task: &str, network: &ClusterNetwork) -> Vec<(IpAddr, Vec<IpAddr>)> {
+    let mut backends = network.backends(task);
+    let mut all = Vec::new();
+    for (id, service) in &network.services {
+        let tasks = backends.remove(id.as_str()).unwrap_or_default();
+        for address in service.virtual_ips() {
+            let tasks = tasks.iter().flat_map(|(key, endpoint)| endpoint.addresses(*key));
+            all.push((address, tasks.filter(|it| it.is_ipv6() == address.is_ipv6()).collect()));
+        }
+    }
+    all
+}
+
 /// The order of the backends differs between tasks. Otherwise the first connection of every task
 /// would go to the same backend.
-fn round(task: &str, address: Ipv4Addr, mut backends: Vec<Ipv4Addr>) -> Vec<Rule> {
-    let seed = digest([task.as_bytes(), &address.octets()].concat().as_slice());
+fn round(task: &str, address: IpAddr, mut backends: Vec<IpAddr>) -> Vec<Rule> {
+    let seed = match address {
+        IpAddr::V4(address) => digest(&[task.as_bytes(), &address.octets()].concat()),
+        IpAddr::V6(address) => digest(&[task.as_bytes(), &address.octets()].concat()),
+    };
     let first = seed % u64::try_from(backends.len()).unwrap_or(1);
     backends.rotate_left(usize::try_from(first).unwrap_or_default());
-    balance::rules(&backends.into_iter().map(Into::into).collect::<Vec<_>>())
+    balance::rules(&backends)
 }
 
 #[cfg(test)]

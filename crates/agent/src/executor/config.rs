@@ -1,7 +1,6 @@
 //! Translates a task into the configuration of a container. Pure.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnetwork::IpNetwork;
@@ -174,10 +173,7 @@ pub(super) fn host_port(port: PortConfig) -> HostPort {
         protocol: port.protocol,
         target: port.target,
         published: port.published,
-        address: port.host_ip.and_then(|ip| match ip {
-            IpAddr::V4(ip) => Some(ip),
-            IpAddr::V6(_) => None,
-        }),
+        address: port.host_ip,
         last: 0,
     }
 }

@@ -184,6 +184,7 @@ mod tests {
             netns: PathBuf::new(),
             address: Some([172, 29, 0, 5].into()),
             gateway: None,
+            has_ipv6: false,
             ports: Vec::new(),
         };
         let connected = |has_names| Connected {

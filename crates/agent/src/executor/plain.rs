@@ -57,7 +57,13 @@ impl Containerd {
         } else {
             let connected = matches!(config::place(task)?, NetworkMode::Own(_)).then(|| {
                 let netns = netns(task.id).unwrap_or_default();
-                let attached = Attached { netns, address: None, gateway: None, ports: Vec::new() };
+                let attached = Attached {
+                    netns,
+                    address: None,
+                    gateway: None,
+                    has_ipv6: false,
+                    ports: Vec::new(),
+                };
                 Connected { attached, address: None, has_names: false, links: Vec::new() }
             });
             // The next start writes the addresses into its files.

@@ -349,6 +349,7 @@ pub(crate) fn refused(verb: &'static str, error: NetError) -> ExecError {
         | NetError::MacTaken(_)
         | NetError::NoPortLeft { .. }
         | NetError::NoAddressLeft(_)
+        | NetError::NoIpv6 { .. }
         | NetError::External { .. }
         | NetError::Unsupported(_) => ExecError::Failed { verb, source },
         _ => ExecError::Later { verb, source },

@@ -36,7 +36,7 @@ pub(crate) fn table(bridge: &str, ports: &BTreeSet<u16>, nodes: BTreeSet<Ipv4Add
         from_stranger(Expr::ToThisHost),
         // Also drop packets from containers of other engines on this host, because the receiving
         // node would take them for packets of this host.
-        from_stranger(Expr::ToOneOf(nodes.clone())),
+        from_stranger(Expr::ToOneOf(nodes.iter().copied().map(Into::into).collect())),
     ];
     let chain = RuleChain::base("raw", "filter", Hook::Prerouting, -300, rules);
     Table { family: Family::Inet, name: TABLE, chains: vec![chain] }

@@ -1,11 +1,11 @@
 //! Computes the answer to a query from the task's networks. Pure: no socket, clock or file.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, PTR};
+use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 use rand::Rng;
@@ -19,8 +19,10 @@ const TTL_SECONDS: u32 = 1;
 const MAX_UDP: u16 = 65_000;
 /// Maximum size of the addresses in an answer over TCP, in bytes. A TCP client cannot ask for more.
 const ADDRESSES: usize = 65_000;
-/// Size of a record with an address, without its name.
+/// Size of a record with an IPv4 address, without its name.
 const RECORD: usize = 16;
+/// The same with an IPv6 address.
+const IPV6_RECORD: usize = 28;
 const HEADER: usize = 12;
 
 /// How a query arrived. This limits the size of the answer.
@@ -78,12 +80,19 @@ pub(super) fn reply(
         Found::Unknown => return Reply::Forward,
         Found::Unnamed => answer.metadata.response_code = ResponseCode::NXDomain,
         Found::Addresses(mut addresses) => {
-            if matches!(question.query_type, RecordType::A | RecordType::ANY) {
-                addresses.shuffle(random);
-                addresses.truncate(ADDRESSES / (RECORD + question.name.len()));
-                let record = |address| record(question, RData::A(A(address)));
-                answer.answers = addresses.into_iter().map(record).collect();
-            }
+            addresses.retain(|address| match question.query_type {
+                RecordType::A => address.is_ipv4(),
+                RecordType::AAAA => address.is_ipv6(),
+                other => other == RecordType::ANY,
+            });
+            addresses.shuffle(random);
+            let size = if addresses.iter().any(IpAddr::is_ipv6) { IPV6_RECORD } else { RECORD };
+            addresses.truncate(ADDRESSES / (size + question.name.len()));
+            let record = |address| match address {
+                IpAddr::V4(address) => record(question, RData::A(A(address))),
+                IpAddr::V6(address) => record(question, RData::AAAA(AAAA(address))),
+            };
+            answer.answers = addresses.into_iter().map(record).collect();
         }
         Found::Name(name) => {
             if let Ok(name) = Name::from_labels(name.split('.').map(str::as_bytes)) {
@@ -126,13 +135,10 @@ fn text(name: &Name) -> String {
     labels.join(".").to_lowercase()
 }
 
-/// The address in `4.3.2.1.in-addr.arpa`.
-fn reversed(name: &Name) -> Option<Ipv4Addr> {
+/// The address in `4.3.2.1.in-addr.arpa`, or in a name below `ip6.arpa`.
+fn reversed(name: &Name) -> Option<IpAddr> {
     let network = name.parse_arpa_name().ok()?;
-    match network.addr() {
-        IpAddr::V4(address) if network.prefix_len() == 32 => Some(address),
-        _ => None,
-    }
+    (network.prefix_len() == network.max_prefix_len()).then(|| network.addr())
 }
 
 fn record(question: &Query, data: RData) -> Record {

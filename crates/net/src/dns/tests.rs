@@ -150,6 +150,33 @@ fn ask_for(
     })
 }
 
+#[test]
+fn names_have_ipv6_addresses_on_a_network_with_ipv6() {
+    let (mut old, mut six) = (network("old", 1), network("six", 2));
+    add_service(&mut old, "web", Some([10, 0, 1, 2]), &[]);
+    add_service(&mut six, "web", Some([10, 0, 2, 2]), &[]);
+    add_task(&mut six, "web", [10, 0, 2, 3], true);
+    six.ipv6_gateway = "fd00::1/64".parse().ok();
+    six.services.values_mut().for_each(|it| it.virtual_ipv6 = "fd00::2".parse().ok());
+    six.endpoints.values_mut().for_each(|it| it.ipv6 = "fd00::3".parse().ok());
+    let networks = [old, six];
+    let reverse = |last: u8| format!("{last}.{}d.f.ip6.arpa", "0.".repeat(29));
+
+    for (name, kind, expected) in [
+        ("web", RecordType::A, "10.0.1.2"),
+        ("web", RecordType::AAAA, "fd00::2"),
+        ("tasks.web", RecordType::AAAA, "fd00::3"),
+        ("web.3", RecordType::A, "10.0.2.3"),
+        ("web.3", RecordType::AAAA, "fd00::3"),
+        (reverse(2).as_str(), RecordType::PTR, "web.six."),
+        (reverse(3).as_str(), RecordType::PTR, "web.3.six."),
+    ] {
+        assert_eq!(ask(&networks, name, kind), answer(&[expected]), "{name} {kind}");
+    }
+    assert_eq!(ask(&networks, "web.old", RecordType::AAAA), answer(&[]));
+    assert_eq!(ask(&networks, &reverse(9), RecordType::PTR).unwrap().code, ResponseCode::NXDomain);
+}
+
 /// `web` has a virtual address and the alias `www`, `db` has no virtual address. One task of each
 /// is leaving.
 fn back() -> ClusterNetwork {

@@ -1,10 +1,10 @@
 //! The names of one cluster network, indexed for look-ups.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
-use ipnetwork::Ipv4Network;
+use ipnetwork::IpNetwork;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
 
@@ -15,17 +15,17 @@ const SHARED: &str = "";
 
 /// Addresses of each name, by the stack of their service. Stacks from the same file use the same
 /// names. A known name can have no addresses at the moment.
-type Names = HashMap<String, BTreeMap<String, Vec<Ipv4Addr>>>;
+type Names = HashMap<String, BTreeMap<String, Vec<IpAddr>>>;
 
 /// Names and addresses of one network. All names are in lower case.
 #[derive(Debug)]
 pub(super) struct Zone {
     name: String,
-    subnet: Ipv4Network,
+    subnets: Vec<IpNetwork>,
     services: Names,
     /// Names of single containers. A service with the same name has priority.
     containers: Names,
-    names: HashMap<Ipv4Addr, String>,
+    names: HashMap<IpAddr, String>,
     /// The stack of each task that belongs to one.
     stacks: HashMap<String, String>,
     /// For each task that awaits its health: the names of its service, which lead to its own addresses.
@@ -36,7 +36,7 @@ pub(super) struct Zone {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// Addresses of a known name; empty if it has none at the moment.
-    Addresses(Vec<Ipv4Addr>),
+    Addresses(Vec<IpAddr>),
     /// Name of an address, without a dot at its end.
     Name(String),
     /// The address belongs to one of the networks, but has no name.
@@ -48,9 +48,10 @@ pub(super) enum Found {
 impl Zone {
     /// The ingress network has no names, because its addresses are only for the routing mesh.
     pub(super) fn new(network: &ClusterNetwork) -> Self {
+        let ipv6 = network.ipv6_gateway.map(IpNetwork::V6);
         let mut zone = Self {
             name: network.name.to_lowercase(),
-            subnet: network.subnet,
+            subnets: [IpNetwork::V4(network.subnet)].into_iter().chain(ipv6).collect(),
             services: HashMap::new(),
             containers: HashMap::new(),
             names: HashMap::new(),
@@ -73,14 +74,14 @@ impl Zone {
         for (id, service) in &network.services {
             let running = running.remove(id.as_str()).unwrap_or_default();
             let own = match (service.virtual_ip, serving.remove(id.as_str())) {
-                (Some(address), _) => vec![address],
+                (Some(_), _) => service.virtual_ips(),
                 (None, serving) => serving.unwrap_or_else(|| running.clone()),
             };
             for (name, stack) in scoped([&service.name], &service.aliases, &service.stack) {
                 add(&mut self.services, format!("tasks.{name}"), stack, &running);
                 add(&mut self.services, name, stack, &own);
             }
-            if let Some(address) = service.virtual_ip {
+            for address in service.virtual_ips() {
                 self.names.insert(address, format!("{}.{}", service.name, network.name));
             }
         }
@@ -88,7 +89,8 @@ impl Zone {
 
     fn add_endpoints(&mut self, network: &ClusterNetwork) {
         for (address, endpoint) in &network.endpoints {
-            let addresses = if endpoint.is_named() { &[*address][..] } else { &[] };
+            let all = endpoint.addresses(*address);
+            let addresses = if endpoint.is_named() { &all[..] } else { &[] };
             for (name, stack) in scoped(endpoint.names.first(), &endpoint.names, &endpoint.stack) {
                 add(&mut self.containers, name, stack, addresses);
             }
@@ -97,11 +99,12 @@ impl Zone {
             if let Some((task, service)) = awaiting.zip(service) {
                 let own = self.own.entry(task.clone()).or_default();
                 for (name, stack) in scoped([&service.name], &service.aliases, &service.stack) {
-                    add(own, name, stack, &[*address]);
+                    add(own, name, stack, &all);
                 }
             }
             if let Some(name) = endpoint.names.first() {
-                self.names.insert(*address, format!("{name}.{}", network.name));
+                let name = format!("{name}.{}", network.name);
+                self.names.extend(all.iter().map(|address| (*address, name.clone())));
             }
             if let Some(task) = endpoint.task.as_ref().filter(|_| !endpoint.stack.is_empty()) {
                 self.stacks.insert(task.clone(), endpoint.stack.clone());
@@ -111,7 +114,7 @@ impl Zone {
 
     /// The addresses of a name for `task`, in a stack or in all stacks for `None`. Returns `None` if
     /// the name is unknown there.
-    fn find(&self, task: &str, name: &str, stack: Option<&str>) -> Option<Vec<Ipv4Addr>> {
+    fn find(&self, task: &str, name: &str, stack: Option<&str>) -> Option<Vec<IpAddr>> {
         self.own.get(task).into_iter().chain([&self.services, &self.containers]).find_map(|names| {
             let stacks = names.get(name)?;
             match stack {
@@ -128,7 +131,7 @@ impl Zone {
 }
 
 /// Adds addresses to a name in a stack.
-fn add(names: &mut Names, name: String, stack: &str, addresses: &[Ipv4Addr]) {
+fn add(names: &mut Names, name: String, stack: &str, addresses: &[IpAddr]) {
     let stacks = names.entry(name).or_default();
     match stacks.get_mut(stack) {
         Some(known) => known.extend(addresses),
@@ -137,11 +140,11 @@ fn add(names: &mut Names, name: String, stack: &str, addresses: &[Ipv4Addr]) {
 }
 
 /// Addresses of the tasks for which `counts` is true, by service.
-fn tasks(network: &ClusterNetwork, counts: fn(&Endpoint) -> bool) -> BTreeMap<&str, Vec<Ipv4Addr>> {
-    let mut tasks: BTreeMap<&str, Vec<Ipv4Addr>> = BTreeMap::new();
+fn tasks(network: &ClusterNetwork, counts: fn(&Endpoint) -> bool) -> BTreeMap<&str, Vec<IpAddr>> {
+    let mut tasks: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
     for (address, endpoint) in network.endpoints.iter().filter(|(_, endpoint)| counts(endpoint)) {
         if let Some(service) = &endpoint.service {
-            tasks.entry(service).or_default().push(*address);
+            tasks.entry(service).or_default().extend(endpoint.addresses(*address));
         }
     }
     tasks
@@ -166,9 +169,10 @@ fn scoped<'a>(
 /// removed, or may not exist yet. A task without a stack resolves the short names of all stacks.
 ///
 /// `zones` are the task's networks in its order. The first network with an address answers.
+/// If that has no IPv6 address, the first one with such addresses adds them.
 pub(super) fn by_name(zones: &[Rc<Zone>], task: &str, name: &str) -> Found {
     if name == LOCALHOST || name.strip_suffix(LOCALHOST).is_some_and(|rest| rest.ends_with('.')) {
-        return Found::Addresses(vec![Ipv4Addr::LOCALHOST]);
+        return Found::Addresses(vec![Ipv4Addr::LOCALHOST.into()]);
     }
     let own = zones.iter().find_map(|zone| zone.stacks.get(task)).map(String::as_str);
     for stack in own.map_or([Some(SHARED), None], |own| [Some(own), Some(SHARED)]) {
@@ -177,15 +181,19 @@ pub(super) fn by_name(zones: &[Rc<Zone>], task: &str, name: &str) -> Found {
             zones.iter().filter_map(|zone| zone.find(task, zone.unqualified(name)?, stack));
         let mut known = plain.chain(qualified).peekable();
         if known.peek().is_some() {
-            let found = known.find(|addresses| !addresses.is_empty());
-            return Found::Addresses(found.unwrap_or_default());
+            let mut found = known.find(|addresses| !addresses.is_empty()).unwrap_or_default();
+            if !found.iter().any(IpAddr::is_ipv6) {
+                let other = known.find(|addresses| addresses.iter().any(IpAddr::is_ipv6));
+                found.extend(other.into_iter().flatten().filter(IpAddr::is_ipv6));
+            }
+            return Found::Addresses(found);
         }
     }
     Found::Unknown
 }
 
 /// Looks up the name of an address.
-pub(super) fn by_address(zones: &[Rc<Zone>], address: Ipv4Addr) -> Found {
+pub(super) fn by_address(zones: &[Rc<Zone>], address: IpAddr) -> Found {
     if address.is_loopback() {
         return Found::Name(LOCALHOST.to_owned());
     }
@@ -193,7 +201,7 @@ pub(super) fn by_address(zones: &[Rc<Zone>], address: Ipv4Addr) -> Found {
         return Found::Name(name.clone());
     }
     // No other server knows these addresses, and forwarding would only delay the answer.
-    match zones.iter().any(|zone| zone.subnet.contains(address)) {
+    match zones.iter().any(|zone| zone.subnets.iter().any(|subnet| subnet.contains(address))) {
         true => Found::Unnamed,
         false => Found::Unknown,
     }

@@ -17,7 +17,7 @@ use crate::local::guard::keep_only;
 use crate::netlink::{Socket, route};
 use crate::observe::{self, Kernel};
 use crate::{
-    diff, dns, encryption, host_settings, mesh, names, netns, overlay, ruleset, virtual_ip,
+    diff, dns, encryption, host_settings, ipv6, mesh, names, netns, overlay, ruleset, virtual_ip,
 };
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
@@ -33,6 +33,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
     keep_only(&mut kernel, &options.bridge, &[])?;
     remove_networks(&mut kernel, &namespaces, |_| true)?;
+    ipv6::remove(&mut kernel)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
     host_settings::restore(&state, seen.other_bridges)?;

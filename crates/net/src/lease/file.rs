@@ -101,7 +101,7 @@ mod tests {
     fn any_port() -> impl Strategy<Value = HostPort> {
         let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
         let protocol = prop::sample::select(protocols.to_vec());
-        (protocol, 1..=u16::MAX, 1..=u16::MAX, any::<Option<std::net::Ipv4Addr>>()).prop_map(
+        (protocol, 1..=u16::MAX, 1..=u16::MAX, any::<Option<std::net::IpAddr>>()).prop_map(
             |(protocol, target, published, address)| HostPort {
                 protocol,
                 target,

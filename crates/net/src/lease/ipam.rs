@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -110,7 +110,7 @@ impl Ipam {
         &mut self,
         id: &str,
         request: &AttachRequest,
-        free: impl Fn(Protocol, SocketAddrV4) -> bool,
+        free: impl Fn(Protocol, SocketAddr) -> bool,
     ) -> Result<Lease, NetError> {
         let old = self.held.get(id).cloned();
         let had = old.clone().unwrap_or_default();
@@ -175,7 +175,7 @@ impl Ipam {
         id: &str,
         had: &[HostPort],
         requested: &[HostPort],
-        free: impl Fn(Protocol, SocketAddrV4) -> bool,
+        free: impl Fn(Protocol, SocketAddr) -> bool,
     ) -> Result<Vec<HostPort>, NetError> {
         let mut taken: Taken<'_> = BTreeMap::new();
         for (other, lease) in self.held.iter().filter(|(other, _)| *other != id) {
@@ -226,7 +226,7 @@ impl Ipam {
 }
 
 /// Published ports of other tasks, with the address that each uses and its owner.
-type Taken<'a> = BTreeMap<(Protocol, u16), Vec<(Option<Ipv4Addr>, &'a str)>>;
+type Taken<'a> = BTreeMap<(Protocol, u16), Vec<(Option<IpAddr>, &'a str)>>;
 
 /// Whether a port already held satisfies a request.
 fn fits(held: &HostPort, request: &HostPort) -> bool {
@@ -242,8 +242,9 @@ fn range(request: &HostPort) -> RangeInclusive<u16> {
 }
 
 /// Whether two ports with the same number exclude each other.
-fn overlap(a: Option<Ipv4Addr>, b: Option<Ipv4Addr>) -> bool {
-    a.is_none() || b.is_none() || a == b
+fn overlap(a: Option<IpAddr>, b: Option<IpAddr>) -> bool {
+    let Some((a, b)) = a.zip(b) else { return true };
+    a.is_ipv6() == b.is_ipv6() && (a == b || a.is_unspecified() || b.is_unspecified())
 }
 
 fn choose_port(
@@ -251,10 +252,10 @@ fn choose_port(
     chosen: &[HostPort],
     requested: &[HostPort],
     taken: &Taken<'_>,
-    free: impl Fn(Protocol, SocketAddrV4) -> bool,
+    free: impl Fn(Protocol, SocketAddr) -> bool,
 ) -> Result<u16, NetError> {
     let (protocol, address) = (request.protocol, request.address);
-    let at = |port| SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
+    let at = |port| SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port);
     let owner = |port| {
         let mut users = taken.get(&(protocol, port)).into_iter().flatten();
         users.find(|(used, _)| overlap(*used, address)).map(|(_, owner)| format!("task {owner}"))

@@ -29,6 +29,11 @@ fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
         forward.push(Rule(vec![To(link()), NotTranslated, Drop]));
         // Otherwise a container on the same network would reply to the client directly.
         leave.push(Rule(vec![To(bridge.to_owned()), Ipv4, Source(subnet), Translated, Masquerade]));
+        if let Some(subnet) = network.ipv6_gateway {
+            let (to, source) = (To(bridge.to_owned()), Expr::Ipv6Source(subnet));
+            raw.push(Rule(vec![From(link()), Expr::Ipv6, Expr::NotIpv6Source(subnet), Drop]));
+            leave.push(Rule(vec![to, Expr::Ipv6, source, Translated, Masquerade]));
+        }
     }
     let chains = vec![
         RuleChain::base("raw", "filter", Hook::Prerouting, -300, raw),

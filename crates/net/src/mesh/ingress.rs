@@ -77,7 +77,7 @@ pub(crate) fn sync(
     let ended = netns::visit(&netns, balance).map_err(failed)?;
     let ipv6 = netns::visit(&netns, || sync_ipv6(&mut inside, mesh))
         .and_then(|()| ipv6_end(&mut kernel.route, INGRESS_LINK, link_end(OUTER), mesh.ipv6))
-        .and_then(|_| ipv6::sync_firewall(&mut kernel.nft, mesh.ipv6))
+        .map(drop)
         .map_err(|source| NetError::kernel("publish ports for clients with IPv6", source));
     sync_host(kernel, mesh, bridge)?;
     Ok(Synced { is_linked_anew, ended, ipv6 })
@@ -253,7 +253,6 @@ fn add_return_route(inside: &mut RouteSocket) -> io::Result<()> {
 pub(crate) fn remove(kernel: &mut Kernel, file: &Path) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("remove the routing mesh", source);
     rules::none().sync(&mut kernel.nft).map_err(failed)?;
-    ipv6::sync_firewall(&mut kernel.nft, false).map_err(failed)?;
     apply::absent(kernel.route.send([route::delete_link(INGRESS_LINK)])).map_err(failed)?;
     if let Some(mut place) = OverlayNetns::find(&kernel.route, file)? {
         apply::absent(place.route.send([route::delete_link(TO_TASKS)])).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Settings of links, neighbours and firewall rules that clients with IPv6 need.
+//! Settings of links and neighbours that clients with IPv6 need.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -7,12 +7,9 @@ use std::{fs, io};
 use swarm_types::defaults::IPV6_MTU;
 
 use crate::cluster::ClusterNetwork;
-use crate::names::INGRESS_LINK;
-use crate::netlink::Socket;
 use crate::netlink::neighbour::{self, Neighbour};
-use crate::netlink::nft::{self, Family};
 use crate::netlink::route::RouteSocket;
-use crate::{apply, diff, mac, observe, ruleset, sysctl};
+use crate::{apply, mac, sysctl};
 
 /// Whether the kernel forwards IPv6 packets.
 pub(crate) const FORWARD: &str = "net/ipv6/conf/all/forwarding";
@@ -31,7 +28,7 @@ pub(crate) fn is_on(network: &ClusterNetwork) -> bool {
 }
 
 /// Switches IPv6 of a link in the calling thread's namespace on or off. Returns whether it is on.
-pub(super) fn switch(link: &str, on: bool) -> io::Result<bool> {
+pub(crate) fn switch(link: &str, on: bool) -> io::Result<bool> {
     let disabled = if on { "0" } else { "1" };
     if !has(link, "disable_ipv6", disabled) {
         // Skip the search for duplicate addresses, and let no task change routes by ICMPv6.
@@ -43,8 +40,8 @@ pub(super) fn switch(link: &str, on: bool) -> io::Result<bool> {
     Ok(on && has(link, "disable_ipv6", "0"))
 }
 
-/// Whether a task has switched IPv6 off, by `--sysctl`.
-pub(super) fn is_refused_by_task() -> bool {
+/// Whether IPv6 is switched off in the calling thread's namespace, as a task does by `--sysctl`.
+pub(crate) fn is_switched_off() -> bool {
     has("all", "disable_ipv6", "1")
 }
 
@@ -82,20 +79,10 @@ pub(super) fn sync_neighbours(
 ) -> io::Result<()> {
     let entry = |address| Neighbour { address, link, mac: mac::of(address) };
     let wanted: BTreeSet<_> = addresses.map(entry).collect();
-    let found: BTreeSet<_> = neighbour::neighbours(route)?.into_iter().collect();
+    let found: BTreeSet<_> =
+        neighbour::neighbours(route)?.into_iter().filter(|it| it.link == link).collect();
     for surplus in found.difference(&wanted) {
         apply::absent(route.send([neighbour::delete_neighbour(surplus)]))?;
     }
     wanted.difference(&found).try_for_each(|entry| route.send([neighbour::add_neighbour(entry)]))
-}
-
-/// Opens or closes the chain `FORWARD` of `ip6tables` for the link to the ingress namespace.
-pub(super) fn sync_firewall(nft: &mut Socket, open: bool) -> io::Result<()> {
-    let rules = if open { ruleset::guest_rules(&[INGRESS_LINK]) } else { Vec::new() };
-    let chain = observe::iptables(nft, Family::Ip6)?;
-    let changes = diff::guests(Family::Ip6, rules, chain.as_ref());
-    if changes.is_empty() {
-        return Ok(());
-    }
-    nft::batch(nft, changes.iter().map(apply::message).collect())
 }

@@ -267,7 +267,9 @@ fn translate(side: &TaskSide<'_>, ports: &[(Port, u16)]) -> Vec<Rule> {
         rules.extend(side.neighbours.iter().map(|(subnet, address)| lead(Some(*subnet), *address)));
         rules.push(lead(None, own));
         if side.ipv6 {
-            let to = Expr::TranslateIpv6Ports(ports.to_vec());
+            let own = counterpart(if side.routes_ipv6 { own } else { side.address });
+            let to = ports.iter().map(|(port, target)| (*port, (own, *target)));
+            let to = Expr::TranslateIpv6Ports(to.collect());
             rules.push(Rule(vec![Expr::From(side.link.clone()), Expr::Ipv6, Expr::Marked, to]));
         }
     }

@@ -57,7 +57,7 @@ pub(crate) fn sync_routes(route: &mut RouteSocket, side: &TaskSide<'_>) -> io::R
         None => None,
     };
     sync_tables(route, &routes(side, ingress, gateway))?;
-    if side.ipv6 && !ipv6::is_refused_by_task() && ipv6::switch(&side.link, true)? {
+    if side.ipv6 && !ipv6::is_switched_off() && ipv6::switch(&side.link, true)? {
         let route = &mut route.for_ipv6()?;
         let own = Address { link: ingress, network: side.address.into() };
         if !route::addresses(route)?.contains(&own) {
@@ -65,7 +65,7 @@ pub(crate) fn sync_routes(route: &mut RouteSocket, side: &TaskSide<'_>) -> io::R
         }
         let nodes = nodes(side.network).into_iter().map(|(_, _, address)| address);
         ipv6::sync_neighbours(route, ingress, nodes)?;
-        sync_tables(route, &routes(side, ingress, None))?;
+        sync_tables(route, &routes(side, ingress, gateway.filter(|_| side.routes_ipv6)))?;
     }
     Ok(())
 }

@@ -18,6 +18,8 @@ pub(crate) struct TaskSide<'a> {
     pub(crate) gateway: Option<GatewayLink>,
     /// Whether it gets clients with IPv6, see [`super::ipv6::is_on`].
     pub(crate) ipv6: bool,
+    /// Whether its link to the gateway bridge has IPv6, with the default route.
+    pub(crate) routes_ipv6: bool,
     /// Subnets of the task's other networks, each with the task's address there.
     pub(crate) neighbours: Vec<(Ipv4Network, Ipv4Addr)>,
 }

@@ -1,8 +1,9 @@
 //! IPv6 counterparts of IPv4 addresses, and of the messages that contain them.
 //!
-//! Swarm allocates no IPv6 addresses. Each one is a fixed prefix followed by an IPv4 address. So the
-//! code that sets up addresses, routes, routing rules and neighbours for IPv4 can do the same for
-//! IPv6, over a socket from [`super::route::RouteSocket::for_ipv6`].
+//! Swarm allocates no IPv6 addresses for the gateway bridge and the ingress network. Each one is a
+//! fixed prefix followed by an IPv4 address. So the code that sets up addresses, routes, routing rules
+//! and neighbours for IPv4 can do the same for IPv6, over a socket from
+//! [`super::route::RouteSocket::for_ipv6`].
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,11 +11,10 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use swarm_types::spec::network::LINK_PREFIX as PREFIX;
 
-/// A unique local prefix (RFC 4193). It is never seen outside of a cluster.
-const PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x5761, 0x726d, 0, 0, 0, 0, 0);
 /// Length of the prefix.
-const BITS: u8 = 96;
+pub(crate) const BITS: u8 = 96;
 
 /// The IPv6 counterpart of an address.
 pub(crate) fn counterpart(address: Ipv4Addr) -> Ipv6Addr {

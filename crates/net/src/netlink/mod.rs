@@ -2,7 +2,7 @@
 //!
 //! - `route`, `neighbour`: links, addresses, routes and forwarding entries.
 //! - `connection`: sends these requests with `rtnetlink`; `heard`: decodes the answers; `ipv6`:
-//!   converts requests and answers between IPv4 and IPv6.
+//!   converts requests and answers between IPv4 and IPv6; `ipv6_link`: any IPv6 address or neighbour.
 //! - `nft`, `conntrack`, `ipsec`, `ipvs`: these protocols are encoded here. They use `message`, and
 //!   `socket`, a blocking socket with a deadline.
 //!
@@ -13,6 +13,7 @@ mod connection;
 pub(crate) mod conntrack;
 pub(crate) mod ipsec;
 pub(crate) mod ipv6;
+pub(crate) mod ipv6_link;
 pub(crate) mod ipvs;
 mod lenient;
 pub(crate) mod message;

@@ -19,6 +19,8 @@ pub(crate) struct Networks {
     /// Locked while an overlay is compared and changed. Two parallel comparisons would remove each
     /// other's new entries.
     pub(super) turn: Mutex<()>,
+    /// Locked while IPv6 of the gateway bridge is compared and changed.
+    pub(crate) ipv6_turn: Mutex<()>,
     /// Whether the last call succeeded completely.
     pub(super) whole: AtomicBool,
     /// Tasks with correct tables, and the generation number of their tables at that time.
@@ -81,6 +83,11 @@ impl Networks {
     /// Whether published ports take clients with IPv6 on this host.
     pub(crate) fn serve_ipv6(&self) -> bool {
         self.all().iter().any(|network| mesh::ipv6::is_on(network))
+    }
+
+    /// Whether containers have IPv6 addresses on one of the networks.
+    pub(crate) fn have_ipv6(&self) -> bool {
+        self.all().iter().any(|network| network.ipv6_gateway.is_some())
     }
 
     /// The ports that are published on every node.

@@ -9,6 +9,7 @@ mod encryption;
 mod external;
 mod healing;
 mod host_facts;
+mod ipv6;
 mod mesh;
 mod mesh_ipv6;
 mod overlay;

@@ -42,8 +42,8 @@ fn a_port_with_an_address_answers_only_there() {
     host(|world| async move {
         let net = world.net().await;
         let outside = world.outside();
-        let local = HostPort { address: Some(Ipv4Addr::LOCALHOST), ..port(Tcp, 80, 8080) };
-        let public = HostPort { address: Some(HOST), ..port(Tcp, 80, 8081) };
+        let local = HostPort { address: Some(Ipv4Addr::LOCALHOST.into()), ..port(Tcp, 80, 8080) };
+        let public = HostPort { address: Some(HOST.into()), ..port(Tcp, 80, 8081) };
         let web = net.attach("web", &gateway(&[local, public])).await.unwrap();
         serve(Some(&web.netns), Tcp, 80);
         let at = |ip: Ipv4Addr, port: u16| SocketAddr::from((ip, port));

@@ -127,6 +127,7 @@ fn a_task_has_a_network_of_its_own_unless_it_names_the_hosts() {
         netns: "/n".into(),
         address: None,
         gateway: Some("192.0.2.1".parse().unwrap()),
+        has_ipv6: false,
         ports: vec![HostPort { published: 30_000, ..published }],
     };
     let all = Attached {

@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use ipnetwork::Ipv4Network;
+use ipnetwork::{Ipv4Network, Ipv6Network};
 
 use super::super::message::Message;
 use super::LIST_ELEM;
+use super::inline::Type;
 
 pub(super) const VERDICT: u32 = 0;
 /// The first of the 4-byte registers. Every expression loads it and tests it at once.
@@ -50,16 +51,16 @@ pub(super) fn payload(
 
 /// Keeps some bits of the register, in this host's byte order.
 pub(super) fn bits(list: Message, mask: u32) -> Message {
-    mask_with(list, mask.to_ne_bytes())
+    mask_with(list, &mask.to_ne_bytes())
 }
 
-fn mask_with(list: Message, mask: [u8; 4]) -> Message {
+fn mask_with(list: Message, mask: &[u8]) -> Message {
     one(list, "bitwise", |data| {
         data.be32(1, REGISTER)
             .be32(2, REGISTER)
-            .be32(3, 4)
-            .nest(4, |value| value.attr(1, &mask))
-            .nest(5, |value| value.attr(1, &[0; 4]))
+            .be32(3, u32::try_from(mask.len()).unwrap_or_default())
+            .nest(4, |value| value.attr(1, mask))
+            .nest(5, |value| value.attr(1, &vec![0; mask.len()]))
     })
 }
 
@@ -76,8 +77,14 @@ pub(super) fn equal(list: Message, value: &[u8]) -> Message {
 /// Compares the network part of the address at `offset` of the packet.
 pub(super) fn within(list: Message, offset: u32, operator: u32, network: Ipv4Network) -> Message {
     let list = payload(list, 1, offset, 4, 0);
-    let list = mask_with(list, network.mask().octets());
+    let list = mask_with(list, &network.mask().octets());
     compare(list, operator, &Ipv4Addr::octets(&network.network()))
+}
+
+/// Compares the network part of the source of an IPv6 packet.
+pub(super) fn ipv6_source(list: Message, operator: u32, network: Ipv6Network) -> Message {
+    let list = mask_with(payload(list, 1, 8, 16, 0), &network.mask().octets());
+    compare(list, operator, &network.network().octets())
 }
 
 pub(super) fn to_this_host(list: Message) -> Message {
@@ -183,9 +190,11 @@ pub(super) fn nat(list: Message, kind: u32, is_ipv6: bool) -> Message {
     one(list, "nat", |data| data.be32(1, kind).be32(2, family).be32(3, REGISTER))
 }
 
-/// Translates the destination port of an IPv6 packet to the port in the register.
-pub(super) fn nat_ipv6_port(list: Message) -> Message {
-    one(list, "nat", |data| data.be32(1, DESTINATION_NAT).be32(2, IPV6).be32(5, REGISTER))
+/// Translates the destination of an IPv6 packet to the address and the port in the registers.
+pub(super) fn nat_ipv6_with_port(list: Message) -> Message {
+    one(list, "nat", |data| {
+        data.be32(1, DESTINATION_NAT).be32(2, IPV6).be32(3, REGISTER).be32(5, REGISTER + 4)
+    })
 }
 
 pub(super) fn nat_with_port(list: Message) -> Message {
@@ -204,6 +213,16 @@ pub(super) fn port_key((protocol, port): (u8, u16)) -> Vec<u8> {
 pub(super) fn socket((address, port): (Ipv4Addr, u16)) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
     [address.octets(), [high, low, 0, 0]].concat()
+}
+
+/// The key or value type of these addresses. They are all IPv4, or all IPv6.
+pub(super) fn type_of<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> Type {
+    if addresses.into_iter().any(IpAddr::is_ipv6) { Type::IPV6_ADDRESS } else { Type::ADDRESS }
+}
+
+/// Loads the destination of the packet, which is an address of this type.
+pub(super) fn destination(list: Message, kind: Type) -> Message {
+    payload(list, 1, if kind == Type::ADDRESS { 16 } else { 24 }, kind.length, 0)
 }
 
 pub(super) fn host_order(number: u32) -> Vec<u8> {

@@ -2,16 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnetwork::Ipv4Network;
+use ipnetwork::{Ipv4Network, Ipv6Network};
 
 use super::super::message::Message;
 use super::super::route::Mac;
 use super::encode::{
     ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, L4PROTO, NEW, REGISTER,
-    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, equal, host_order, is_in, limit_segments,
-    lookup, meta, nat, nat_ipv6_port, nat_to, nat_with_port, not_in, octets, one, padded, payload,
-    port_in_register, port_key, set_source, socket, socket_in_registers, to_this_host, translate,
-    turn, value_in, verdict, will_be_encrypted, within,
+    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, destination, equal, host_order, ipv6_source,
+    is_in, limit_segments, lookup, meta, nat, nat_ipv6_with_port, nat_to, nat_with_port, not_in,
+    octets, one, padded, payload, port_in_register, port_key, set_source, socket,
+    socket_in_registers, to_this_host, translate, turn, type_of, value_in, verdict,
+    will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
@@ -45,14 +46,19 @@ pub(crate) enum Expr {
     /// Matches packets with a source outside of this subnet.
     NotSource(Ipv4Network),
     Destination(Ipv4Network),
+    Ipv6Source(Ipv6Network),
+    /// Matches IPv6 packets with a source outside of this subnet.
+    NotIpv6Source(Ipv6Network),
+    /// Matches IPv6 packets whose hardware address and source are one of these pairs.
+    Ipv6Senders(Vec<(Mac, Ipv6Addr)>),
     /// Matches packets whose source and destination are both in this set.
     Among(&'static str),
     /// Matches packets to an address of this host.
     ToThisHost,
     /// Matches ARP. Only for tables of bridges.
     Arp,
-    /// Matches packets to these addresses.
-    ToOneOf(Vec<Ipv4Addr>),
+    /// Matches packets to these addresses. They are all IPv4, or all IPv6.
+    ToOneOf(Vec<IpAddr>),
     /// Matches packets whose source is none of these addresses.
     NotFromOneOf(Vec<Ipv4Addr>),
     /// Matches packets with these protocols and destination ports.
@@ -69,8 +75,8 @@ pub(crate) enum Expr {
     TranslateAt(&'static str),
     /// Translates the destination by protocol and port, with these entries.
     TranslatePorts(Vec<(Port, (Ipv4Addr, u16))>),
-    /// Translates the destination port of IPv6 packets, with these entries. The address stays.
-    TranslateIpv6Ports(Vec<(Port, u16)>),
+    /// The same for IPv6.
+    TranslateIpv6Ports(Vec<(Port, (Ipv6Addr, u16))>),
     /// Translates the destination to this address. The port stays.
     TranslateTo(IpAddr),
     /// Translates the destination to this address and port.
@@ -88,8 +94,8 @@ pub(crate) enum Expr {
     SourceBySender(&'static str),
     /// Translates the source to the address of the outgoing link.
     Masquerade,
-    /// Continues in the chain for the destination address.
-    ByDestination(Vec<(Ipv4Addr, String)>),
+    /// Continues in the chain for the destination address. The addresses are all IPv4, or all IPv6.
+    ByDestination(Vec<(IpAddr, String)>),
     /// Continues in the chain for the protocol and destination port.
     ByPort(Vec<(Port, String)>),
     /// Puts the connection into the conntrack zone of its sender's hardware address. So equal
@@ -163,7 +169,16 @@ impl Expr {
                 let keys = ports.iter().map(|port| port_key(*port)).collect();
                 Inline { key: Type::PORT, elements: Elements::Keys(keys) }
             }
-            Self::ToOneOf(addresses) | Self::NotFromOneOf(addresses) => {
+            Self::ToOneOf(addresses) => {
+                let keys = addresses.iter().copied().map(octets).collect();
+                Inline { key: type_of(addresses), elements: Elements::Keys(keys) }
+            }
+            Self::Ipv6Senders(senders) => {
+                let key = |(mac, ip): &(Mac, Ipv6Addr)| [&mac[..], &[0; 2], &ip.octets()].concat();
+                let elements = Elements::Keys(senders.iter().map(key).collect());
+                Inline { key: Type::IPV6_SENDER, elements }
+            }
+            Self::NotFromOneOf(addresses) => {
                 let keys = addresses.iter().map(|ip| ip.octets().to_vec()).collect();
                 Inline { key: Type::ADDRESS, elements: Elements::Keys(keys) }
             }
@@ -172,9 +187,9 @@ impl Expr {
                 Inline { key: Type::PORT, elements: Elements::Chains(chains.collect()) }
             }
             Self::ByDestination(chains) => {
-                let lead = |(ip, chain): &(Ipv4Addr, String)| (ip.octets().to_vec(), chain.clone());
-                let chains = chains.iter().map(lead).collect();
-                Inline { key: Type::ADDRESS, elements: Elements::Chains(chains) }
+                let key = type_of(chains.iter().map(|(ip, _)| ip));
+                let chains = chains.iter().map(|(ip, chain)| (octets(*ip), chain.clone()));
+                Inline { key, elements: Elements::Chains(chains.collect()) }
             }
             Self::TranslatePorts(ports) => {
                 let lead = |(port, to): &(Port, (Ipv4Addr, u16))| (port_key(*port), socket(*to));
@@ -182,16 +197,16 @@ impl Expr {
                 Inline { key: Type::PORT, elements: Elements::Values(Type::SOCKET, ports) }
             }
             Self::TranslateIpv6Ports(ports) => {
-                let lead = |(port, to): &(Port, u16)| (port_key(*port), to.to_be_bytes().to_vec());
+                let lead = |(port, (ip, to)): &(Port, (Ipv6Addr, u16))| {
+                    (port_key(*port), [&ip.octets()[..], &to.to_be_bytes(), &[0; 2]].concat())
+                };
                 let ports = ports.iter().map(lead).collect();
-                Inline { key: Type::PORT, elements: Elements::Values(Type::PORT_NUMBER, ports) }
+                Inline { key: Type::PORT, elements: Elements::Values(Type::IPV6_SOCKET, ports) }
             }
             Self::Balance(addresses) => {
-                let is_ipv6 = addresses.iter().any(IpAddr::is_ipv6);
-                let kind = if is_ipv6 { Type::IPV6_ADDRESS } else { Type::ADDRESS };
                 let turns = (0_u32..).zip(addresses);
                 let turns = turns.map(|(turn, ip)| (host_order(turn), octets(*ip)));
-                let elements = Elements::Values(kind, turns.collect());
+                let elements = Elements::Values(type_of(addresses), turns.collect());
                 Inline { key: Type::INTEGER, elements }
             }
             Self::ZoneBySender(senders) | Self::MarkBySender(senders) => marks(senders),
@@ -225,6 +240,8 @@ impl Expr {
             Self::Source(network) => within(list, 12, 0, *network),
             Self::NotSource(network) => within(list, 12, 1, *network),
             Self::Destination(network) => within(list, 16, 0, *network),
+            Self::Ipv6Source(network) => ipv6_source(list, 0, *network),
+            Self::NotIpv6Source(network) => ipv6_source(list, 1, *network),
             Self::ToThisHost => to_this_host(list),
             Self::Unknown => equal(bits(ct(list, 0), ESTABLISHED | RELATED), &[0; 4]),
             Self::Translated => compare(bits(ct(list, STATUS), DNATED), 1, &[0; 4]),
@@ -268,16 +285,19 @@ impl Expr {
         let find = |list, to| lookup(list, self.inline().map_or("", |map| map.name()), id, to);
         match self {
             Self::AtPort(_) => find(port_in_register(list), None),
-            Self::ToOneOf(_) => find(payload(list, 1, 16, 4, 0), None),
+            Self::ToOneOf(addresses) => find(destination(list, type_of(addresses)), None),
+            Self::Ipv6Senders(_) => find(payload(payload(list, 0, 6, 6, 0), 1, 8, 16, 2), None),
             Self::NotFromOneOf(_) => {
                 let name = self.inline().map_or("", |set| set.name());
                 not_in(payload(list, 1, 12, 4, 0), name, id)
             }
             Self::ByPort(_) => find(port_in_register(list), Some(VERDICT)),
-            Self::ByDestination(_) => find(payload(list, 1, 16, 4, 0), Some(VERDICT)),
+            Self::ByDestination(chains) => {
+                find(destination(list, type_of(chains.iter().map(|(ip, _)| ip))), Some(VERDICT))
+            }
             Self::TranslatePorts(_) => nat_with_port(find(port_in_register(list), Some(REGISTER))),
             Self::TranslateIpv6Ports(_) => {
-                nat_ipv6_port(find(port_in_register(list), Some(REGISTER)))
+                nat_ipv6_with_port(find(port_in_register(list), Some(REGISTER)))
             }
             Self::Balance(addresses) => {
                 let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);

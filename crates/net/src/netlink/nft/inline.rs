@@ -21,8 +21,10 @@ impl Type {
     pub(super) const INTEGER: Self = Self { number: 4, length: 4 };
     pub(crate) const ADDRESS: Self = Self { number: 7, length: 4 };
     pub(super) const IPV6_ADDRESS: Self = Self { number: 8, length: 16 };
-    /// A port without protocol.
-    pub(super) const PORT_NUMBER: Self = Self { number: 13, length: 2 };
+    /// IPv6 address and port, the port padded to 4 bytes.
+    pub(super) const IPV6_SOCKET: Self = Self { number: 8 << 6 | 13, length: 20 };
+    /// Hardware address, padded to 8 bytes, and IPv6 address.
+    pub(super) const IPV6_SENDER: Self = Self { number: 9 << 6 | 8, length: 24 };
     pub(crate) const MAC: Self = Self { number: 9, length: 6 };
     pub(super) const MARK: Self = Self { number: 19, length: 4 };
     /// Protocol and port, each padded to 4 bytes.
