@@ -99,6 +99,7 @@ impl Client {
                 network: wanted.network,
                 aliases: wanted.aliases,
                 address: wanted.address,
+                ipv6_address: String::new(),
                 ports: wanted.ports.iter().map(Into::into).collect(),
             };
             let answer = call!(self.attachment_service().attach(request))?;

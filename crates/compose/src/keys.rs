@@ -119,11 +119,10 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
     (
         "services.*.networks.*",
         &[
-            (Honoured, "aliases ipv4_address"),
+            (Honoured, "aliases ipv4_address ipv6_address"),
             (Ignored("there are none"), "driver_opts"),
             (Ignored("all traffic to the outside takes the node's gateway"), "gw_priority"),
             (Ignored("names of links are chosen"), "interface_name"),
-            (Ignored("addresses are chosen: use the service's name"), "ipv6_address"),
             (Ignored("addresses are chosen"), "link_local_ips mac_address"),
             (Ignored("networks are joined in the order of their names"), "priority"),
         ],
@@ -169,9 +168,11 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
     (
         "networks.*",
         &[
-            (Honoured, "attachable driver driver_opts external internal ipam labels name"),
+            (
+                Honoured,
+                "attachable driver driver_opts enable_ipv6 external internal ipam labels name",
+            ),
             (Ignored("all networks have IPv4"), "enable_ipv4"),
-            (Ignored("networks have only IPv4"), "enable_ipv6"),
         ],
     ),
     ("networks.*.external", &[(Honoured, "name")]),

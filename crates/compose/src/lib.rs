@@ -221,7 +221,7 @@ impl Project {
                 convert::stack(&config, &self.disabled, name, host).map(|mut it| {
                     // As Docker does: stacks are written for networks with other subnets.
                     let services = it.services.iter_mut().flat_map(|service| &mut service.networks);
-                    services.for_each(|network| network.address.clear());
+                    services.for_each(|network| network.addresses.clear());
                     it
                 })
             }

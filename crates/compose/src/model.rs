@@ -272,6 +272,7 @@ model! {
         external: bool,
         internal: bool,
         attachable: bool,
+        enable_ipv6: bool,
         labels: Labels,
         #[serde(flatten)]
         extras: Extras,

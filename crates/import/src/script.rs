@@ -83,7 +83,11 @@ fn shared_networks(import: &Import) -> impl Iterator<Item = &NetworkSpec> {
 
 fn create_network(network: &NetworkSpec) -> Vec<String> {
     let mut words = vec!["network".to_owned(), "create".to_owned()];
-    let flags = [(network.attachable, "--attachable"), (network.internal, "--internal")];
+    let flags = [
+        (network.attachable, "--attachable"),
+        (network.internal, "--internal"),
+        (network.ipv6, "--ipv6"),
+    ];
     words.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| (*flag).to_owned()));
     words.extend(network.driver.options.iter().flat_map(|(key, value)| flag("--opt", key, value)));
     words.extend(labels(&network.annotations));

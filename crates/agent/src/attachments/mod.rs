@@ -147,13 +147,15 @@ impl Attachments {
         wanted: &v1::ContainerNetwork,
     ) -> Result<NetworkAttachment, AttachError> {
         let session = self.session.borrow().clone().ok_or(AttachError::NoManager)?;
-        let v1::ContainerNetwork { network, mut aliases, address, .. } = wanted.clone();
+        let v1::ContainerNetwork { network, mut aliases, address, ipv6_address, .. } =
+            wanted.clone();
         aliases.push(container.short_hex());
         let request = v1::AttachContainerRequest {
             container: container.to_string(),
             network,
             aliases,
             address,
+            ipv6_address,
             ..v1::AttachContainerRequest::default()
         };
         let record = Record { task: IdSource::system().draw(), request, netns: 0 };
@@ -184,6 +186,7 @@ impl Attachments {
             network: request.network,
             aliases: request.aliases,
             address: request.address,
+            ipv6_address: request.ipv6_address,
             ..v1::AttachNetworkRequest::default()
         };
         session.attach_network(wanted).await.map_err(AttachError::Refused)?;

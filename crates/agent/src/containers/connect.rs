@@ -1,6 +1,6 @@
 //! The networks, ports and addresses of a container.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnetwork::IpNetwork;
 use sha2::{Digest, Sha256};
@@ -9,6 +9,7 @@ use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, NetworkAttachmentConfig};
 use swarm_proto::{DecodeError, field};
 use swarm_types::TaskId;
+use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::{self, NetworkTarget};
 use tracing::warn;
 
@@ -39,17 +40,19 @@ impl Parts {
     ) -> Result<ContainerNetwork, ContainerError> {
         let network = self.network_name(&wanted.network)?;
         mac_of(&wanted).map_err(|error| ContainerError::Invalid(error.to_string()))?;
-        if let (Some(subnet), Ok(address)) =
-            (self.networks.subnet_of(&network), wanted.address.parse())
-            && !subnet.contains(address)
-        {
+        let ipv6 = &wanted.ipv6_address;
+        if !ipv6.is_empty() && ipv6.parse::<Ipv6Addr>().is_err() {
+            return Err(ContainerError::Invalid(format!("invalid IPv6 address: {ipv6}")));
+        }
+        let mut fixed = [&wanted.address, ipv6].into_iter().filter_map(|it| it.parse().ok());
+        if let Some(address) = fixed.find(|it: &IpAddr| self.networks.lacks(&network, *it)) {
             return Err(ContainerError::Invalid(format!(
                 "invalid config for network {network}: invalid endpoint settings:\nno configured \
                  subnet or ip-range contain the IP address {address}"
             )));
         }
         if network == BRIDGE {
-            if !wanted.address.is_empty() {
+            if !wanted.address.is_empty() || !wanted.ipv6_address.is_empty() {
                 let why = "user specified IP address is supported on user defined networks only";
                 return Err(ContainerError::Invalid(why.to_owned()));
             }
@@ -92,7 +95,9 @@ impl Owner {
         let attached = executor.connect_plain(&task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;
         self.live.endpoints = self.endpoints(attached.as_ref()).await?;
-        (self.live.ports, self.live.hosts) = (config::bound(&task, attached.as_ref()), hosts);
+        let ports = config::bound(&task, attached.as_ref());
+        let has_ipv6 = attached.is_some_and(|it| it.has_ipv6);
+        (self.live.ports, self.live.hosts) = (by_version(ports, has_ipv6), hosts);
         Ok(())
     }
 
@@ -126,9 +131,12 @@ impl Owner {
                 let (id, own) = (attachment.network, attachment.addresses.first());
                 let (address, prefix) = (own.map(IpNetwork::ip), own.map_or(0, IpNetwork::prefix));
                 let chosen = chosen.filter(|_| networks.is_local(id));
-                (Some(id), address, prefix, networks.gateway_of(id), chosen)
+                (Some(id), address, prefix, networks.gateway_of(id, IpAddr::is_ipv4), chosen)
             };
             let Some(IpAddr::V4(address)) = address else { continue };
+            let own = self.task.networks.iter().filter(|it| Some(it.network) == id);
+            let ipv6 = own.flat_map(|it| &it.addresses).find(|it| it.is_ipv6());
+            let ipv6_gateway = id.and_then(|id| networks.gateway_of(id, IpAddr::is_ipv6));
             let run = format!("{} {} {}", self.id(), wanted.network, self.record.started_at_ns);
             endpoints.push(ContainerEndpoint {
                 network: wanted.network,
@@ -142,6 +150,8 @@ impl Owner {
                 address: address.to_string(),
                 prefix_length: prefix.into(),
                 gateway: gateway.map(|it| it.to_string()).unwrap_or_default(),
+                ipv6_address: ipv6.map(ToString::to_string).unwrap_or_default(),
+                ipv6_gateway: ipv6_gateway.map(|it| it.to_string()).unwrap_or_default(),
             });
         }
         Ok(endpoints)
@@ -292,6 +302,17 @@ impl Owner {
         self.task.networks = networks;
         Ok(())
     }
+}
+
+/// Lists a port without an address a second time at `::`, as Docker does, if it takes clients with IPv6.
+fn by_version(ports: Vec<PortConfig>, has_ipv6: bool) -> Vec<PortConfig> {
+    let both = |port: PortConfig| {
+        let host_ip = Some(Ipv6Addr::UNSPECIFIED.into());
+        let is_both = has_ipv6 && port.host_ip.is_none();
+        let second = is_both.then(|| PortConfig { host_ip, ..port.clone() });
+        [port].into_iter().chain(second)
+    };
+    ports.into_iter().flat_map(both).collect()
 }
 
 fn not_running(parent: TaskId) -> ExecError {

@@ -5,7 +5,7 @@
 //! if they have a restart policy.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(super) struct Peer {
     /// Its address on `bridge` while it runs.
     pub(super) on_bridge: Option<Ipv4Addr>,
     /// The addresses that it asks for, each with its network's name.
-    pub(super) fixed: Vec<(String, Ipv4Addr)>,
+    pub(super) fixed: Vec<(String, IpAddr)>,
     /// The ports that it listens on, as `80/tcp`.
     pub(super) exposed_ports: Vec<String>,
 }
@@ -50,7 +50,10 @@ impl Peer {
     /// A container whose process is not known.
     pub(super) fn of(record: &ContainerRecord, task: &Task) -> Self {
         let networks = record.request.iter().flat_map(|request| &request.networks);
-        let fixed = networks.filter_map(|it| Some((it.network.clone(), it.address.parse().ok()?)));
+        let fixed = networks.flat_map(|it| {
+            let both = [&it.address, &it.ipv6_address].into_iter();
+            both.filter_map(move |address| Some((it.network.clone(), address.parse().ok()?)))
+        });
         Self {
             template: Arc::clone(&task.template),
             is_started: matches!(record.phase(), Phase::Running | Phase::Paused),

@@ -30,8 +30,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         }
     }
     for port in &mut ports {
-        (port.mode, port.host_ip) =
-            (PublishMode::Host, port.host_ip.filter(|it| !it.is_unspecified()));
+        port.mode = PublishMode::Host;
     }
     let mut spec: TaskSpec = spec.unwrap_or_default().try_into()?;
     if let TaskRuntime::Container(container) = &mut spec.runtime {

@@ -44,8 +44,8 @@ pub(super) fn container(
     let ports = request.ports.iter().filter_map(|port| PortConfig::try_from(port.clone()).ok());
     for address in ports.filter_map(|port| port.host_ip) {
         refuse(
-            address.is_ipv6(),
-            format!("not supported yet: a port on {address}: use an IPv4 address"),
+            address.is_ipv6() && address.is_loopback(),
+            format!("not supported yet: a port on {address}: use 127.0.0.1"),
         )?;
     }
     let restarts = request.restart() != RestartMode::Unspecified;

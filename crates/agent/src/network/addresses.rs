@@ -1,11 +1,11 @@
 //! Chooses the subnets of local networks and the addresses of their containers. Pure.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_net::{Endpoint, MacAddress};
-use swarm_types::spec::network::{IpamConfig, NetworkSpec};
+use swarm_types::spec::network::{IpamConfig, MTU, NetworkSpec};
 
 use super::local::LocalNetworkError;
 
@@ -18,10 +18,10 @@ pub(super) fn choose_subnet(
     used: &[Ipv4Network],
 ) -> Result<IpamConfig, LocalNetworkError> {
     let is_free = |subnet: &Ipv4Network| used.iter().all(|used| !used.overlaps(*subnet));
-    let wanted = spec.ipam.iter().flat_map(|ipam| &ipam.configs).next();
+    let wanted = spec.subnets().iter().find(|it| it.subnet.is_ipv4());
     let subnet = match wanted.and_then(ipv4) {
         Some(subnet) if is_free(&subnet) => subnet,
-        Some(subnet) => return Err(LocalNetworkError::Overlap(subnet)),
+        Some(subnet) => return Err(LocalNetworkError::Overlap(subnet.into())),
         None => pool().find(is_free).ok_or(LocalNetworkError::NoSubnet)?,
     };
     let first = subnet.nth(1).map(IpAddr::V4);
@@ -46,6 +46,21 @@ pub(super) fn check_subnet(config: &IpamConfig) -> Result<(), LocalNetworkError>
     gateway.or(range).map_or(Ok(()), |what| Err(LocalNetworkError::Outside { what, subnet }))
 }
 
+/// Refuses IPv6 that cannot work on this host.
+pub(super) fn check_ipv6(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
+    if let Some(config) = spec.subnets().iter().find(|it| it.is_unusable_ipv6()) {
+        let why = format!("{} is too small, or has addresses of a special use", config.subnet);
+        return Err(LocalNetworkError::Spec { field: "IPAM.Config", why });
+    }
+    if !spec.ipv6 {
+        // As in Docker, an IPv6 subnet is unused then. Compose files switch IPv6 by a variable.
+        return Ok(());
+    }
+    let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
+    let checked = swarm_net::check_ipv6(&spec.annotations.name, mtu.unwrap_or(u32::MAX));
+    checked.map_err(|error| LocalNetworkError::Spec { field: "EnableIPv6", why: error.to_string() })
+}
+
 /// The subnets to choose from: the private ones that Docker uses, in smaller parts.
 fn pool() -> impl Iterator<Item = Ipv4Network> {
     let all = |from: [u8; 4], to: [u8; 4]| {
@@ -62,7 +77,7 @@ pub(super) fn free_address(
     config: &IpamConfig,
     fixed: Option<Ipv4Addr>,
     taken: &BTreeMap<Ipv4Addr, Endpoint>,
-    reserved: &[Ipv4Addr],
+    reserved: &[IpAddr],
 ) -> Option<Ipv4Addr> {
     let subnet = ipv4(config)?;
     let range = match config.range {
@@ -76,7 +91,7 @@ pub(super) fn free_address(
             && config.gateway != Some(IpAddr::V4(*address))
     };
     let is_reserved = |address: Ipv4Addr| {
-        reserved.contains(&address)
+        reserved.contains(&IpAddr::V4(address))
             || config.reserved.values().any(|it| *it == IpAddr::V4(address))
             || taken.values().any(|it| it.mac == Some(MacAddress::of(address)))
     };
@@ -84,6 +99,22 @@ pub(super) fn free_address(
         // A container may ask for a reserved address.
         Some(fixed) => is_free(&fixed).then_some(fixed),
         None => range.iter().find(|address| is_free(address) && !is_reserved(*address)),
+    }
+}
+
+/// [`free_address`] for IPv6.
+pub(super) fn free_ipv6_address(
+    config: &IpamConfig,
+    fixed: Option<Ipv6Addr>,
+    taken: &BTreeMap<Ipv4Addr, Endpoint>,
+    reserved: &[IpAddr],
+) -> Option<Ipv6Addr> {
+    let is_free = |address: Ipv6Addr| taken.values().all(|it| it.ipv6 != Some(address));
+    match fixed {
+        Some(fixed) => (config.admits_ipv6(fixed) && is_free(fixed)).then_some(fixed),
+        None => {
+            config.ipv6_candidates(0).find(|it| is_free(*it) && !reserved.contains(&(*it).into()))
+        }
     }
 }
 

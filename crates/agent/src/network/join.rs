@@ -29,7 +29,7 @@ pub(crate) struct Member {
     /// Empty if it has none of its own.
     pub(crate) hostname: String,
     /// The addresses that other containers ask for, running or not, each with its network's name.
-    pub(crate) reserved: Vec<(String, Ipv4Addr)>,
+    pub(crate) reserved: Vec<(String, IpAddr)>,
 }
 
 impl Member {
@@ -162,15 +162,17 @@ impl Networks {
         self.shared.local.find(id.as_str()).is_some()
     }
 
-    /// The subnet of the local network with this name.
-    pub(crate) fn subnet_of(&self, name: &str) -> Option<IpNetwork> {
-        Some(self.find_local(name)?.ipam.first()?.subnet)
+    /// Whether the network with this name is a local one, and none of its subnets has the address.
+    pub(crate) fn lacks(&self, name: &str, address: IpAddr) -> bool {
+        let local = self.find_local(name);
+        local.is_some_and(|network| network.ipam.iter().all(|it| !it.subnet.contains(address)))
     }
 
-    /// The host's address on a local network that is not internal.
-    pub(crate) fn gateway_of(&self, id: NetworkId) -> Option<IpAddr> {
+    /// The host's address of an IP version on a local network that is not internal.
+    pub(crate) fn gateway_of(&self, id: NetworkId, version: fn(&IpAddr) -> bool) -> Option<IpAddr> {
         let (network, _) = self.shared.local.find(id.as_str())?;
-        network.ipam.first()?.gateway.filter(|_| !network.spec.internal)
+        let gateway = network.ipam.iter().filter_map(|it| it.gateway).find(version);
+        gateway.filter(|_| !network.spec.internal)
     }
 
     /// Releases the addresses of a container on all networks but `retained`.
@@ -220,11 +222,14 @@ impl Shared {
             let task = endpoint.task.as_deref();
             task == Some(record.task.as_str()) || task == Some(container.as_str())
         };
-        let (address, _) = network.endpoints.iter().find(|(_, endpoint)| is_own(endpoint))?;
+        let (address, endpoint) =
+            network.endpoints.iter().find(|(_, endpoint)| is_own(endpoint))?;
         let address = IpNetwork::new(IpAddr::V4(*address), network.subnet.prefix()).ok()?;
+        let ipv6 = endpoint.ipv6.zip(network.ipv6_gateway);
+        let ipv6 = ipv6.and_then(|(own, subnet)| IpNetwork::new(own.into(), subnet.prefix()).ok());
         Some(NetworkAttachment {
             network: id.parse().ok()?,
-            addresses: vec![address],
+            addresses: [address].into_iter().chain(ipv6).collect(),
             aliases: wanted.aliases.clone(),
         })
     }

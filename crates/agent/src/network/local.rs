@@ -5,19 +5,23 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ipnetwork::{IpNetwork, Ipv4Network};
+use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MacAddress, NetError};
 use swarm_proto::v1;
 use swarm_types::lookup::{self, Match};
 use swarm_types::object::task::NetworkAttachment;
-use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING, MTU, NetworkSpec};
+use swarm_types::spec::network::{
+    FIXED_BRIDGE_OPTIONS, HOST_BINDING, IpamConfig, MTU, NetworkSpec,
+};
 use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
 
-use super::addresses::{check_subnet, choose_subnet, free_address, ipv4, is_mac_taken};
+use super::addresses::{
+    check_ipv6, check_subnet, choose_subnet, free_address, free_ipv6_address, ipv4, is_mac_taken,
+};
 use super::join::mac_of;
 use super::model::ClusterNetworks;
 use crate::record_files::RecordFiles;
@@ -57,7 +61,7 @@ pub enum LocalNetworkError {
     },
     /// The subnet is in use.
     #[error("Pool overlaps with other one on this address space: {0} is in use")]
-    Overlap(Ipv4Network),
+    Overlap(IpNetwork),
     /// All subnets for such networks are in use.
     #[error("no subnet is free for the network: name one with --subnet")]
     NoSubnet,
@@ -76,8 +80,8 @@ pub enum LocalNetworkError {
         address: String,
     },
     /// Containers have all addresses of the network.
-    #[error("no available IPv4 addresses on network {0}: create it again with a larger --subnet")]
-    Full(String),
+    #[error("no available IPv{1} addresses on network {0}: create it again with a larger --subnet")]
+    Full(String, u8),
     /// Another container has the hardware address, or no link can have it.
     #[error("{0}")]
     Mac(String),
@@ -147,14 +151,20 @@ impl LocalNetworks {
         }
         let subnets: Vec<Ipv4Network> = all.values().filter_map(|it| subnet(&it.network)).collect();
         let ipam = choose_subnet(&spec, &[&subnets[..], used].concat())?;
+        let id = IdSource::system().draw();
+        let ipv6 = spec.ipv6_subnet(id);
+        let mut others = all.values().flat_map(|it| &it.network.ipam);
+        if let Some(own) = ipv6.as_ref().filter(|own| others.any(|it| it.overlaps(own))) {
+            return Err(LocalNetworkError::Overlap(own.subnet));
+        }
         let taken = |vni: &u32| all.values().any(|it| it.network.vnis.contains(vni));
         let vni = (FIRST_LOCAL..).find(|vni| !taken(vni)).unwrap_or(FIRST_LOCAL);
         let now = Timestamp::now();
         let network = Network {
-            id: IdSource::system().draw(),
+            id,
             meta: Meta { created_at: now, updated_at: now, ..Meta::default() },
             spec,
-            ipam: vec![ipam],
+            ipam: [ipam].into_iter().chain(ipv6).collect(),
             vnis: vec![vni],
             driver_options: BTreeMap::new(),
         };
@@ -184,13 +194,13 @@ impl LocalNetworks {
         container: TaskId,
         wanted: &v1::ContainerNetwork,
         names: Vec<String>,
-        reserved: &[Ipv4Addr],
+        reserved: &[IpAddr],
     ) -> Result<NetworkAttachment, LocalNetworkError> {
         let mut all = self.all();
         let missing = || LocalNetworkError::Missing(wanted.network.clone());
         let LocalNetwork { network, endpoints } = all.get_mut(&id).ok_or_else(missing)?;
         let refused = || match (name(network).to_owned(), wanted.address.clone()) {
-            (network, address) if address.is_empty() => LocalNetworkError::Full(network),
+            (network, address) if address.is_empty() => LocalNetworkError::Full(network, 4),
             (network, address) => LocalNetworkError::Address { network, address },
         };
         let fixed = match wanted.address.as_str() {
@@ -210,10 +220,12 @@ impl LocalNetworks {
         if is_mac_taken(config, &others, used) {
             return Err(LocalNetworkError::Mac(NetError::MacTaken(used).to_string()));
         }
+        let had = endpoints.values().find(|it| is_own(it)).and_then(|it| it.ipv6);
+        let ipv6 = ipv6_address(network, &wanted.ipv6_address, had, &others, reserved)?;
         *endpoints = others;
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::UNSPECIFIED,
-            ipv6: None,
+            ipv6: ipv6.map(|it| it.ip()),
             mac,
             task: Some(container.to_string()),
             service: None,
@@ -226,7 +238,8 @@ impl LocalNetworks {
         };
         endpoints.insert(address, endpoint);
         let address = IpNetwork::new(address.into(), config.subnet.prefix());
-        let addresses = vec![address.map_err(|_| refused())?];
+        let mut addresses = vec![address.map_err(|_| refused())?];
+        addresses.extend(ipv6.map(IpNetwork::V6));
         Ok(NetworkAttachment { network: id, addresses, aliases: wanted.aliases.clone() })
     }
 
@@ -273,6 +286,29 @@ fn subnet(network: &Network) -> Option<Ipv4Network> {
     network.ipam.iter().find_map(ipv4)
 }
 
+/// The IPv6 address of a container: the one that it asks for, the one that it `had`, or a free one.
+fn ipv6_address(
+    network: &Network,
+    wanted: &str,
+    had: Option<Ipv6Addr>,
+    others: &BTreeMap<Ipv4Addr, Endpoint>,
+    reserved: &[IpAddr],
+) -> Result<Option<Ipv6Network>, LocalNetworkError> {
+    let refused = || match (name(network).to_owned(), wanted.to_owned()) {
+        (network, address) if address.is_empty() => LocalNetworkError::Full(network, 6),
+        (network, address) => LocalNetworkError::Address { network, address },
+    };
+    let Some(config) = network.ipam.iter().find(|it| it.subnet.is_ipv6()) else {
+        return if wanted.is_empty() { Ok(None) } else { Err(refused()) };
+    };
+    let fixed = match wanted {
+        "" => had,
+        address => Some(address.parse::<Ipv6Addr>().map_err(|_| refused())?),
+    };
+    let address = free_ipv6_address(config, fixed, others, reserved).ok_or_else(refused)?;
+    Ok(Ipv6Network::new(address, config.subnet.prefix()).ok())
+}
+
 fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
     let network = &local.network;
     let subnet = subnet(network)?;
@@ -292,7 +328,7 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
         encrypted: false,
         ingress: false,
         ipv6: false,
-        ipv6_gateway: None,
+        ipv6_gateway: network.ipam.iter().find_map(IpamConfig::ipv6_gateway),
         data_path: DataPath::default(),
         own_address: None,
         endpoints: local.endpoints.clone(),
@@ -316,9 +352,6 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
     if !matches!(spec.driver.name.as_str(), "" | DRIVER) {
         return refused("Driver", "networks of one node have the driver bridge");
     }
-    if spec.ipv6 {
-        return refused("EnableIPv6", "not supported yet: containers have IPv4 addresses");
-    }
     if spec.ingress || spec.config_from.is_some() {
         return refused("Ingress", "only networks of the cluster have this option");
     }
@@ -336,11 +369,14 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
     {
         return refused("Options", &format!("{MTU} is a number from 68 to 65535"));
     }
-    let ipam = spec.ipam.iter().flat_map(|ipam| &ipam.configs);
-    if ipam.clone().count() > 1 || ipam.clone().any(|config| ipv4(config).is_none()) {
-        return refused("IPAM.Config", "a network has one IPv4 subnet");
+    if spec.has_several_subnets() {
+        return refused(
+            "IPAM.Config",
+            "a network has one IPv4 subnet, and one IPv6 subnet at most",
+        );
     }
-    ipam.into_iter().try_for_each(check_subnet)
+    check_ipv6(spec)?;
+    spec.subnets().iter().try_for_each(check_subnet)
 }
 
 #[cfg(test)]

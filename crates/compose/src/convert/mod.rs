@@ -131,8 +131,8 @@ pub struct Attachment {
     pub aliases: Vec<String>,
     /// Options for the network's driver.
     pub driver_options: BTreeMap<String, String>,
-    /// Address that the service has there; empty for any.
-    pub address: String,
+    /// Addresses that the service has there, one of each IP version at most; empty for any.
+    pub addresses: Vec<String>,
 }
 
 /// Ids of the objects that services refer to, by name.
@@ -204,7 +204,7 @@ impl Attachment {
             target,
             aliases: self.aliases.clone(),
             driver_options: self.driver_options.clone(),
-            addresses: [&self.address].into_iter().filter(|it| !it.is_empty()).cloned().collect(),
+            addresses: self.addresses.clone(),
         }))
     }
 }

@@ -49,9 +49,11 @@ fn own_network(
 ) -> Read<NetworkSpec> {
     let ipam = &network.ipam;
     let pools = ipam.config.iter().enumerate();
-    let configs: Vec<IpamConfig> = pools
+    let mut configs: Vec<IpamConfig> = pools
         .map(|(index, it)| pool(it, &path.child("ipam").child("config").child(&index.to_string())))
         .collect::<Read<_>>()?;
+    // Files name an IPv6 subnet and switch IPv6 by a variable. Docker ignores the subnet then.
+    configs.retain(|it| network.enable_ipv6 || it.subnet.is_ipv4());
     let is_default = configs.is_empty() && ipam.driver.is_empty();
     let driver = Driver { name: ipam.driver.clone(), ..Driver::default() };
     Ok(NetworkSpec {
@@ -59,6 +61,7 @@ fn own_network(
         driver: Driver { name: network.driver.clone(), options: network.driver_opts.clone() },
         internal: network.internal,
         attachable: network.attachable,
+        ipv6: network.enable_ipv6,
         ipam: (!is_default).then_some(IpamSpec { driver, configs }),
         ..NetworkSpec::default()
     })

@@ -329,8 +329,10 @@ fn networks(
         if !is_predefined(&network) {
             aliases.push(key.to_owned());
         }
-        let (driver_options, address) = (options.driver_opts, options.ipv4_address);
-        networks.push(Attachment { network, aliases, driver_options, address });
+        let (driver_options, mut addresses) =
+            (options.driver_opts, vec![options.ipv4_address, options.ipv6_address]);
+        addresses.retain(|address| !address.is_empty());
+        networks.push(Attachment { network, aliases, driver_options, addresses });
     }
     networks.sort_by(|a, b| a.network.cmp(&b.network));
     Ok(networks)

@@ -153,8 +153,8 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
         Dialect::Stack => context.warn(format!(
             "{path}: the address {address} is ignored, the port is published on all addresses"
         )),
-        Dialect::Compose if ip.is_ipv6() => {
-            return Err(path.fault(format!("{ip} is not supported yet: use an IPv4 address")));
+        Dialect::Compose if ip.is_ipv6() && ip.is_loopback() => {
+            return Err(path.fault(format!("{ip} is not supported yet: use 127.0.0.1")));
         }
         Dialect::Compose => {
             for port in &mut ports {

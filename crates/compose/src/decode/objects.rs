@@ -66,6 +66,7 @@ pub(super) fn network(named: Named) -> Read<Network> {
         ipam: fields.read("ipam", ipam)?,
         internal: fields.truth("internal")?,
         attachable: fields.truth("attachable")?,
+        enable_ipv6: fields.truth("enable_ipv6")?,
         labels: fields.read("labels", Item::labels)?,
         extras: fields.finish()?,
     })

@@ -241,7 +241,8 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
         "networks: {n: {@}}",
         &[
             ("aliases: [x]", r#"aliases: ["x", "a"]"#),
-            ("ipv4_address: 192.0.2.9", r#"address: "192.0.2.9""#),
+            ("ipv4_address: 192.0.2.9", r#"addresses: ["192.0.2.9"]"#),
+            ("ipv6_address: 'fd00::9'", r#"addresses: ["fd00::9"]"#),
         ],
     ),
     (
@@ -356,6 +357,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("attachable: true", "attachable: true"),
             ("driver: x", r#"driver: Driver { name: "x""#),
             ("driver_opts: {x: y}", r#"options: {"x": "y"}"#),
+            ("enable_ipv6: true", "ipv6: true"),
             ("external: true", r#"networks: [External("n")]"#),
             ("internal: true", "internal: true"),
             ("ipam: {driver: x}", r#"IpamSpec { driver: Driver { name: "x""#),

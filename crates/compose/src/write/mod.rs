@@ -9,6 +9,7 @@ mod mounts;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use serde_yaml::Value;
 use swarm_types::NetworkId;
@@ -268,10 +269,13 @@ impl<'a> File<'a> {
             if let Some(at) = aliases.iter().rposition(|alias| alias == service) {
                 aliases.remove(at);
             }
+            let address =
+                |version: fn(&IpAddr) -> bool| network.address(version).map(|it| it.to_string());
             let options = ServiceNetwork {
                 aliases,
                 driver_opts: network.driver_options.clone(),
-                ipv4_address: network.addresses.first().cloned().unwrap_or_default(),
+                ipv4_address: address(IpAddr::is_ipv4).unwrap_or_default(),
+                ipv6_address: address(IpAddr::is_ipv6).unwrap_or_default(),
                 ..ServiceNetwork::default()
             };
             let options = (options != ServiceNetwork::default()).then_some(options);
@@ -305,6 +309,7 @@ fn own_network(spec: &NetworkSpec) -> Network {
         ipam: Ipam { driver: ipam.driver.name, config: ipam.configs.iter().map(pool).collect() },
         internal: spec.internal,
         attachable: spec.attachable,
+        enable_ipv6: spec.ipv6,
         labels: own_labels(&spec.annotations.labels),
         ..Network::default()
     }

@@ -62,7 +62,7 @@ pub fn endpoint(network: String, settings: EndpointSettings) -> Result<Container
     let unsupported = [
         (is_bridge && !settings.aliases.is_empty(), "Aliases", OWN_ONLY),
         (is_bridge && !ipam.ipv4_address.is_empty(), "IPAMConfig.IPv4Address", OWN_ONLY),
-        (!ipam.ipv6_address.is_empty(), "IPAMConfig.IPv6Address", " (leave out --ip6)"),
+        (is_bridge && !ipam.ipv6_address.is_empty(), "IPAMConfig.IPv6Address", OWN_ONLY),
         (
             !ipam.link_local_ips.is_empty(),
             "IPAMConfig.LinkLocalIPs",

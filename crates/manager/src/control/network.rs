@@ -148,11 +148,8 @@ fn unsupported(spec: &NetworkSpec) -> Option<String> {
     if let Some((key, value)) = option {
         return Some(format!("Options {key}={value}"));
     }
-    if spec.ipv6 && !spec.ingress {
-        return Some("EnableIPv6, except on the ingress network".to_owned());
-    }
-    if ipam.is_some_and(|ipam| ipam.configs.iter().any(|config| config.subnet.is_ipv6())) {
-        return Some("an IPv6 subnet (leave it out)".to_owned());
+    if spec.ingress && spec.subnets().iter().any(|config| config.subnet.is_ipv6()) {
+        return Some("an IPv6 subnet of the ingress network (leave it out)".to_owned());
     }
     if spec.config_from.is_some() {
         return Some("ConfigFrom".to_owned());
@@ -160,7 +157,7 @@ fn unsupported(spec: &NetworkSpec) -> Option<String> {
     if ipam.is_some_and(|ipam| !matches!(ipam.driver.name.as_str(), "" | "default")) {
         return Some("IPAM.Driver".to_owned());
     }
-    ipam.is_some_and(|ipam| ipam.configs.len() > 1).then(|| "several subnets".to_owned())
+    spec.has_several_subnets().then(|| "several subnets of one IP version".to_owned())
 }
 
 #[cfg(test)]

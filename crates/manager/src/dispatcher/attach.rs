@@ -3,7 +3,7 @@
 //! The container gets a task without a service, so that planner, networks and names treat it as any
 //! other task. Its node ends the task with a report, and the planner deletes it then.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use swarm_proto::{field, v1};
@@ -121,12 +121,13 @@ fn check_limits(snapshot: &Snapshot, node: NodeId, spec: &TaskSpec) -> Result<()
     Ok(())
 }
 
-/// Maximum number of one node's attachments to a network: half of its IPv4 addresses. The rest is left
-/// for services and other nodes. A network that has no subnet yet counts as a /24.
+/// Maximum number of one node's attachments to a network: half of the addresses of its smallest
+/// subnet. The rest is left for services and other nodes. A network that has no subnet yet
+/// counts as a /24.
 fn share(network: &Network) -> u64 {
     let pools = network.ipam.iter().map(|it| it.range.unwrap_or(it.subnet));
-    let sizes = pools.filter(|pool| pool.is_ipv4()).map(|pool| 1_u64 << (32 - pool.prefix()));
-    sizes.reduce(|all, size| all + size).unwrap_or(256).div_ceil(2)
+    let bits = pools.map(|pool| (if pool.is_ipv4() { 32_u8 } else { 128 }) - pool.prefix());
+    (1_u64 << bits.min().unwrap_or(8).min(32)).div_ceil(2)
 }
 
 /// Why the managers did not assign the task.
@@ -156,7 +157,8 @@ fn new_task(id: TaskId, node: NodeId, spec: TaskSpec) -> CreateTask {
 }
 
 fn spec(snapshot: &Snapshot, request: v1::AttachNetworkRequest) -> Result<TaskSpec, Status> {
-    let v1::AttachNetworkRequest { container, network, aliases, address, .. } = request;
+    let v1::AttachNetworkRequest { container, network, aliases, address, ipv6_address, .. } =
+        request;
     let network = attachable(snapshot, &network)?;
     let is_name = |name: &String| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
@@ -171,10 +173,13 @@ fn spec(snapshot: &Snapshot, request: v1::AttachNetworkRequest) -> Result<TaskSp
     if !address.is_empty() && address.parse::<Ipv4Addr>().is_err() {
         return Err(bad(&format!("{address:?} is no IPv4 address")));
     }
+    if !ipv6_address.is_empty() && ipv6_address.parse::<Ipv6Addr>().is_err() {
+        return Err(bad(&format!("{ipv6_address:?} is no IPv6 address")));
+    }
     let wanted = NetworkAttachmentConfig {
         target: NetworkTarget::Network(network.id),
         aliases,
-        addresses: Some(address).filter(|it| !it.is_empty()).into_iter().collect(),
+        addresses: [address, ipv6_address].into_iter().filter(|it| !it.is_empty()).collect(),
         ..NetworkAttachmentConfig::default()
     };
     Ok(TaskSpec {

@@ -3,15 +3,79 @@
 //! The search starts at a random address and takes the next free one. So a released address is
 //! rarely reused while other nodes still forward to its previous owner.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_types::spec::network::IpamConfig;
+use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{Network, NetworkId};
 
 use crate::plan_builder::PlanBuilder;
 
-/// Takes a free address of the network, with the prefix length of its subnet.
+/// The addresses of one link or service on a network, IPv4 first. Those that it `had` stay, unless
+/// `wanted` asks for others.
+///
+/// # Errors
+///
+/// A sentence for `service ps` about the address that cannot be had.
+pub(super) fn take_all(
+    builder: &mut PlanBuilder<'_>,
+    network: &Network,
+    wanted: Option<&NetworkAttachmentConfig>,
+    had: &[IpNetwork],
+) -> Result<Vec<IpNetwork>, String> {
+    let of = |version: fn(&IpAddr) -> bool| {
+        let asked = wanted.and_then(|it| it.address(version));
+        let fits = |it: &IpNetwork| version(&it.ip()) && asked.is_none_or(|asked| asked == it.ip());
+        (had.iter().copied().find(fits), asked)
+    };
+    let ipv4 = match of(IpAddr::is_ipv4) {
+        (Some(kept), _) => kept,
+        (None, Some(IpAddr::V4(asked))) => take_requested(builder, network, asked)?,
+        (None, _) => take(builder, network)?,
+    };
+    let ipv6 = match of(IpAddr::is_ipv6) {
+        (Some(kept), _) => Some(kept),
+        (None, Some(IpAddr::V6(asked))) => take_ipv6(builder, network, Some(asked))?,
+        (None, _) => take_ipv6(builder, network, None)?,
+    };
+    Ok([ipv4].into_iter().chain(ipv6).collect())
+}
+
+/// Takes the IPv6 address that a spec asks for, or a free one. `None` on a network without IPv6.
+fn take_ipv6(
+    builder: &mut PlanBuilder<'_>,
+    network: &Network,
+    wanted: Option<Ipv6Addr>,
+) -> Result<Option<IpNetwork>, String> {
+    let (id, name) = (network.id, &network.spec.annotations.name);
+    let config = network.ipam.iter().find(|it| it.subnet.is_ipv6());
+    if let Some(wanted) = wanted
+        && config.is_none_or(|it| !it.subnet.contains(wanted.into()))
+    {
+        return Err(format!("address {wanted} is in no subnet of network {name}"));
+    }
+    let Some(config) = config else { return Ok(None) };
+    // People choose low addresses, so the search starts far above them in a large subnet.
+    let skipped = builder.between(1 << 16, 1 << 31);
+    let is_unused = |address: &Ipv6Addr| {
+        let ip = IpAddr::V6(*address);
+        !builder.given.addresses.contains(&(id, ip))
+            && builder.view.address_holder(id, ip).is_none()
+    };
+    let address = match wanted {
+        Some(wanted) => Some(wanted)
+            .filter(|it| config.admits_ipv6(*it) && is_unused(it))
+            .ok_or_else(|| format!("address {wanted} of network {name} is taken"))?,
+        None => config.ipv6_candidates(skipped).find(is_unused).ok_or_else(|| {
+            format!("no address left in network {name} ({}): use a larger subnet", config.subnet)
+        })?,
+    };
+    builder.given.addresses.insert((id, address.into()));
+    Ok(IpNetwork::new(address.into(), config.subnet.prefix()).ok())
+}
+
+/// Takes a free IPv4 address of the network, with the prefix length of its subnet.
 ///
 /// # Errors
 ///
@@ -41,7 +105,7 @@ pub(super) fn take(builder: &mut PlanBuilder<'_>, network: &Network) -> Result<I
 /// # Errors
 ///
 /// A sentence for `service ps`: the address does not belong to the network, or is taken.
-pub(super) fn take_requested(
+fn take_requested(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     wanted: Ipv4Addr,

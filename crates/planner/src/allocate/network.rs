@@ -24,7 +24,8 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     if !network.vnis.is_empty() {
         return;
     }
-    let Some(ipam) = subnets(builder, &cluster, network) else { return };
+    let Some(mut ipam) = subnets(builder, &cluster, network) else { return };
+    ipam.extend(network.spec.ipv6_subnet(network.id));
     let Some(vni) = free_vni(builder, &cluster) else { return };
     let mtu = network.spec.driver.options.get(MTU).cloned();
     let mtu = mtu.unwrap_or_else(|| default_mtu(builder, network).to_string());
@@ -39,14 +40,15 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     builder.decide(Reason::Allocated, about, vec![unchanged], vec![change]);
 }
 
-/// The subnets in the spec, or else one from the cluster's pools. `None` if the pools are
+/// The IPv4 subnets in the spec, or else one from the cluster's pools. `None` if the pools are
 /// exhausted.
 fn subnets(
     builder: &mut PlanBuilder<'_>,
     cluster: &Cluster,
     network: &Network,
 ) -> Option<Vec<IpamConfig>> {
-    let configs = network.spec.ipam.as_ref().map(|ipam| ipam.configs.clone()).unwrap_or_default();
+    let mut configs = network.spec.subnets().to_vec();
+    configs.retain(|config| config.subnet.is_ipv4());
     if !configs.is_empty() {
         return Some(configs.into_iter().map(with_gateway).collect());
     }

@@ -1,7 +1,6 @@
 //! Published ports and virtual addresses of a service.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::{Endpoint, VirtualIp};
@@ -9,7 +8,7 @@ use swarm_types::spec::service::{EndpointMode, PortConfig, Protocol, PublishMode
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Change, NetworkId, ObjectId, Reason, Service};
 
-use super::address::{take, take_requested};
+use super::address::take_all;
 use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// Range of published ports for services that do not choose one.
@@ -54,7 +53,7 @@ fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint
     let mut virtual_ips = Vec::new();
     if service.spec.endpoint.mode == EndpointMode::Vip {
         for network in networks(builder.view, service) {
-            virtual_ips.push(virtual_ip(builder, service, network)?);
+            virtual_ips.extend(virtual_ips_on(builder, service, network)?);
         }
     }
     Ok(Endpoint { ports, virtual_ips })
@@ -128,31 +127,19 @@ fn free_port(
     Ok(port)
 }
 
-fn virtual_ip(
+/// An address that the spec requests belongs to the service, because tasks get new addresses with each
+/// update.
+fn virtual_ips_on(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
     id: NetworkId,
-) -> Result<VirtualIp, String> {
-    let requested = requested(service, id);
-    let fits = |vip: &&VirtualIp| {
-        vip.network == id && requested.is_none_or(|wanted| vip.address.ip() == wanted)
-    };
-    if let Some(before) = service.endpoint.virtual_ips.iter().find(fits) {
-        return Ok(before.clone());
-    }
+) -> Result<Vec<VirtualIp>, String> {
+    let had = service.endpoint.virtual_ips.iter().filter(|it| it.network == id);
+    let had: Vec<_> = had.map(|it| it.address).collect();
     let network = builder.view.network(&id).cloned();
     let network = network.ok_or_else(|| format!("network {id} was removed"))?;
-    let address = match requested {
-        Some(wanted) => take_requested(builder, &network, wanted)?,
-        None => take(builder, &network)?,
-    };
-    Ok(VirtualIp { network: id, address })
-}
-
-/// The address in a network that the spec requests. It belongs to the service, because tasks get
-/// new addresses with each update.
-fn requested(service: &Service, id: NetworkId) -> Option<Ipv4Addr> {
-    let mut networks = service.spec.task.networks.iter();
-    let network = networks.find(|it| it.target == NetworkTarget::Network(id))?;
-    network.addresses.first()?.parse().ok()
+    let mut wanted = service.spec.task.networks.iter();
+    let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
+    let addresses = take_all(builder, &network, wanted, &had)?;
+    Ok(addresses.into_iter().map(|address| VirtualIp { network: id, address }).collect())
 }

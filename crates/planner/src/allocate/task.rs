@@ -1,14 +1,13 @@
 //! Addresses of tasks. A task gets a node only after it has its addresses.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::service::PublishMode;
-use swarm_types::spec::task::NetworkTarget;
+use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 use swarm_types::{Change, Network, ObjectId, Reason, Task, TaskId, TaskState, Template};
 
-use super::address::{take, take_requested};
+use super::address::take_all;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup};
 
 /// Allocates for the tasks of a service in state NEW.
@@ -72,9 +71,8 @@ fn attachments(
         let network = builder.view.network(&network).cloned();
         let network = network.ok_or("a network of the service was removed")?;
         // An address in the spec of a service is its virtual address.
-        let address = wanted.addresses.first().filter(|_| template.service.is_none());
-        let address = address.and_then(|address| address.parse().ok());
-        attachments.push(attach(builder, &network, wanted.aliases.clone(), address)?);
+        let fixed = template.service.is_none().then_some(wanted);
+        attachments.push(attach(builder, &network, wanted.aliases.clone(), fixed)?);
     }
     if template.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress) {
         let ingress = builder.view.ingress().cloned();
@@ -88,12 +86,8 @@ fn attach(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     aliases: Vec<String>,
-    wanted: Option<Ipv4Addr>,
+    wanted: Option<&NetworkAttachmentConfig>,
 ) -> Result<NetworkAttachment, String> {
-    let address = match wanted {
-        Some(wanted) => take_requested(builder, network, wanted)?,
-        None => take(builder, network)?,
-    };
-    let addresses = vec![address];
+    let addresses = take_all(builder, network, wanted, &[])?;
     Ok(NetworkAttachment { network: network.id, addresses, aliases })
 }

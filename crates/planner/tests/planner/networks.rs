@@ -174,6 +174,41 @@ fn tasks_and_services_get_unique_addresses() {
 }
 
 #[test]
+fn services_and_tasks_get_an_address_of_each_ip_version() {
+    let mut world = cluster(1);
+    let network = world.network(|spec| {
+        subnet("fd00:5::/64")(spec);
+        spec.ipv6 = true;
+    });
+    let at = |address: &'static str| {
+        move |spec: &mut ServiceSpec| {
+            on(network)(spec);
+            spec.task.networks[0].addresses = vec![address.to_owned()];
+        }
+    };
+    let dns = world.service_of(2, at("fd00:5::53"));
+    world.settle();
+    let others = ["fd00:5::53", "fd00:5::1", "fd00:6::2"].map(|it| world.service_of(1, at(it)));
+
+    world.run();
+
+    let view = world.view();
+    let own = &view.service(&dns).expect("it is there").endpoint.virtual_ips;
+    assert!(own[0].address.is_ipv4(), "{own:?}");
+    assert_eq!(own[1].address.to_string(), "fd00:5::53/64");
+    let of_tasks = addresses(&world, dns);
+    assert_eq!(
+        of_tasks.iter().map(IpAddr::is_ipv6).collect::<Vec<_>>(),
+        [false, true, false, true]
+    );
+    assert_ne!(of_tasks[1], of_tasks[3]);
+    for (other, expected) in others.into_iter().zip(["is taken", "is taken", "in no subnet"]) {
+        let task = world.wanted_in(other, 1);
+        assert!(task.status.err.contains(expected), "{:?}", task.status);
+    }
+}
+
+#[test]
 fn a_service_has_the_address_that_it_asks_for() {
     let mut world = cluster(1);
     let network = world.network(subnet("10.5.0.0/24"));

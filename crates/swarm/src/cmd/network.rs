@@ -56,15 +56,15 @@ pub(crate) struct Create {
     /// Driver of the network; only overlay exists
     #[arg(long, short, default_value = "overlay")]
     driver: String,
-    /// Subnet, such as 10.1.0.0/24 [default: a free one]
+    /// Subnet, such as 10.1.0.0/24; with --ipv6 also one such as fd00:1::/64 [default: a free one]
     #[arg(long, value_name = "SUBNET")]
-    subnet: Option<IpNetwork>,
+    subnet: Vec<IpNetwork>,
     /// Address to keep free for a gateway [default: the first address of the subnet]
     #[arg(long, value_name = "IP", requires = "subnet")]
-    gateway: Option<IpAddr>,
+    gateway: Vec<IpAddr>,
     /// Part of the subnet from which containers get their addresses
     #[arg(long, value_name = "SUBNET", requires = "subnet")]
-    ip_range: Option<IpNetwork>,
+    ip_range: Vec<IpNetwork>,
     /// Address that no container gets
     #[arg(long, value_name = "NAME=IP", value_parser = grammar::pair, requires = "subnet")]
     aux_address: Vec<(String, String)>,
@@ -83,7 +83,7 @@ pub(crate) struct Create {
     /// Driver option, such as com.docker.network.driver.mtu=1400
     #[arg(long, short, value_name = "KEY[=VALUE]", value_parser = grammar::label)]
     opt: Vec<(String, String)>,
-    /// With --ingress: published ports also take clients with IPv6
+    /// Give containers IPv6 addresses too; with --ingress: published ports take clients with IPv6
     #[arg(long)]
     ipv6: bool,
     name: String,
@@ -145,7 +145,7 @@ pub(crate) async fn run(
 }
 
 fn spec(args: Create) -> anyhow::Result<NetworkSpec> {
-    let mut reserved = BTreeMap::new();
+    let mut reserved = BTreeMap::<String, IpAddr>::new();
     for (name, address) in args.aux_address {
         let parsed = address.parse();
         let parsed = parsed.map_err(|_| {
@@ -153,12 +153,20 @@ fn spec(args: Create) -> anyhow::Result<NetworkSpec> {
         })?;
         reserved.insert(name, parsed);
     }
-    let config = args.subnet.map(|subnet| IpamConfig {
-        subnet,
-        range: args.ip_range,
-        gateway: args.gateway,
-        reserved,
-    });
+    let plain =
+        |subnet| IpamConfig { subnet, range: None, gateway: None, reserved: BTreeMap::new() };
+    let mut configs: Vec<IpamConfig> = args.subnet.into_iter().map(plain).collect();
+    for gateway in args.gateway {
+        let earlier = config_of(&mut configs, gateway)?.gateway.replace(gateway);
+        anyhow::ensure!(earlier.is_none(), "--gateway {gateway}: its subnet has a gateway already");
+    }
+    for range in args.ip_range {
+        let earlier = config_of(&mut configs, range.ip())?.range.replace(range);
+        anyhow::ensure!(earlier.is_none(), "--ip-range {range}: its subnet has a range already");
+    }
+    for (name, address) in reserved {
+        config_of(&mut configs, address)?.reserved.insert(name, address);
+    }
     Ok(NetworkSpec {
         annotations: Annotations { name: args.name, labels: args.label.into_iter().collect() },
         driver: Driver { name: args.driver, options: args.opt.into_iter().collect() },
@@ -166,9 +174,15 @@ fn spec(args: Create) -> anyhow::Result<NetworkSpec> {
         attachable: args.attachable,
         ingress: args.ingress,
         ipv6: args.ipv6,
-        ipam: config.map(|config| IpamSpec { configs: vec![config], ..IpamSpec::default() }),
+        ipam: (!configs.is_empty()).then(|| IpamSpec { configs, ..IpamSpec::default() }),
         ..NetworkSpec::default()
     })
+}
+
+/// The subnet with the IP version of `address`. Managers check that it contains the address.
+fn config_of(configs: &mut [IpamConfig], address: IpAddr) -> anyhow::Result<&mut IpamConfig> {
+    let found = configs.iter_mut().find(|it| it.subnet.is_ipv6() == address.is_ipv6());
+    found.ok_or_else(|| anyhow::anyhow!("no --subnet contains {address}"))
 }
 
 async fn ls(args: &Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
@@ -276,12 +290,13 @@ async fn containers(network: &Network, client: &Client) -> anyhow::Result<Value>
         };
         let node = nodes.iter().find(|node| Some(node.id) == task.node);
         let address = attachment.addresses.first().map(ToString::to_string);
+        let ipv6 = attachment.addresses.iter().find(|it| it.is_ipv6()).map(ToString::to_string);
         let container = json!({
             "Name": task.name(),
             "EndpointID": task.id.as_str(),
             "MacAddress": "",
             "IPv4Address": address.unwrap_or_default(),
-            "IPv6Address": "",
+            "IPv6Address": ipv6.unwrap_or_default(),
             "Node": node.map(|node| node.description.hostname.as_str()).unwrap_or_default(),
         });
         view.insert(task.id.to_string(), container);

@@ -14,10 +14,11 @@ pub const MTU: &str = "com.docker.network.driver.mtu";
 pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 /// Options of the driver `bridge` that change the reachability of containers, with the only value that is
 /// supported.
-pub const FIXED_BRIDGE_OPTIONS: [(&str, &str); 3] = [
+pub const FIXED_BRIDGE_OPTIONS: [(&str, &str); 4] = [
     ("com.docker.network.bridge.enable_icc", "true"),
     ("com.docker.network.bridge.enable_ip_masquerade", "true"),
     ("com.docker.network.bridge.gateway_mode_ipv4", "nat"),
+    ("com.docker.network.bridge.gateway_mode_ipv6", "nat"),
 ];
 /// Driver option that encrypts the traffic between nodes, whatever its value is, as in Docker.
 pub const ENCRYPTED: &str = "encrypted";

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::Driver;
 use super::container::ContainerSpec;
@@ -238,6 +239,14 @@ pub struct NetworkAttachmentConfig {
     pub addresses: Vec<String>,
     /// Options for the network's driver.
     pub driver_options: BTreeMap<String, String>,
+}
+
+impl NetworkAttachmentConfig {
+    /// The address of an IP version that it asks for.
+    #[must_use]
+    pub fn address(&self, version: fn(&IpAddr) -> bool) -> Option<IpAddr> {
+        self.addresses.iter().filter_map(|it| it.parse().ok()).find(version)
+    }
 }
 
 /// A network as a task names it.

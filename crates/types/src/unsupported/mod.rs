@@ -5,7 +5,7 @@
 //! nothing a user asks for is dropped in silence.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::Validated;
 use crate::log;
@@ -76,7 +76,7 @@ pub const UNSUPPORTED: &[Feature] = &[
             EndpointMode::DnsRr => any_network(it, |it| !it.addresses.is_empty()),
         },
         remove: |it| it.task.networks.iter_mut().for_each(|it| it.addresses.clear()),
-        hint: "a service with a virtual address can ask for one IPv4 address in each network",
+        hint: "a service with a virtual address can ask for one IPv4 and one IPv6 address in each network",
     },
     Feature {
         field: "TaskTemplate.Networks.DriverOpts",
@@ -167,14 +167,10 @@ fn use_local_volumes(container: &mut ContainerSpec) {
 }
 
 fn has_other_addresses(network: &NetworkAttachmentConfig) -> bool {
-    match network.addresses.as_slice() {
-        [] => false,
-        [one] => {
-            let is_own = matches!(network.target, NetworkTarget::Network(_));
-            !is_own || one.parse::<Ipv4Addr>().is_err()
-        }
-        _ => true,
-    }
+    let is_own = matches!(network.target, NetworkTarget::Network(_));
+    let served =
+        [IpAddr::is_ipv4, IpAddr::is_ipv6].into_iter().filter_map(|it| network.address(it));
+    network.addresses.len() > if is_own { served.count() } else { 0 }
 }
 
 fn any_network(spec: &ServiceSpec, present: fn(&NetworkAttachmentConfig) -> bool) -> bool {

@@ -10,8 +10,6 @@ fn a_published_port_answers_on_every_node_and_shows_the_caller() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();
     let _ = cluster.swarm("m1", &["network", "create", "-d", "overlay", "back"]).ok();
-    let refused = cluster.swarm("m1", &["network", "create", "--ipv6", "six"]);
-    assert!(refused.refusal().contains("EnableIPv6"), "{refused}");
     let _ = cluster.swarm("m1", &["network", "rm", "ingress"]).ok();
     let _ = cluster.swarm("m1", &["network", "create", "--ingress", "--ipv6", "ingress"]).ok();
     create(&cluster, "web", &["--network", "back", "--publish", "8080:8080", "--replicas", "2"]);

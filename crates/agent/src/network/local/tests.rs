@@ -67,3 +67,30 @@ fn a_container_keeps_its_address_until_it_leaves() {
     assert!(again.used().is_empty());
     again.remove(back).unwrap();
 }
+
+#[test]
+fn containers_get_free_or_fixed_ipv6_addresses() {
+    let dir = tempfile::tempdir().unwrap();
+    let networks = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
+    let six = |name, subnet| NetworkSpec { ipv6: true, ..spec(name, subnet) };
+    let back = networks.create(six("back", "fd00:1::/64"), &[]).unwrap().id;
+    let mut ids = IdSource::seeded(1);
+    let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
+    let reserved = ["fd00:1::2".parse().unwrap()];
+
+    for (container, wanted, expected) in [
+        (a, "", Some("fd00:1::3/64")),
+        (b, "fd00:1::3", None),
+        (b, "fd00:1::1", None),
+        (b, "fd00:2::9", None),
+        (b, "fd00:1::2", Some("fd00:1::2/64")),
+        (b, "", Some("fd00:1::2/64")),
+    ] {
+        let wanted = v1::ContainerNetwork { ipv6_address: wanted.to_owned(), ..Default::default() };
+        let joined = networks.join(back, container, &wanted, Vec::new(), &reserved);
+        assert_eq!(joined.ok().map(|it| it.addresses[1].to_string()).as_deref(), expected);
+    }
+    for refused in [six("other", "fd00:1::/48"), six("other", "fe80::/64")] {
+        assert!(networks.create(refused.clone(), &[]).is_err(), "{refused:?}");
+    }
+}

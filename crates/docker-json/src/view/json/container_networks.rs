@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use ipnetwork::IpNetwork;
 use swarm_proto::v1::ContainerNetwork;
 use swarm_types::spec::service::{PortConfig, PublishMode};
 use swarm_types::spec::sidecar::service_of;
@@ -90,6 +91,7 @@ impl Instance<'_> {
                 (endpoint.ip_address, endpoint.ip_prefix_len) =
                     (address.ip().to_string(), address.prefix());
             }
+            set_ipv6(endpoint, attachment.addresses.iter().copied().find(IpNetwork::is_ipv6));
         }
         if endpoints.is_empty() {
             let network = match task.spec().networks.first().map(|it| it.target) {
@@ -108,16 +110,18 @@ impl Instance<'_> {
             endpoint.ip_address.clone_from(&live.address);
             endpoint.ip_prefix_len = live.prefix_length.try_into().unwrap_or_default();
             endpoint.gateway.clone_from(&live.gateway);
+            endpoint.ipv6_gateway.clone_from(&live.ipv6_gateway);
+            set_ipv6(endpoint, live.ipv6_address.parse().ok());
         }
         endpoints
     }
 
     /// An endpoint without the addresses that it has while the container runs.
     fn wanted_endpoint(&self, wanted: &ContainerNetwork, names: &NetworkNames) -> EndpointSettings {
-        let address = Some(wanted.address.clone()).filter(|it| !it.is_empty());
+        let (ipv4_address, ipv6_address) = (wanted.address.clone(), wanted.ipv6_address.clone());
+        let fixed = EndpointIpam { ipv4_address, ipv6_address, ..EndpointIpam::default() };
         let mut endpoint = EndpointSettings {
-            ipam_config: address
-                .map(|ipv4_address| EndpointIpam { ipv4_address, ..EndpointIpam::default() }),
+            ipam_config: Some(fixed).filter(|it| *it != EndpointIpam::default()),
             // `HostConfig.Links` has those of the default bridge.
             links: if wanted.network == BRIDGE { Vec::new() } else { wanted.links.clone() },
             aliases: wanted.aliases.clone(),
@@ -233,6 +237,11 @@ impl Instance<'_> {
             on_host(&self.local.task.status.ports).filter(|_| self.local.container.is_none());
         self.settings.exposed_ports.iter().cloned().chain(published.map(key))
     }
+}
+
+fn set_ipv6(endpoint: &mut EndpointSettings, address: Option<IpNetwork>) {
+    (endpoint.global_ipv6_address, endpoint.global_ipv6_prefix_len) =
+        address.map(|it| (it.ip().to_string(), it.prefix())).unwrap_or_default();
 }
 
 fn on_host(ports: &[PortConfig]) -> impl Iterator<Item = &PortConfig> {

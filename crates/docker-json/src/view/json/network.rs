@@ -16,7 +16,7 @@ pub fn network(network: &Network) -> Value {
 
 /// A network of the cluster, with the subnets and identifiers that the managers have chosen.
 pub fn cluster_network(network: &Network) -> wire::Network {
-    let subnets = if network.ipam.is_empty() { asked(network) } else { &network.ipam };
+    let subnets = if network.ipam.is_empty() { network.spec.subnets() } else { &network.ipam };
     let mut shown = message(network, "swarm", subnets);
     if !network.vnis.is_empty() {
         let vnis: Vec<String> = network.vnis.iter().map(ToString::to_string).collect();
@@ -28,12 +28,13 @@ pub fn cluster_network(network: &Network) -> wire::Network {
 
 /// A network that exists only on this node. As in Docker, a subnet of the user is shown as it was given.
 pub fn local_network(network: &Network) -> wire::Network {
-    let given = asked(network);
-    message(network, "local", if given.is_empty() { &network.ipam } else { given })
-}
-
-fn asked(network: &Network) -> &[IpamConfig] {
-    network.spec.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs)
+    let given = network.spec.subnets();
+    let is_chosen =
+        |own: &&IpamConfig| given.iter().all(|it| it.subnet.is_ipv6() != own.subnet.is_ipv6());
+    let mut shown: Vec<_> =
+        given.iter().chain(network.ipam.iter().filter(is_chosen)).cloned().collect();
+    shown.sort_by_key(|it| it.subnet.is_ipv6());
+    message(network, "local", &shown)
 }
 
 fn message(network: &Network, scope: &str, subnets: &[IpamConfig]) -> wire::Network {

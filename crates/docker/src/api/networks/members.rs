@@ -38,12 +38,16 @@ fn member(local: &LocalTask, network: &Network) -> Option<Member> {
             false => it.network_id == id.as_bytes(),
         })?;
         let address = format!("{}/{}", own.address, own.prefix_length);
-        return Some(entry(&task.docker_name(), &own.id, &own.mac_address, &address));
+        let member = entry(&task.docker_name(), &own.id, &own.mac_address, &address);
+        return Some(Member { ipv6_address: own.ipv6_address.clone(), ..member });
     }
     let attachment = task.networks.iter().find(|it| it.network.as_str() == id)?;
     let address = attachment.addresses.iter().find(|it| it.is_ipv4());
     let address = address.map(ToString::to_string).unwrap_or_default();
-    (!task.status.state.is_terminal()).then(|| entry(&task.docker_name(), "", "", &address))
+    let ipv6 = attachment.addresses.iter().find(|it| it.is_ipv6());
+    let ipv6_address = ipv6.map(ToString::to_string).unwrap_or_default();
+    let member = Member { ipv6_address, ..entry(&task.docker_name(), "", "", &address) };
+    (!task.status.state.is_terminal()).then_some(member)
 }
 
 fn entry(name: &str, endpoint: &str, mac: &str, address: &str) -> Member {

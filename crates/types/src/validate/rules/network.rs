@@ -44,7 +44,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         says: "the subnet of the ingress network must not be larger than a /16",
         found: |spec| {
             let large = |it: &&IpamConfig| it.subnet.is_ipv4() && it.subnet.prefix() < 16;
-            let large = configs(spec).iter().find(large).filter(|_| spec.ingress)?;
+            let large = spec.subnets().iter().find(large).filter(|_| spec.ingress)?;
             Some(large.subnet.to_string())
         },
         breaks: |spec| {
@@ -57,7 +57,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "IPAM.Config.Subnet",
         says: "invalid subnet: must be given by its first address",
         found: |spec| {
-            let bad = configs(spec).iter().find(|it| it.subnet.ip() != it.subnet.network())?;
+            let bad = spec.subnets().iter().find(|it| it.subnet.ip() != it.subnet.network())?;
             Some(bad.subnet.to_string())
         },
         breaks: |spec| spec.ipam = one(IpamConfig { subnet: v4(10, 5, 24), ..plain() }),
@@ -67,7 +67,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "IPAM.Config.Subnet",
         says: "the subnets of a network must not overlap",
         found: |spec| {
-            let all = configs(spec);
+            let all = spec.subnets();
             let pairs =
                 all.iter().enumerate().flat_map(|(n, a)| all[..n].iter().map(move |b| (a, b)));
             let mut clashes = pairs.filter(|(a, b)| a.overlaps(b));
@@ -84,7 +84,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         says: "the address range must lie within the subnet",
         found: |spec| {
             let bad = |it: &&IpamConfig| it.range.is_some_and(|range| !within(range, it.subnet));
-            let bad = configs(spec).iter().find(bad)?;
+            let bad = spec.subnets().iter().find(bad)?;
             Some(format!("{:?} and subnet {}", bad.range, bad.subnet))
         },
         breaks: |spec| spec.ipam = one(IpamConfig { range: Some(v4(11, 0, 25)), ..plain() }),
@@ -95,7 +95,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         says: "the gateway must be an address of the subnet",
         found: |spec| {
             let bad = |it: &&IpamConfig| it.gateway.is_some_and(|ip| !it.subnet.contains(ip));
-            let bad = configs(spec).iter().find(bad)?;
+            let bad = spec.subnets().iter().find(bad)?;
             Some(format!("{:?} and subnet {}", bad.gateway, bad.subnet))
         },
         breaks: |spec| spec.ipam = one(IpamConfig { gateway: Some(outside()), ..plain() }),
@@ -105,7 +105,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "IPAM.Config.AuxiliaryAddresses",
         says: "an auxiliary address must be one of the subnet, and not the gateway",
         found: |spec| {
-            configs(spec).iter().find_map(|it| {
+            spec.subnets().iter().find_map(|it| {
                 let good = |ip: &&IpAddr| it.subnet.contains(**ip) && it.gateway != Some(**ip);
                 it.reserved.values().find(|ip| !good(ip)).map(IpAddr::to_string)
             })
@@ -120,7 +120,7 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "EnableIPv6",
         says: "an IPv6 subnet needs IPv6 enabled",
         found: |spec| {
-            let v6 = configs(spec).iter().find(|it| it.subnet.is_ipv6())?;
+            let v6 = spec.subnets().iter().find(|it| it.subnet.is_ipv6())?;
             (!spec.ipv6).then(|| v6.subnet.to_string())
         },
         breaks: |spec| {
@@ -129,11 +129,20 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
             spec.ipam = subnet.and_then(|it| one(IpamConfig { subnet: it.into(), ..plain() }));
         },
     },
+    Rule {
+        id: "ipam-ipv6-special",
+        field: "IPAM.Config.Subnet",
+        says: "an IPv6 subnet must be a /126 or larger, without addresses of a special use",
+        found: |spec| {
+            Some(spec.subnets().iter().find(|it| it.is_unusable_ipv6())?.subnet.to_string())
+        },
+        breaks: |spec| {
+            let subnet = Ipv6Network::new_checked([0xfe80, 0, 0, 0, 0, 0, 0, 0].into(), 64);
+            spec.ipv6 = true;
+            spec.ipam = subnet.and_then(|it| one(IpamConfig { subnet: it.into(), ..plain() }));
+        },
+    },
 ];
-
-fn configs(spec: &NetworkSpec) -> &[IpamConfig] {
-    spec.ipam.as_ref().map(|ipam| ipam.configs.as_slice()).unwrap_or_default()
-}
 
 fn within(inner: IpNetwork, outer: IpNetwork) -> bool {
     inner.prefix() >= outer.prefix() && outer.contains(inner.network())

@@ -269,10 +269,11 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
     Rule {
         id: "port-host-ip",
         field: "EndpointSpec.Ports",
-        says: "only a port in host mode can have an address, and it must be an IPv4 address",
+        says: "only a port in host mode can have an address, and it must not be ::1",
         found: |spec| {
-            let fits =
-                |port: &PortConfig, ip: &IpAddr| port.mode == PublishMode::Host && ip.is_ipv4();
+            let fits = |port: &PortConfig, ip: &IpAddr| {
+                port.mode == PublishMode::Host && (ip.is_ipv4() || !ip.is_loopback())
+            };
             let bad = |port: &PortConfig| port.host_ip.filter(|ip| !fits(port, ip));
             spec.endpoint.ports.iter().find_map(bad).map(|ip| ip.to_string())
         },
