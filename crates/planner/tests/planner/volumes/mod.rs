@@ -11,6 +11,7 @@ mod placement;
 mod removal;
 mod restores;
 mod review;
+mod sidecars;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
