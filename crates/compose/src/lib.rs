@@ -10,6 +10,7 @@
 
 #![warn(missing_docs)]
 
+mod check;
 mod convert;
 mod decode;
 mod dialect;
@@ -108,10 +109,19 @@ pub fn load(
     dialect: Dialect,
     interpolate: bool,
 ) -> Result<Project, ComposeError> {
-    let (dir, including) = (dir.to_owned(), Vec::new());
+    let (dir, including, included) = (dir.to_owned(), Vec::new(), Vec::new());
     let (warnings, refused, cleared) = (Vec::new(), Vec::new(), Vec::new());
-    let mut context =
-        Context { dir, host, dialect, including, interpolate, warnings, refused, cleared };
+    let mut context = Context {
+        dir,
+        host,
+        dialect,
+        including,
+        included,
+        interpolate,
+        warnings,
+        refused,
+        cleared,
+    };
     let mut merged: Option<Config> = None;
     for source in &sources {
         context.cleared.clear();
@@ -130,7 +140,8 @@ pub fn load(
         }
     }
     let config = merged.unwrap_or_default();
-    let Context { warnings, refused, .. } = context;
+    let Context { warnings, refused, included, .. } = context;
+    let sources = included.into_iter().chain(sources).collect();
     let (disabled, leaves_out) = (BTreeSet::new(), false);
     Ok(Project { config, dialect, disabled, refused, leaves_out, warnings, sources })
 }

@@ -29,6 +29,8 @@ pub(crate) struct Context<'a> {
     pub(crate) dialect: Dialect,
     /// Included files that are being read, the outermost first.
     pub(crate) including: Vec<PathBuf>,
+    /// Included files that were read, to locate later errors.
+    pub(crate) included: Vec<Source>,
     /// Whether to substitute variables.
     pub(crate) interpolate: bool,
     /// Warnings for the user, without duplicates.
@@ -56,7 +58,10 @@ impl Context<'_> {
             path: String::new(),
             reason: format!("cannot read the file: {error}"),
         })?;
-        self.parse(&Source { name, text }, base)
+        let source = Source { name, text };
+        let top = self.parse(&source, base)?;
+        self.included.extend(base.is_none().then_some(source));
+        Ok(top)
     }
 
     /// Parses a file and substitutes its variables. `base` is that of [`Self::tree`].

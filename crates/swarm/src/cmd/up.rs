@@ -69,6 +69,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     for service in &mut stack.services {
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
     }
+    project.check(&stack)?;
     binds::check_stack(client, &stack, &args.project.files()?)?;
     if client.info().await?.state == LocalState::Inactive {
         let created = client.init("").await.context("cannot create the swarm")?;
