@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod applications;
 mod build;
 mod buildx;
 mod commands;
