@@ -15,6 +15,7 @@ mod create;
 mod ctr;
 mod docker;
 mod figure;
+mod images;
 mod library;
 mod networks;
 mod process;
@@ -48,7 +49,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 18] = [
+const BENCHES: [Bench; 19] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -57,6 +58,7 @@ const BENCHES: [Bench; 18] = [
     Bench { name: "cluster", run: cluster::run },
     Bench { name: "networks", run: networks::run },
     Bench { name: "volumes", run: volumes::run },
+    Bench { name: "images", run: images::run },
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
     Bench { name: "docker", run: docker::run },
