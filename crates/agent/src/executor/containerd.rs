@@ -246,6 +246,9 @@ impl Executor for Containerd {
             return self.disconnected(task.id).await;
         }
         let ended = self.runtime.wait(task.id.as_str()).await;
+        if !ended.as_ref().is_ok_and(|exit| exit.code == 0) {
+            self.report_primary_first(task).await;
+        }
         let ended = ended.map_err(|error| read("wait for", error))?;
         let out_of_memory = self.runtime.ran_out_of_memory(task.id.as_str()).await;
         self.free(task.id).await?;

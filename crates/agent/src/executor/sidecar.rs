@@ -14,13 +14,17 @@ use std::time::Duration;
 use swarm_runtime::{ContainerConfig, Error, File, Status};
 use swarm_types::spec::sidecar::service_of;
 use swarm_types::{Task, TaskId};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::ExecError;
 use super::containerd::{Containerd, local, read};
 
 /// How long a primary waits for the end of its sidecars. Managers wait at least 60 s for the primary.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The kernel ends the processes of a PID namespace before its first process, by less than this time.
+const EXIT_LAG: Duration = Duration::from_millis(500);
+/// Time in which the managers learn of the end of a primary, and stop its sidecars.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
 /// The files that belong to a network.
 const NETWORK_FILES: [&str; 3] = ["/etc/hosts", "/etc/resolv.conf", "/etc/hostname"];
 
@@ -69,6 +73,15 @@ impl Containerd {
         match primary_of(task)? {
             Some(primary) if !self.has_process(primary).await? => Err(waits_for(primary)),
             _ => Ok(()),
+        }
+    }
+
+    /// Delays the report of a sidecar that has failed together with its primary. Managers that saw only
+    /// that failure would apply the sidecar's restart policy, which may allow no replacement.
+    pub(super) async fn report_primary_first(&self, task: &Task) {
+        let Some(primary) = task.primary else { return };
+        if timeout(EXIT_LAG, self.runtime.wait(primary.as_str())).await.is_ok() {
+            sleep(REPORT_DELAY).await;
         }
     }
 
