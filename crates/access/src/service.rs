@@ -186,7 +186,10 @@ fn check_networks(
         let NetworkTarget::Network(id) = joined.target else { continue };
         let Some(network) = state.network(&id).map(|it| &it.spec.annotations) else { continue };
         let name = &network.name;
-        if !deploys(own.caller, network.stack()) && !own.caller.rights.networks.contains(name) {
+        // A task there can answer for any host of the link, so owning the stack is not enough.
+        let is_macvlan = state.network(&id).is_some_and(|it| it.spec.is_macvlan());
+        let is_own = deploys(own.caller, network.stack()) && !is_macvlan;
+        if !is_own && !own.caller.rights.networks.contains(name) {
             return Err(own.caller.deny(format!("use network {name}"), Grant::Network(name)));
         }
     }

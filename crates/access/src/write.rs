@@ -57,6 +57,9 @@ fn check_object(
         (None, Some(Object::Network(new))) if new.spec.ingress => {
             Err(own.caller.deny("create the ingress network", ADMIN))
         }
+        (None, Some(Object::Network(new))) if new.spec.is_macvlan() => {
+            Err(own.caller.deny("create a macvlan network", ADMIN))
+        }
         (None, Some(Object::Network(new)))
             if new.spec.annotations.labels.contains_key(PREDEFINED_LABEL) =>
         {

@@ -24,6 +24,7 @@ const PLUGINS: &[(&str, &str)] = &[
     ("Log", "syslog"),
     ("Network", "bridge"),
     ("Network", "host"),
+    ("Network", "macvlan"),
     ("Network", "overlay"),
     ("Volume", "local"),
 ];

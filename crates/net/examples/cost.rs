@@ -100,6 +100,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
         gateway: Ipv4Addr::new(10, 1, 0, 1),
         mtu: 1450,
         internal: false,
+        macvlan: None,
         encrypted: false,
         ingress: false,
         ipv6: false,

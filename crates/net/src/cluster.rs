@@ -10,6 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize};
 use swarm_types::defaults;
+use swarm_types::spec::macvlan;
+use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::Protocol;
 
 use crate::mac::MacAddress;
@@ -39,6 +41,10 @@ pub struct ClusterNetwork {
     /// Whether packets between nodes are encrypted.
     #[serde(default)]
     pub encrypted: bool,
+    /// Set if containers are directly on a link of the host. The network has no overlay then, and
+    /// [`ClusterNetwork::gateway`] is a router on that link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub macvlan: Option<Macvlan>,
     /// Whether it is the network of the routing mesh. A cluster has at most one.
     pub ingress: bool,
     /// Whether published ports take clients with IPv6. Only the ingress network can have this.
@@ -99,6 +105,25 @@ impl ClusterNetwork {
     pub fn mac(&self, address: Ipv4Addr) -> MacAddress {
         let chosen = self.endpoints.get(&address).and_then(|endpoint| endpoint.mac);
         chosen.unwrap_or(MacAddress::of(address))
+    }
+}
+
+/// The settings of a network with the driver `macvlan`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Macvlan {
+    /// Name of the host's link.
+    pub parent: String,
+    /// `bridge`, `private` or `vepa`; empty means `bridge`.
+    pub mode: String,
+}
+
+impl Macvlan {
+    /// `None` for a network with another driver.
+    #[must_use]
+    pub fn of(spec: &NetworkSpec) -> Option<Self> {
+        let option = |key: &str| spec.driver.options.get(key).cloned().unwrap_or_default();
+        spec.is_macvlan()
+            .then(|| Self { parent: option(macvlan::PARENT), mode: option(macvlan::MODE) })
     }
 }
 
@@ -278,6 +303,7 @@ mod tests {
             ingress: false,
             ipv6: false,
             ipv6_gateway: None,
+            macvlan: None,
             data_path: DataPath { addr: Ipv4Addr::new(198, 51, 100, 1), port: 7789 },
             own_address: None,
             endpoints: BTreeMap::from([(Ipv4Addr::new(10, 0, 1, 3), endpoint)]),

@@ -28,7 +28,7 @@ impl HostNetwork {
         let failed = |source| NetError::kernel("guard the data path port", source);
         let unnamed = self.unnamed_overlays(named)?;
         // Encrypted networks use a second port.
-        let of_cluster = named.values().filter(|network| !network.is_local());
+        let of_cluster = named.values().filter(|it| !it.is_local() && it.macvlan.is_none());
         let ports: BTreeSet<u16> = of_cluster.map(|network| network.data_path.port).collect();
         if ports.is_empty() {
             // Keep the rules while an overlay exists that the managers no longer name: its tasks

@@ -77,6 +77,17 @@ pub enum NetError {
         /// The reason, and what to do.
         why: &'static str,
     },
+    /// The host lacks the link that a macvlan network names.
+    #[error(
+        "cannot use the macvlan network {network}: this node has no link {parent}; name one of \
+         `ip link` as its parent, or use a node that has it"
+    )]
+    NoParent {
+        /// Name of the network.
+        network: String,
+        /// Name of the link.
+        parent: String,
+    },
     /// This version does not support the request. Nothing was changed.
     #[error("not supported yet: {0}")]
     Unsupported(&'static str),

@@ -208,6 +208,7 @@ impl HostNetwork {
         let keys = elements.iter().chain(&dropped).map(|(key, _)| key.clone());
         let mtu = networks.iter().map(|network| network.mtu).min();
         let task = DesiredTask { id, lease: &lease, gateway: self.gateway, mtu, dropped: &dropped };
+        let way_out = crate::macvlan::way_out(&networks);
         let links: Vec<_> =
             networks.into_iter().zip(lease.networks.iter().map(|one| one.address)).collect();
         self.with(|kernel| {
@@ -221,6 +222,7 @@ impl HostNetwork {
                 self.link_task(kernel, id, &lease, &links)?;
             }
             apply(kernel, scope, &diff::task(&task, &seen))?;
+            crate::macvlan::route_task(kernel, &lease, way_out)?;
             datagrams::redirect(kernel, &datagrams::receivers([&lease]))
         })?;
         if !links.is_empty() {
@@ -321,14 +323,16 @@ impl HostNetwork {
     }
 }
 
-/// A task with only internal networks gets no default route to the outside.
+/// A task with only internal networks gets no default route to the outside. A task on a macvlan network only
+/// needs the gateway bridge for published ports.
 fn gateway_or_none(
     request: &AttachRequest,
     networks: &[Arc<ClusterNetwork>],
 ) -> Result<AttachRequest, NetError> {
     let mut users = networks.iter().filter(|network| !network.ingress).peekable();
     let internal = users.peek().is_some() && users.all(|network| network.internal);
-    if !internal || request.mode.is_bridge() {
+    let is_direct = request.ports.is_empty() && crate::macvlan::way_out(networks).is_some();
+    if !(internal || is_direct) || request.mode.is_bridge() {
         return Ok(request.clone());
     }
     if !request.ports.is_empty() {

@@ -49,6 +49,7 @@ mod links;
 mod listening_ports;
 mod local;
 mod mac;
+mod macvlan;
 mod mesh;
 mod names;
 mod net;
@@ -76,13 +77,15 @@ mod watch;
 pub use attach::{AttachRequest, Attached, Mode, Options};
 pub use check::{check, check_firewall};
 pub use cluster::{
-    ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MeshPort, NetworkAttachment, NetworkService,
+    ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, Macvlan, MeshPort, NetworkAttachment,
+    NetworkService,
 };
 pub use error::{Lack, NetError};
 pub use external::ExternalLink;
 pub use host_port::HostPort;
 pub use ipv6::check_ipv6;
 pub use mac::{InvalidMac, MacAddress};
+pub use macvlan::check_parent;
 pub use mesh::Balancer;
 pub use net::Net;
 pub use on_demand::NetOnDemand;

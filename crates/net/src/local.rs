@@ -80,8 +80,11 @@ impl HostNetwork {
         named: &Named,
         changed: &BTreeSet<String>,
     ) -> Result<(), NetError> {
-        let local: Vec<&ClusterNetwork> =
-            named.values().map(AsRef::as_ref).filter(|it| it.is_local()).collect();
+        let local: Vec<&ClusterNetwork> = named
+            .values()
+            .map(AsRef::as_ref)
+            .filter(|it| it.is_local() && it.macvlan.is_none())
+            .collect();
         self.with(|kernel| guard::keep_only(kernel, self.bridge(), &local))?;
         let mut outcome = Outcome(Ok(()));
         for network in local.into_iter().filter(|it| changed.contains(&it.id)) {

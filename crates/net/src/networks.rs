@@ -55,6 +55,12 @@ impl HostNetwork {
                 applied = applied.and(self.forget_neighbours(before, network));
             }
         }
+        let is_gone =
+            |it: &Arc<ClusterNetwork>| it.macvlan.is_some() && !scope.named.contains_key(&it.id);
+        if before.iter().flat_map(BTreeMap::values).any(is_gone) {
+            let all = self.networks.all();
+            applied = applied.and(self.with(|kernel| crate::macvlan::remove_vlans(kernel, &all)));
+        }
         self.networks.stale().extend(scope.stale);
         (applied, scope.leaving_mesh)
     }
@@ -98,6 +104,9 @@ impl HostNetwork {
         }
         for id in &scope.changed {
             let network = &scope.named[id];
+            if network.macvlan.is_some() {
+                continue;
+            }
             outcome.note(self.with(|kernel| self.sync_overlay(kernel, network).map(drop)));
         }
         if scope.has_local_changes {

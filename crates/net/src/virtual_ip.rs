@@ -137,6 +137,7 @@ mod tests {
             gateway: at(1),
             mtu: 1450,
             internal: false,
+            macvlan: None,
             encrypted: false,
             ingress: false,
             ipv6: false,

@@ -64,7 +64,10 @@ impl Networks {
         // A host without a network of its own cannot run containers on this one, which they report.
         if let Ok(net) = self.net().await {
             used.push(net.subnet());
-            used.extend(net.current_facts().await.subnets);
+            // A macvlan network has the subnet of a link of the host.
+            if !spec.is_macvlan() {
+                used.extend(net.current_facts().await.subnets);
+            }
         }
         self.shared.local.create(spec, &used)
     }

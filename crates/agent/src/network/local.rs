@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
-use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MacAddress, NetError};
+use swarm_net::{ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, MacAddress, Macvlan, NetError};
 use swarm_proto::v1;
 use swarm_types::lookup::{self, Match};
 use swarm_types::object::task::NetworkAttachment;
@@ -143,7 +143,9 @@ impl LocalNetworks {
         used: &[Ipv4Network],
     ) -> Result<Network, LocalNetworkError> {
         check(&spec)?;
-        DRIVER.clone_into(&mut spec.driver.name);
+        if spec.driver.name.is_empty() {
+            DRIVER.clone_into(&mut spec.driver.name);
+        }
         let mut all = self.all();
         let wanted = &spec.annotations.name;
         if all.values().any(|it| name(&it.network) == wanted) {
@@ -325,6 +327,7 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
         gateway,
         mtu: mtu.unwrap_or(DEFAULT_MTU),
         internal: network.spec.internal,
+        macvlan: Macvlan::of(&network.spec),
         encrypted: false,
         ingress: false,
         ipv6: false,
@@ -349,8 +352,12 @@ fn check(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
             "use 1 to 128 of a-z, A-Z, 0-9, _, ., - and space, first a letter or digit",
         );
     }
-    if !matches!(spec.driver.name.as_str(), "" | DRIVER) {
-        return refused("Driver", "networks of one node have the driver bridge");
+    if let Some(macvlan) = Macvlan::of(spec) {
+        swarm_types::spec::macvlan::check(spec).or_else(|why| refused("Driver", &why))?;
+        let found = swarm_net::check_parent(name, &macvlan.parent);
+        found.or_else(|why| refused("Options", &why.to_string()))?;
+    } else if !matches!(spec.driver.name.as_str(), "" | DRIVER) {
+        return refused("Driver", "networks of one node have the driver bridge or macvlan");
     }
     if spec.ingress || spec.config_from.is_some() {
         return refused("Ingress", "only networks of the cluster have this option");

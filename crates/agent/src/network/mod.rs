@@ -350,6 +350,7 @@ pub(crate) fn refused(verb: &'static str, error: NetError) -> ExecError {
         | NetError::NoPortLeft { .. }
         | NetError::NoAddressLeft(_)
         | NetError::NoIpv6 { .. }
+        | NetError::NoParent { .. }
         | NetError::External { .. }
         | NetError::Unsupported(_) => ExecError::Failed { verb, source },
         _ => ExecError::Later { verb, source },

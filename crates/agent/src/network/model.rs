@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
-use swarm_net::{ClusterNetwork, DataPath, Endpoint, MeshPort, NetworkService};
+use swarm_net::{ClusterNetwork, DataPath, Endpoint, Macvlan, MeshPort, NetworkService};
 use swarm_proto::{DecodeError, Why, field, v1};
 use swarm_types::spec::network::{IpamConfig, MTU};
 use swarm_types::spec::service::PortConfig;
@@ -67,6 +67,7 @@ fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
         Some(std::net::IpAddr::V4(gateway)) => gateway,
         _ => return Err(missing("ipam.gateway")),
     };
+    let macvlan = Macvlan::of(&network.spec);
     let encrypted = network.spec.is_encrypted();
     let mtu = network.driver_options.get(MTU).and_then(|mtu| mtu.parse().ok());
     Ok(ClusterNetwork {
@@ -77,6 +78,7 @@ fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
         gateway,
         mtu: mtu.unwrap_or(DEFAULT_MTU),
         internal: network.spec.internal,
+        macvlan,
         encrypted,
         ingress: network.spec.ingress,
         ipv6: network.spec.ipv6 && network.spec.ingress,

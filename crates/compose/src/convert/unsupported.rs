@@ -13,7 +13,7 @@ impl Stack {
         for network in &mut self.networks {
             let Object::Own(spec) = network else { continue };
             let driver = &spec.driver.name;
-            if !matches!(driver.as_str(), "" | NETWORK_DRIVER) {
+            if !matches!(driver.as_str(), "" | NETWORK_DRIVER) && !spec.is_macvlan() {
                 warnings.push(format!(
                     "network {}: the driver {driver} is left out: it becomes an overlay network",
                     spec.annotations.name

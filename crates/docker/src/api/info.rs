@@ -81,7 +81,7 @@ fn engine(version: Version) -> Info {
         driver_status: vec![vec!["driver-type", "io.containerd.snapshotter.v1"]],
         plugins: Plugins {
             volume: vec!["local"],
-            network: vec!["bridge", "host", "null", "overlay"],
+            network: vec!["bridge", "host", "macvlan", "null", "overlay"],
             authorization: (),
             log: vec!["gelf", "journald", "json-file", "local", "syslog"],
         },

@@ -177,7 +177,13 @@ fn for_services(network: wire::Network) -> wire::Network {
 pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     let body: wire::Network = decode(&body.0)?;
     let is_of_cluster = body.scope == "swarm" || body.ingress;
-    let spec = read::network(body)?;
+    let is_of_node = body.scope == "local";
+    let mut spec = read::network(body)?;
+    // In a swarm the managers give out the addresses, so that two nodes never use the same one.
+    let is_local_macvlan = spec.is_macvlan()
+        && !is_of_cluster
+        && (is_of_node || api.client.info().await?.state == swarm_client::LocalState::Inactive);
+    spec.attachable |= spec.is_macvlan() && !is_of_cluster && !is_local_macvlan;
     let (name, driver) = (&spec.annotations.name, &spec.driver.name);
     if json::node_network_id(name).is_some() {
         let text = format!("operation is not permitted on predefined {name} network");
@@ -185,11 +191,12 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     }
     match driver.as_str() {
         "overlay" => {}
+        "macvlan" if !is_local_macvlan => {}
         "" if is_of_cluster => {}
         "" | "bridge" if name.trim().is_empty() => {
             return Err(ApiError::invalid(format!("invalid name: {name}")));
         }
-        "" | "bridge" => {
+        "" | "bridge" | "macvlan" => {
             let network = api.client.create_bridge_network(&spec).await.map_err(in_use)?;
             return reply::created(&Created { id: network.id.to_string(), warning: String::new() });
         }

@@ -81,6 +81,9 @@ impl Control {
 /// The complete, valid spec to store. Fails if it has unsupported options.
 pub(super) fn accepted(spec: NetworkSpec) -> Result<NetworkSpec, Status> {
     let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
+    if spec.is_macvlan() {
+        swarm_types::spec::macvlan::check(&spec).map_err(Status::invalid_argument)?;
+    }
     match unsupported(&spec) {
         Some(field) => Err(Status::unimplemented(format!("not supported yet: {field}"))),
         None => Ok(spec),
@@ -89,6 +92,10 @@ pub(super) fn accepted(spec: NetworkSpec) -> Result<NetworkSpec, Status> {
 
 /// Checks a new network against the ports, subnets and kernels of the hosts. Returns warnings.
 pub(super) fn check_hosts(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, Status> {
+    // A macvlan network has the subnet of a link of the hosts.
+    if spec.is_macvlan() {
+        return Ok(Vec::new());
+    }
     check_port(snapshot, spec)?;
     let mut warnings = host_conflicts::check_subnets(snapshot, spec)?;
     warnings.extend(host_conflicts::kernels(snapshot, spec));
@@ -139,11 +146,11 @@ fn unsupported(spec: &NetworkSpec) -> Option<String> {
     let smallest_mtu = if spec.ipv6 { defaults::IPV6_MTU } else { 576 };
     let is_served = |key: &str, value: &str| match key {
         MTU => value.parse::<u16>().is_ok_and(|mtu| u32::from(mtu) >= smallest_mtu),
-        _ => key == ENCRYPTED,
+        _ => key == ENCRYPTED || spec.is_macvlan(),
     };
     let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));
-    if spec.driver.name != defaults::NETWORK_DRIVER {
-        return Some(format!("Driver {} (use overlay)", spec.driver.name));
+    if spec.driver.name != defaults::NETWORK_DRIVER && !spec.is_macvlan() {
+        return Some(format!("Driver {} (use overlay or macvlan)", spec.driver.name));
     }
     if let Some((key, value)) = option {
         return Some(format!("Options {key}={value}"));

@@ -30,6 +30,7 @@ pub(crate) fn network(name: &str, number: u8) -> ClusterNetwork {
         gateway: Ipv4Addr::new(10, 0, number, 1),
         mtu: 1450,
         internal: false,
+        macvlan: None,
         encrypted: false,
         ingress: false,
         ipv6: false,

@@ -33,6 +33,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
     keep_only(&mut kernel, &options.bridge, &[])?;
     remove_networks(&mut kernel, &namespaces, |_| true)?;
+    crate::macvlan::remove_vlans(&mut kernel, &[])?;
     ipv6::remove(&mut kernel)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;

@@ -101,11 +101,6 @@ impl HostNetwork {
         // another link, so all links get the smallest MTU.
         let mtu = networks.iter().map(|(network, _)| network.mtu).min().unwrap_or_default();
         for (place, (network, address)) in networks.iter().enumerate() {
-            let file = self.overlay_file(network);
-            let mut overlay = match overlay::connected(&kernel.route, &file, network)? {
-                Some(place) => place,
-                None => self.sync_overlay(kernel, network)?,
-            };
             let prefix = if network.ingress { 32 } else { network.subnet.prefix() };
             let link = TaskLink {
                 id,
@@ -113,6 +108,15 @@ impl HostNetwork {
                 address: Ipv4Network::new(*address, prefix).unwrap_or(network.subnet),
                 mac: network.mac(*address).0,
                 mtu,
+            };
+            if let Some(macvlan) = &network.macvlan {
+                self.link_macvlan(kernel, network, macvlan, &link)?;
+                continue;
+            }
+            let file = self.overlay_file(network);
+            let mut overlay = match overlay::connected(&kernel.route, &file, network)? {
+                Some(place) => place,
+                None => self.sync_overlay(kernel, network)?,
             };
             let inside = kernel.inside.as_mut().ok_or_else(|| {
                 NetError::kernel("enter the task's namespace", io::ErrorKind::NotFound.into())
@@ -135,6 +139,7 @@ impl HostNetwork {
         if networks.is_empty() {
             return Ok(());
         }
+        self.unlink_macvlans(id, networks)?;
         let files = match self.networks.resolve(networks) {
             Ok(named) => named.iter().map(|network| names::overlay(network.vni)).collect(),
             // The network and its identifier are no longer known, so search all overlays.

@@ -18,7 +18,7 @@ pub(crate) struct Networks {
     pub(super) named: Mutex<Option<Named>>,
     /// Locked while an overlay is compared and changed. Two parallel comparisons would remove each
     /// other's new entries.
-    pub(super) turn: Mutex<()>,
+    pub(crate) turn: Mutex<()>,
     /// Locked while IPv6 of the gateway bridge is compared and changed.
     pub(crate) ipv6_turn: Mutex<()>,
     /// Whether the last call succeeded completely.
@@ -61,9 +61,9 @@ impl Networks {
         self.named().iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// The networks that other nodes have as well.
+    /// The overlays that other nodes have as well.
     pub(crate) fn of_cluster(&self) -> Vec<Arc<ClusterNetwork>> {
-        self.all().into_iter().filter(|network| !network.is_local()).collect()
+        self.all().into_iter().filter(|it| !it.is_local() && it.macvlan.is_none()).collect()
     }
 
     /// Whether this is the name of the host's link to a local network that is in use.

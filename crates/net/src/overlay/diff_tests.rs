@@ -32,6 +32,7 @@ fn network() -> ClusterNetwork {
         gateway: Ipv4Addr::new(10, 0, 1, 1),
         mtu: 1450,
         internal: false,
+        macvlan: None,
         encrypted: false,
         ingress: false,
         ipv6: false,

@@ -220,6 +220,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
         gateway: Ipv4Addr::new(10, 1, number, 1),
         mtu: 1450,
         internal: false,
+        macvlan: None,
         encrypted: false,
         ingress: false,
         ipv6: false,

@@ -21,7 +21,7 @@ pub(crate) fn read(run_dir: &Path) -> Result<Vec<Network>, NetError> {
 /// The event for a change of a local network.
 pub(crate) fn event(action: &'static str, network: &Network) -> Event {
     let event = Event::new("network", action, network.id.to_string());
-    event.with("name", &network.spec.annotations.name).with("type", "bridge")
+    event.with("name", &network.spec.annotations.name).with("type", &network.spec.driver.name)
 }
 
 /// The error of a local network for the caller.
@@ -40,8 +40,9 @@ pub(crate) fn refused(error: &LocalNetworkError) -> Status {
 }
 
 fn network(known: ClusterNetwork) -> Option<Network> {
+    let driver = if known.macvlan.is_some() { "macvlan" } else { "overlay" };
     let mut spec = NetworkSpec {
-        driver: Driver { name: "overlay".to_owned(), ..Driver::default() },
+        driver: Driver { name: driver.to_owned(), ..Driver::default() },
         internal: known.internal,
         ingress: known.ingress,
         ..NetworkSpec::default()

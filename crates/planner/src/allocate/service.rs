@@ -70,6 +70,8 @@ fn networks(view: &Snapshot, service: &Service) -> BTreeSet<NetworkId> {
         NetworkTarget::Network(id) => Some(id),
         NetworkTarget::Host | NetworkTarget::None => None,
     });
+    // On a macvlan network, a virtual address would take one that other hosts can use, and serve none of them.
+    let networks = networks.filter(|id| view.network(id).is_none_or(|it| !it.spec.is_macvlan()));
     networks.chain(ingress).collect()
 }
 

@@ -53,7 +53,7 @@ pub(crate) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Create {
-    /// Driver of the network; only overlay exists
+    /// Driver of the network: overlay or macvlan
     #[arg(long, short, default_value = "overlay")]
     driver: String,
     /// Subnet, such as 10.1.0.0/24; with --ipv6 also one such as fd00:1::/64 [default: a free one]

@@ -77,6 +77,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     }
     let here = client.info().await?.node.filter(|_| !client.is_remote());
     keep_at_devices(&mut stack, here)?;
+    keep_at_parents(&mut stack, here);
     if client.is_remote() {
         require_constraints(&stack)?;
     } else if let Some(here) = here {
@@ -132,6 +133,24 @@ fn keep_at_devices(stack: &mut Stack, here: Option<NodeId>) -> anyhow::Result<()
         keep_on(spec, here);
     }
     Ok(())
+}
+
+/// Places services on macvlan networks on this node, unless the file places them: the file names a link of
+/// this host.
+fn keep_at_parents(stack: &mut Stack, here: Option<NodeId>) {
+    let is_macvlan = |name: &str| {
+        stack.networks.iter().any(|network| {
+            matches!(network, swarm_compose::Object::Own(it) if it.is_macvlan() && it.annotations.name == name)
+        })
+    };
+    for service in &mut stack.services {
+        let is_placed = !service.spec.task.placement.constraints.is_empty()
+            || matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
+        let is_on_parent = service.networks.iter().any(|it| is_macvlan(&it.network));
+        if let Some(here) = here.filter(|_| is_on_parent && !is_placed) {
+            keep_on(&mut service.spec, here);
+        }
+    }
 }
 
 /// Whether a service uses devices, and nothing says on which nodes.

@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod container;
+pub mod macvlan;
 pub mod mount;
 pub mod network;
 pub mod node;

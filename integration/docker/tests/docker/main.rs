@@ -16,6 +16,7 @@ mod hostile;
 mod https;
 mod images;
 mod import;
+mod macvlan;
 mod networks;
 mod policy;
 mod python;
