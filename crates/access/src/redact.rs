@@ -31,6 +31,7 @@ fn container(spec: &mut v1::ContainerSpec) {
     #[rustfmt::skip]
     let v1::ContainerSpec {
         env, mounts, pull,
+        device_requests: _,
         image: _, labels: _, command: _, args: _, hostname: _, dir: _, user: _, groups: _,
         privileges: _, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _,
         stop_grace_period_ns: _, healthcheck: _, hosts: _, dns: _, secrets: _, configs: _,

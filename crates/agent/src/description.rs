@@ -44,7 +44,7 @@ pub(crate) struct Identity {
     /// Reports obstacles on the host, such as a closed port; `None` without networks.
     pub(crate) net: Option<Net>,
     pub(crate) held_ports: HeldPorts,
-    /// Reports full disks.
+    /// Reports full disks and CDI devices.
     pub(crate) runtime: Option<Runtime>,
     /// A warning about images that fill the disk.
     pub(crate) image_warning: Option<watch::Receiver<Option<String>>>,
@@ -63,6 +63,7 @@ pub(crate) fn describe(
         _ => uname.as_ref().map(|uname| word(uname.nodename())).unwrap_or_default(),
     };
     let architecture = uname.as_ref().map(|uname| word(uname.machine())).unwrap_or_default();
+    let cdi = identity.runtime.as_ref().map(Runtime::cdi_devices).unwrap_or_default();
     NodeDescription {
         hostname,
         platform: Platform { architecture, os: "linux".to_owned() },
@@ -74,8 +75,9 @@ pub(crate) fn describe(
         tls,
         data_path_addr: identity.data_path_addr,
         underlay_mtu: underlay_mtu(identity, manager).unwrap_or_default(),
-        warnings: warnings(identity),
-        generic: Vec::new(),
+        warnings: [warnings(identity), cdi.warnings].concat(),
+        generic: swarm_types::cdi::resources(&cdi.devices),
+        devices: cdi.devices,
         host: identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default()),
         peer_port: identity.peer_port,
     }

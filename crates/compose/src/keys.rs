@@ -21,6 +21,11 @@ enum Support {
     Unsupported(&'static str),
 }
 
+const DEVICE_REQUEST: &[(Support, &str)] = &[
+    (Honoured, "capabilities count device_ids driver"),
+    (Unsupported("CDI devices have no options"), "options"),
+];
+
 /// Keys by the mapping that has them. In the path of a mapping, `*` stands for any name or index. Keys
 /// below an ignored or unsupported one are not listed.
 const KEYS: &[(&str, &[(Support, &str)])] = &[
@@ -44,6 +49,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
                  scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal sysctls \
                  tmpfs tty ulimits user userns_mode volumes volumes_from working_dir",
             ),
+            (Honoured, "gpus runtime"),
             (Ignored("use labels"), "annotations"),
             (Ignored("`swarm service logs` shows the output"), "attach"),
             (Ignored("disks have no limits"), "blkio_config"),
@@ -60,14 +66,13 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
             (Ignored("see `swarm up --resolve-image`"), "pull_policy pull_refresh_after"),
             (Ignored("files of a container have no limit"), "storage_opt"),
             (Unsupported("it is for Windows"), "credential_spec"),
-            (Unsupported("name devices in the key devices"), "device_cgroup_rules gpus"),
+            (Unsupported("name devices in the key devices"), "device_cgroup_rules"),
             (Unsupported("use labels"), "label_file"),
             (Unsupported("run the model as a service"), "models"),
             (Unsupported("run the command in the container's entrypoint"), "post_start"),
             (Unsupported("run the command in a service that this one waits for"), "pre_start"),
             (Unsupported("handle the stop signal in the container"), "pre_stop"),
             (Unsupported("run it as a service"), "provider"),
-            (Unsupported("all containers run with runc"), "runtime"),
             (Unsupported("mount /var/run/docker.sock"), "use_api_socket"),
         ],
     ),
@@ -93,11 +98,16 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
     ("services.*.deploy.resources.limits", &[(Honoured, "cpus memory pids")]),
     (
         "services.*.deploy.resources.reservations",
-        &[
-            (Honoured, "cpus memory"),
-            (Unsupported("name devices in the key devices"), "devices"),
-            (Unsupported("use placement constraints"), "generic_resources"),
-        ],
+        &[(Honoured, "cpus devices generic_resources memory")],
+    ),
+    ("services.*.deploy.resources.reservations.devices.*", DEVICE_REQUEST),
+    (
+        "services.*.deploy.resources.reservations.generic_resources.*",
+        &[(Honoured, "discrete_resource_spec")],
+    ),
+    (
+        "services.*.deploy.resources.reservations.generic_resources.*.discrete_resource_spec",
+        &[(Honoured, "kind value")],
     ),
     ("services.*.deploy.restart_policy", &[(Honoured, "condition delay max_attempts window")]),
     (
@@ -111,6 +121,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
     ("services.*.devices.*", &[(Honoured, "permissions source target")]),
     ("services.*.env_file.*", &[(Honoured, "format path required")]),
     ("services.*.extends", &[(Honoured, "file service")]),
+    ("services.*.gpus.*", DEVICE_REQUEST),
     (
         "services.*.healthcheck",
         &[(Honoured, "disable interval retries start_interval start_period test timeout")],

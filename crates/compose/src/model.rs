@@ -104,6 +104,7 @@ model! {
         expose: Vec<String>,
         external_links: Vec<String>,
         extra_hosts: Vec<String>,
+        gpus: Vec<DeviceRequest>,
         group_add: Vec<String>,
         hostname: String,
         healthcheck: Option<HealthCheck>,
@@ -127,6 +128,7 @@ model! {
         profiles: Vec<String>,
         read_only: bool,
         restart: String,
+        runtime: String,
         secrets: Vec<FileReference>,
         security_opt: Vec<String>,
         shm_size: String,
@@ -182,6 +184,14 @@ model! {
         cpus: String,
         memory: Bytes,
         generic_resources: Vec<GenericResource>,
+        devices: Vec<DeviceRequest>,
+    }
+    DeviceRequest {
+        capabilities: Vec<String>,
+        driver: String,
+        /// -1 means all, and so does `None` without ids.
+        count: Option<i64>,
+        device_ids: Vec<String>,
     }
     GenericResource {
         discrete_resource_spec: Option<Discrete>,

@@ -44,6 +44,8 @@ pub struct Installation {
     pub containerd: PathBuf,
     /// containerd's namespace that holds the node's containers.
     pub namespace: String,
+    /// Folders with CDI files.
+    pub cdi_spec_dirs: Vec<PathBuf>,
 }
 
 /// Docker's API of one node. Cheap to clone.

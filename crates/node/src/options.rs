@@ -39,6 +39,8 @@ pub struct Options {
     pub listen_addr: SocketAddr,
     /// Parent of the containers' cgroups.
     pub cgroup_parent: String,
+    /// Folders with the CDI files that describe GPUs and other devices.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// Preferred subnet of the gateway bridge. The first start chooses it, or another subnet if a
     /// route of the host is in the way. Later starts keep the choice.
     pub gateway_subnet: Ipv4Network,
@@ -61,6 +63,7 @@ impl Default for Options {
             containerd_namespace: "swarm".into(),
             listen_addr: SocketAddr::from(([0, 0, 0, 0], PORT)),
             cgroup_parent: "/swarm".into(),
+            cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: GATEWAY_SUBNET,
             mesh: None,
             docker_socket: Some(DOCKER_SOCKET.into()),

@@ -12,6 +12,7 @@
 //! - `image`, `content` and `lease`: store images in containerd, completely or not at all.
 //! - `build`: builds images with `buildah`.
 //! - `container`: creates, starts, stops and removes containers.
+//! - `cdi`: finds GPUs and other devices, and adds them to containers.
 //! - [`apparmor`]: loads the default profile of containers.
 //! - `rootfs`: mounts the root file systems of containers.
 //! - `logs`: the output of containers: a writer process for each, and readers.
@@ -29,6 +30,7 @@ pub mod apparmor;
 mod archive;
 mod attach;
 mod build;
+mod cdi;
 mod clients;
 mod container;
 mod content;
@@ -59,6 +61,7 @@ mod volumes;
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
 pub use build::{Build, BuildError, BuildOptions};
+pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
     ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat, Log, Mount,

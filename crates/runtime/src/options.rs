@@ -52,6 +52,8 @@ pub struct Options {
     pub registries_dir: PathBuf,
     /// Docker's certificates of registries: a directory per `HOST[:PORT]`.
     pub docker_certs_dir: PathBuf,
+    /// Folders with CDI files. A device in a later folder replaces one in an earlier folder.
+    pub cdi_dirs: Vec<PathBuf>,
     /// Bounds on image archives.
     pub limits: ArchiveLimits,
     /// Bytes that images, archives, logs and volumes leave free on their disks.
@@ -79,6 +81,7 @@ impl Default for Options {
             build_dir: "/var/lib/swarm/build".into(),
             registries_dir: "/etc/swarm/registries.d".into(),
             docker_certs_dir: "/etc/docker/certs.d".into(),
+            cdi_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             limits: ArchiveLimits::default(),
             disk_reserve: swarm_disk::RESERVE,
         }

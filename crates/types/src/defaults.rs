@@ -150,6 +150,7 @@ impl Default for ContainerSpec {
             stop_after_disconnect: Duration::ZERO,
             privileged: false,
             devices: Vec::new(),
+            device_requests: Vec::new(),
             ipc: String::new(),
             pid: String::new(),
             userns_mode: String::new(),

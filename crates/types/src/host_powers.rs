@@ -2,12 +2,12 @@
 //!
 //! The functions destructure each spec, so the compiler reports a new field that is not classified here.
 
-use crate::apparmor;
 use crate::spec::container::{ContainerSpec, Privileges, Seccomp};
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::{PublishMode, ServiceSpec};
 use crate::spec::sidecar::{SHAREABLE, service_of};
 use crate::spec::task::{NetworkTarget, TaskSpec};
+use crate::{apparmor, cdi};
 
 /// Log drivers that only write the container's own log files.
 const FILE_LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
@@ -33,6 +33,8 @@ const ESCAPE_CAPABILITIES: [&str; 6] =
     ["ALL", "DAC_READ_SEARCH", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 /// Resource limits that let a process take CPU time or memory from the whole host.
 const HOST_ULIMITS: [&str; 3] = ["rtprio", "nice", "rttime"];
+/// The hooks of a CDI device run as root on the node, and work on the files of the container's image.
+const CDI_EFFECT: &str = "uses devices of its node, and their drivers";
 
 /// A setting by which a container reaches its host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,7 +82,7 @@ pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
         runtime: _,
         networks,
         log_driver,
-        resources: _,
+        resources,
         restart: _,
         placement: _,
         force_update: _,
@@ -90,6 +92,9 @@ pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
         Some(container) => of_container(container),
         None => vec![power("a runtime other than a container", "is not confined")],
     };
+    for resource in &resources.reservations.generic {
+        powers.push(escape(format!("generic_resources {}", resource.kind()), CDI_EFFECT));
+    }
     if networks.iter().any(|it| it.target == NetworkTarget::Host) {
         powers.push(power("network host", "reaches everything that listens on its node"));
     }
@@ -104,7 +109,7 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     #[rustfmt::skip]
     let ContainerSpec {
         privileged, devices, pid, ipc, userns_mode, capability_add, privileges, oom_score_adj,
-        ulimits, mounts,
+        ulimits, mounts, device_requests,
         // The runtime only accepts parameters of the container's own namespaces.
         sysctls: _,
         // A sidecar has the powers of its primary. `access` checks both specs.
@@ -121,6 +126,13 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
     }
     for device in devices {
         powers.push(escape(format!("devices {}", device.source), "uses this device of its node"));
+    }
+    for request in device_requests {
+        let setting = match request.driver == cdi::DRIVER {
+            true => format!("devices {}", request.ids.join(",")),
+            false => "gpus".to_owned(),
+        };
+        powers.push(escape(setting, CDI_EFFECT));
     }
     for (key, mode, effect) in [
         ("pid", pid, "sees and may end all processes of its node"),

@@ -40,7 +40,11 @@ fn bind(spec: &mut ServiceSpec, source: &str) {
     });
 }
 
-const HOST_POWERS: [(&str, Edit); 17] = [
+const HOST_POWERS: [(&str, Edit); 19] = [
+    ("gpus", |it| container(it).device_requests.extend(swarm_types::text::grammar::gpus("all"))),
+    ("generic_resources gpu", |it| {
+        it.task.resources.reservations.generic.extend(swarm_types::text::grammar::generic("gpu=1"))
+    }),
     ("privileged", |it| container(it).privileged = true),
     ("devices", |it| container(it).devices.push(Device::default())),
     ("pid host", |it| container(it).pid = "host".into()),

@@ -34,6 +34,8 @@ pub(super) fn container(
 ) -> Checked {
     let Some(spec) = task.container() else { return Ok(()) };
     process(spec)?;
+    let fault = spec.device_requests.iter().find_map(swarm_types::cdi::DeviceRequest::fault);
+    refuse(fault.is_some(), fault.unwrap_or_default())?;
     spec.healthcheck.iter().try_for_each(health_check)?;
     namespaces(spec, request)?;
     gateway(&request.networks)?;

@@ -46,7 +46,9 @@ pub(super) enum NetworkMode {
 /// [`ExecError::Spec`] for a malformed field.
 pub(super) fn container(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError> {
     refuse_unsupported(task)?;
-    translate(task, node)
+    let mut config = translate(task, node)?;
+    super::devices::apply(&mut config, task);
+    Ok(config)
 }
 
 fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError> {

@@ -3,6 +3,7 @@
 use swarm_proto::v1::cgroup_settings::DeviceValue;
 use swarm_proto::v1::{self, CreateContainerRequest};
 use swarm_runtime::{CgroupSettings, ContainerConfig, Error};
+use swarm_types::cdi::NVIDIA_RUNTIME;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Task, TaskId};
 
@@ -10,8 +11,8 @@ use super::ExecError;
 use super::config::HOST;
 use super::containerd::read;
 
-/// Names of the runtime that containers have by default.
-pub(crate) const RUNC: [&str; 3] = ["", "runc", "io.containerd.runc.v2"];
+/// Names of the runtimes that mean runc.
+pub(crate) const RUNC: [&str; 4] = ["", "runc", "io.containerd.runc.v2", NVIDIA_RUNTIME];
 
 /// Adds to the configuration of `task` what only its request has.
 pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateContainerRequest) {
@@ -29,6 +30,9 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateC
     let other = |id, name| swarm_proto::field::id(id, name).ok().map(|id: TaskId| id.to_string());
     config.pid_of = other(&options.pid_of[..], "pid_of");
     config.ipc_of = other(&options.ipc_of[..], "ipc_of");
+    if options.runtime == NVIDIA_RUNTIME {
+        super::devices::apply_nvidia_runtime(config);
+    }
     config.shim = Some(options.runtime).filter(|name| !RUNC.contains(&name.as_str()));
     config.masked_paths = options.masked_paths.map(|it| it.paths);
     config.read_only_paths = options.read_only_paths.map(|it| it.paths);
@@ -73,6 +77,7 @@ pub(crate) fn refusal(verb: &'static str, error: Error) -> ExecError {
         "capability_drop" => "invalid CapDrop",
         "mounts" if why.starts_with("bind source") => "invalid mount config for type \"bind\"",
         "devices" => "--device",
+        "device_requests" => "cannot add devices",
         "sysctls" => "--sysctl",
         "ulimits" => "--ulimit",
         other => other,

@@ -3,6 +3,7 @@
 mod attachment;
 pub(crate) mod config;
 pub(crate) mod containerd;
+mod devices;
 #[cfg(test)]
 pub(crate) mod fake;
 mod files;

@@ -32,7 +32,8 @@ pub(super) fn devices(service: &Service, path: &Path) -> Read<Vec<Device>> {
         let [source, target, permissions] = [source, target, permissions].map(str::to_owned);
         Ok(Device { source, target, permissions })
     };
-    service.devices.iter().enumerate().map(device).collect()
+    let entries = service.devices.iter().enumerate();
+    entries.filter(|(_, text)| super::gpus::cdi_name(text).is_none()).map(device).collect()
 }
 
 /// The mode in a spec if it names a service, with the full name of that service.

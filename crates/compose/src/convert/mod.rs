@@ -1,5 +1,6 @@
 //! Converts the long form of a compose file to specs, with Docker's names and labels.
 
+mod gpus;
 pub(crate) mod host;
 mod mounts;
 mod objects;

@@ -152,6 +152,7 @@ fn container(
         privileges: host::privileges(service, path)?,
         privileged: service.privileged,
         devices: host::devices(service, path)?,
+        device_requests: super::gpus::device_requests(service, path)?,
         network_mode: host::joined(&service.network_mode, namespace).unwrap_or_default(),
         ipc: host::ipc(&service.ipc, namespace),
         pid: host::joined(&service.pid, namespace).unwrap_or_else(|| host::shared(&service.pid)),

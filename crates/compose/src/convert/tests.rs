@@ -251,7 +251,6 @@ fn unsupported_keys_can_be_ignored() {
     volumes: ['data:/data']
     networks: [lan]
     logging: {driver: fluentd}
-    deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]}}}
 volumes: {data: {driver: rexray, driver_opts: {size: 10}}}
 networks: {lan: {driver: ipvlan, ipam: {config: [{subnet: 192.0.2.0/24}]}}}";
     let mut project = read(text).unwrap();
@@ -261,7 +260,7 @@ networks: {lan: {driver: ipvlan, ipam: {config: [{subnet: 192.0.2.0/24}]}}}";
     let stack = project.stack("shop", &client()).unwrap();
 
     assert!(refused.warnings.is_empty());
-    let parts = ["driver ipvlan", "GenericResources", "LogDriver", "DriverConfig"];
+    let parts = ["driver ipvlan", "LogDriver", "DriverConfig"];
     assert_eq!(stack.warnings.len(), parts.len(), "{:?}", stack.warnings);
     for (warning, part) in stack.warnings.iter().zip(parts) {
         assert!(warning.contains(part), "{warning}");

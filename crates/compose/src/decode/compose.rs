@@ -10,6 +10,8 @@ const CPU_PERIOD: f64 = 100_000.0;
 
 pub(super) fn keys(from: &mut Fields, to: &mut Service) -> Read<()> {
     to.dns_opt = from.read("dns_opt", Item::one_or_many)?;
+    to.gpus = from.read("gpus", super::deploy::device_requests)?;
+    to.runtime = from.text("runtime")?;
     to.group_add = from.read("group_add", Item::texts)?;
     to.memswap_limit = from.maybe("memswap_limit", |item| match item.value.as_i64() {
         Some(bytes) => Ok(bytes),

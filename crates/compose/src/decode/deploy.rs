@@ -2,8 +2,8 @@
 
 use crate::fields::{Item, Read};
 use crate::model::{
-    Bytes, Deploy, Discrete, GenericResource, Limits, Placement, Preference, Reservations,
-    Resources, RestartPolicy, Rollout,
+    Bytes, Deploy, DeviceRequest, Discrete, GenericResource, Limits, Placement, Preference,
+    Reservations, Resources, RestartPolicy, Rollout,
 };
 
 pub(super) fn deploy(item: Item) -> Read<Deploy> {
@@ -69,9 +69,30 @@ fn reservations(item: Item) -> Read<Reservations> {
         memory: fields.read("memory", bytes)?,
         generic_resources: fields
             .read("generic_resources", |it| it.items()?.into_iter().map(generic).collect())?,
+        devices: fields.read("devices", device_requests)?,
     };
     fields.finish()?;
     Ok(reservations)
+}
+
+/// A list of requests, or `all` for all GPUs.
+pub(super) fn device_requests(item: Item) -> Read<Vec<DeviceRequest>> {
+    if item.value == "all" {
+        return Ok(vec![DeviceRequest { count: Some(-1), ..DeviceRequest::default() }]);
+    }
+    let request = |item: Item| {
+        let mut fields = item.fields()?;
+        let count = |item: Item| if item.value == "all" { Ok(-1) } else { item.number() };
+        let request = DeviceRequest {
+            capabilities: fields.read("capabilities", Item::texts)?,
+            driver: fields.text("driver")?,
+            count: fields.maybe("count", count)?,
+            device_ids: fields.read("device_ids", Item::texts)?,
+        };
+        fields.finish()?;
+        Ok(request)
+    };
+    item.items()?.into_iter().map(request).collect()
 }
 
 fn generic(item: Item) -> Read<GenericResource> {

@@ -33,6 +33,12 @@ const FILE_REFERENCE: &[Example] = &[
     ("uid: 1", r#"uid: "1""#),
 ];
 
+const DEVICE_REQUEST: &[Example] = &[
+    ("capabilities: [video]", r#"capabilities: ["video"#),
+    ("count: 7", "count: 7"),
+    ("device_ids: [GPU-a]", r#"ids: ["GPU-a"]"#),
+];
+
 const ROLLOUT: &[Example] = &[
     ("delay: 9s", "delay: 9s"),
     ("failure_action: continue", "failure_action: Continue"),
@@ -64,6 +70,8 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
                 "devices: ['/dev/a:/dev/b:r']",
                 r#"Device { source: "/dev/a", target: "/dev/b", permissions: "r" }"#,
             ),
+            ("gpus: all", "count: -1"),
+            ("runtime: nvidia", r#"driver: "nvidia""#),
             ("dns: 192.0.2.1", r#"nameservers: ["192.0.2.1"]"#),
             ("dns_opt: ['ndots:1']", r#"options: ["ndots:1"]"#),
             ("dns_search: example.org", r#"search: ["example.org"]"#),
@@ -185,7 +193,31 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
         &[
             ("cpus: 0.5", "reservations: Reservations { nano_cpus: 500000000"),
             ("memory: 1k", "reservations: Reservations { nano_cpus: 0, memory_bytes: 1024"),
+            ("devices: [{capabilities: [gpu]}]", "count: -1"),
+            ("generic_resources: [{discrete_resource_spec: {kind: a, value: 1}}]", "Discrete {"),
         ],
+    ),
+    (
+        "services.*.deploy.resources.reservations.devices.*",
+        "deploy: {resources: {reservations: {devices: [{driver: nvidia, @}]}}}",
+        DEVICE_REQUEST,
+    ),
+    (
+        "services.*.deploy.resources.reservations.devices.*",
+        "deploy: {resources: {reservations: {devices: [{@}]}}}",
+        &[("driver: amd", r#"driver: "amd""#)],
+    ),
+    ("services.*.gpus.*", "gpus: [{@}]", DEVICE_REQUEST),
+    ("services.*.gpus.*", "gpus: [{@}]", &[("driver: amd", r#"driver: "amd""#)]),
+    (
+        "services.*.deploy.resources.reservations.generic_resources.*",
+        "deploy: {resources: {reservations: {generic_resources: [{@}]}}}",
+        &[("discrete_resource_spec: {kind: a, value: 1}", "Discrete {")],
+    ),
+    (
+        "services.*.deploy.resources.reservations.generic_resources.*.discrete_resource_spec",
+        "deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {@}}]}}}",
+        &[("kind: fpga, value: 1", r#"kind: "fpga""#), ("value: 7, kind: a", "value: 7")],
     ),
     (
         "services.*.deploy.restart_policy",

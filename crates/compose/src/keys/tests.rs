@@ -34,10 +34,10 @@ fn the_list_has_every_key_of_the_specification() {
 fn keys_without_support_are_named() {
     let text = "services:
   a: {image: a, attach: false, mac_address: x, networks: {default: {priority: 1}}}
-  gpu: {image: a, gpus: all, profiles: [gpu]}";
+  gpu: {image: a, models: [a], profiles: [gpu]}";
     let mut project = read_as(text, Dialect::Compose).unwrap();
     let refusal = project.stack("s", &client()).unwrap_err().to_string();
-    let expected = "compose.yaml:3:19: services.gpu.gpus: not supported yet: name devices";
+    let expected = "compose.yaml:3:19: services.gpu.models: not supported yet: run the model";
     assert!(refusal.contains(expected), "{refusal}");
 
     project.choose_profiles(&[]);

@@ -78,6 +78,7 @@ fn resources(amounts: &Amounts) -> Resources {
         cpus: cpus(amounts.reservations.nano_cpus),
         memory: Bytes(amounts.reservations.memory_bytes),
         generic_resources: generic.collect(),
+        devices: Vec::new(),
     };
     Resources {
         limits: (limits != Limits::default()).then_some(limits),

@@ -7,6 +7,7 @@ use serde_json::Value;
 use swarm_proto::v1::host_options::Paths;
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{CreateContainerRequest, HostOptions, MountNotation, Notation, TerminalSize};
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::defaults::{MASKED_PATHS, READ_ONLY_PATHS, SHM_SIZE_BYTES, STOP_GRACE_PERIOD};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{ContainerSpec, Device, DnsConfig, Ulimit};
@@ -184,12 +185,19 @@ fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec> {
         oom_score_adj: host.oom_score_adj,
         privileged: host.privileged,
         devices: devices.collect(),
+        device_requests: host.device_requests.into_iter().map(device_request).collect(),
         ipc: own_mode(host.ipc_mode),
         pid: own_mode(host.pid_mode),
         userns_mode: host.userns_mode,
         shm_size_bytes: if host.shm_size == SHM_SIZE_BYTES { 0 } else { host.shm_size },
         ..image_defaults(config)
     })
+}
+
+fn device_request(request: crate::schema::DeviceRequest) -> DeviceRequest {
+    let capabilities = request.capabilities.iter().map(|all| all.join(",")).collect();
+    let crate::schema::DeviceRequest { driver, count, device_ids: ids, .. } = request;
+    DeviceRequest { driver, count, ids, capabilities }
 }
 
 /// Empty for `container:NAME`, which the request has as an id in its options.
@@ -266,7 +274,7 @@ mod tests {
     #[test]
     fn unsupported_field_is_refused_by_name() {
         for (host, named) in [
-            (json!({ "DeviceRequests": [{ "Count": -1 }] }), "HostConfig.DeviceRequests"),
+            (json!({ "DeviceRequests": [{ "Options": { "a": "b" } }] }), "DeviceRequests.Options"),
             (json!({ "StorageOpt": { "size": "1g" } }), "HostConfig.StorageOpt"),
             (json!({ "LogConfig": { "Type": "odd" } }), "logging plugin odd"),
             (json!({ "SecurityOpt": ["apparmor="] }), "apparmor="),

@@ -12,13 +12,15 @@ use crate::view::json::words::RESTART_MODES;
 /// Refuses the fields that Docker has and Swarm does not, if they ask for something.
 pub(super) fn refuse_unsupported(host: &HostConfig) -> Result<(), ReadError> {
     const WINDOWS: &str = " (only Windows has it)";
+    let mut device_options = host.device_requests.iter().filter_map(|it| it.options.as_ref());
+    let has_device_options = device_options.any(|options| !options.is_empty());
     let unsupported = [
         (!host.cgroup.is_empty(), "Cgroup", ""),
         (host.cpu_count != 0, "CpuCount", WINDOWS),
         (host.cpu_percent != 0, "CpuPercent", WINDOWS),
         (host.cpu_realtime_period != 0, "CpuRealtimePeriod", " (leave out --cpu-rt-period)"),
         (host.cpu_realtime_runtime != 0, "CpuRealtimeRuntime", " (leave out --cpu-rt-runtime)"),
-        (!host.device_requests.is_empty(), "DeviceRequests", " (use --device instead of --gpus)"),
+        (has_device_options, "DeviceRequests.Options", " (CDI devices have no options)"),
         (host.io_maximum_bandwidth != 0, "IOMaximumBandwidth", WINDOWS),
         (host.io_maximum_iops != 0, "IOMaximumIOps", WINDOWS),
         (!matches!(host.isolation.as_str(), "" | "default"), "Isolation", WINDOWS),

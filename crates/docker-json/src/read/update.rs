@@ -55,6 +55,7 @@ fn refuse_fixed(change: &HostConfig) -> Result<(), ReadError> {
         (!change.blkio_weight_device.is_empty(), "BlkioWeightDevice"),
         (!change.cgroup_parent.is_empty(), "CgroupParent"),
         (!change.device_cgroup_rules.is_empty(), "DeviceCgroupRules"),
+        (!change.device_requests.is_empty(), "DeviceRequests"),
         (!change.devices.is_empty(), "Devices"),
         (change.memory_swappiness.is_some_and(|it| it > 0), "MemorySwappiness"),
         (change.oom_kill_disable, "OomKillDisable"),

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::mount::Mount;
 use super::{is_zero, or_null};
@@ -87,7 +86,7 @@ pub struct HostConfig {
     #[serde(serialize_with = "or_null")]
     pub device_cgroup_rules: Vec<String>,
     #[serde(serialize_with = "or_null")]
-    pub device_requests: Vec<Value>,
+    pub device_requests: Vec<DeviceRequest>,
     #[serde(skip_serializing_if = "is_zero")]
     pub kernel_memory: i64,
     #[serde(rename = "KernelMemoryTCP", skip_serializing_if = "is_zero")]
@@ -156,6 +155,20 @@ pub struct DeviceMapping {
     pub path_on_host: String,
     pub path_in_container: String,
     pub cgroup_permissions: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DeviceRequest {
+    pub driver: String,
+    /// -1 means all.
+    pub count: i64,
+    #[serde(rename = "DeviceIDs", serialize_with = "or_null")]
+    pub device_ids: Vec<String>,
+    /// Alternatives, each a list of capabilities.
+    #[serde(serialize_with = "or_null")]
+    pub capabilities: Vec<Vec<String>>,
+    pub options: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -41,8 +41,8 @@ pub(crate) use decode::decode_noting_unknown;
 pub use encode::encode;
 use encode::omit_empty;
 pub use host_config::{
-    DeviceMapping, HostConfig, LogConfig, PortBinding, RestartPolicy, ThrottleDevice, Ulimit,
-    WeightDevice,
+    DeviceMapping, DeviceRequest, HostConfig, LogConfig, PortBinding, RestartPolicy,
+    ThrottleDevice, Ulimit, WeightDevice,
 };
 pub use meta::{Driver, ObjectVersion, Time};
 use serde::{Serialize, Serializer};

@@ -62,7 +62,7 @@ pub struct Resources {
     pub nano_cpus: i64,
     pub memory_bytes: i64,
     #[serde(rename = "GenericResources", serialize_with = "omit_empty")]
-    pub generic: Option<Empty>,
+    pub generic: Vec<super::task_spec::GenericResource>,
 }
 
 #[derive(Debug, Serialize)]

@@ -35,6 +35,11 @@ pub(crate) async fn info(State(api): Shared, version: Version) -> Outcome {
         // Show the rest also when containerd does not answer.
         images: super::images::list::distinct(&images.unwrap_or_default()).len(),
         docker_root_dir: installation.state_dir.display().to_string(),
+        cdi_spec_dirs: installation
+            .cdi_spec_dirs
+            .iter()
+            .map(|it| it.display().to_string())
+            .collect(),
         swarm: swarm(&api, &node).await,
         containerd_commit: commit(&node.containerd_version),
         runc_commit: commit(""),
@@ -69,9 +74,24 @@ fn of_host(version: Version) -> Info {
         ncpu: host.processors,
         mem_total: host.memory_bytes,
         name: host.name,
+        http_proxy: without_login(&proxy_variable("HTTP_PROXY")),
+        https_proxy: without_login(&proxy_variable("HTTPS_PROXY")),
+        no_proxy: proxy_variable("NO_PROXY"),
         security_options: apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect(),
         ..engine(version)
     }
+}
+
+/// A variable of the daemon that the HTTP client for registries reads, in upper or lower case.
+fn proxy_variable(name: &str) -> String {
+    std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default()
+}
+
+/// Hides user and password in the URL of a proxy, as Docker does.
+fn without_login(url: &str) -> String {
+    let Some((login, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    let scheme = login.find("://").map_or("", |end| &login[..end + 3]);
+    format!("{scheme}xxxxx:xxxxx@{host}")
 }
 
 /// What is the same on every host that the daemon supports.

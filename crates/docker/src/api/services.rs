@@ -135,6 +135,7 @@ fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
             it.privileges.apparmor_profile.clone_from(profile);
         }
         it.devices.clone_from(&known.devices);
+        it.device_requests.clone_from(&known.device_requests);
         it.network_mode.clone_from(&known.network_mode);
         it.ipc.clone_from(&known.ipc);
         it.pid.clone_from(&known.pid);

@@ -105,8 +105,6 @@ fn settings_lost_in_compose_file_are_reported() {
         "ContainerSpec.DNSConfig.Options is lost: [\"ndots:1\"]",
         "ContainerSpec.Groups is lost: [\"10\"]",
         "ContainerSpec.Mounts.BindOptions.NonRecursive is lost: true",
-        "not supported yet: TaskTemplate.Resources.Reservations.GenericResources (use placement \
-         constraints)",
     ];
     assert_eq!(files[2].warnings, expected.map(|line| format!("{lone}{line}")));
     // Ids of nodes are others here.

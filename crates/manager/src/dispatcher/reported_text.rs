@@ -3,6 +3,7 @@
 //! A node may be hostile. Its texts are replicated, and shown on the terminals of operators.
 
 use swarm_types::TaskStatus;
+use swarm_types::cdi::CdiDevice;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use swarm_types::spec::task::GenericResource;
 
@@ -12,6 +13,8 @@ const MAX_TEXT_CHARS: usize = 1024;
 const MAX_NAME_CHARS: usize = 256;
 /// Maximum number of labels, plug-ins, resources and warnings of a node, and of ports of a task.
 const MAX_ITEMS: usize = 256;
+/// Maximum number of names of CDI devices and of their units, together.
+const MAX_DEVICE_NAMES: usize = 1024;
 /// Maximum size of the root certificate in PEM, and of its subject and key, in bytes.
 const MAX_CERTIFICATE_BYTES: usize = 8 * 1024;
 
@@ -66,12 +69,26 @@ pub(super) fn clean_description(description: &mut NodeDescription) {
             GenericResource::Discrete { kind, .. } => clean(kind, MAX_NAME_CHARS),
         }
     }
+    clean_devices(&mut description.devices);
     shorten(&mut description.warnings);
     for warning in &mut description.warnings {
         clean(warning, MAX_TEXT_CHARS);
     }
     clean_certificate(&mut description.tls);
     description.host.limit();
+}
+
+/// Drops a device that does not fit as a whole: with fewer units, it could be shared while reserved.
+fn clean_devices(devices: &mut Vec<CdiDevice>) {
+    let mut names = 0;
+    devices.retain(|it| {
+        names += 1 + it.units.len();
+        names <= MAX_DEVICE_NAMES
+    });
+    devices.shrink_to_fit();
+    for CdiDevice { kind, name, units } in devices {
+        [kind, name].into_iter().chain(units).for_each(clean_name);
+    }
 }
 
 /// Removes surplus entries and frees their memory. The remaining ones stay in memory until they are

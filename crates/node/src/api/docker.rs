@@ -53,6 +53,7 @@ impl swarm_docker::Node for Api {
             state_dir: options.state_dir.clone(),
             containerd: options.containerd.clone(),
             namespace: options.containerd_namespace.clone(),
+            cdi_spec_dirs: options.cdi_spec_dirs.clone(),
         }
     }
 }

@@ -101,7 +101,12 @@ fn lacks(
         Filter::Ready if node.status.host_stops => node.status.message.clone(),
         Filter::Ready => format!("availability is {}", node.spec.availability.as_str()),
         Filter::Resources => {
-            lacking(&task.template.spec.resources.reservations, node, info).join("; ")
+            let spec = &task.template.spec;
+            let mut texts = lacking(&spec.resources.reservations, node, info);
+            texts.extend(
+                generic::share(spec, &node.description, info).err().map(|it| it.to_string()),
+            );
+            texts.join("; ")
         }
         Filter::Plugin => {
             let missing = task.plugins.iter().find(|needs| !has_plugin(node, **needs));
@@ -171,8 +176,7 @@ fn lacking(wanted: &Reservations, node: &Node, info: &NodeInfo) -> Vec<String> {
     }
     for resource in &wanted.generic {
         if generic::claim(std::slice::from_ref(resource), &has.generic, info).is_none() {
-            let (GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. }) =
-                resource;
+            let kind = resource.kind();
             let count = match resource {
                 GenericResource::Discrete { value, .. } => *value,
                 GenericResource::Named { .. } => 1,

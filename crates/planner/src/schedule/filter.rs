@@ -205,8 +205,7 @@ fn resources(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     let has = &node.description;
     fits(wanted.nano_cpus, has.nano_cpus, info.nano_cpus)
         && fits(wanted.memory_bytes, has.memory_bytes, info.memory_bytes)
-        && (wanted.generic.is_empty()
-            || generic::claim(&wanted.generic, &has.generic, info).is_some())
+        && generic::assign(&task.template.spec, has, info).is_some()
 }
 
 /// The name of a plug-in may have the tag `latest`. If a node reports no plug-ins at all, or no log

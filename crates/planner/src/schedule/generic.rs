@@ -3,12 +3,62 @@
 //!
 //! Named units are assigned individually, starting with the lowest name, so two tasks never share
 //! one. The assigned units are stored in the task, and the free ones are computed from that.
+//!
+//! The CDI devices of a node are named units. A task can also ask for them without a reservation. It
+//! then shares them with other such tasks, but never with a task that has reserved them.
 
-use swarm_types::spec::task::GenericResource;
+use swarm_types::cdi::{self, Unavailable};
+use swarm_types::object::node::NodeDescription;
+use swarm_types::spec::task::{GenericResource, TaskSpec};
 
-use super::node_info::NodeInfo;
+use super::node_info::{NodeInfo, UNUSED};
 
-/// Chooses units for a task; `None` if the node has too few.
+/// Chooses all units of a task, the reserved ones and the shared ones; `None` if the node has too few.
+pub(super) fn assign(
+    spec: &TaskSpec,
+    has: &NodeDescription,
+    info: &NodeInfo,
+) -> Option<Vec<GenericResource>> {
+    let mut given = claim(&spec.resources.reservations.generic, &has.generic, info)?;
+    for unit in share(spec, has, info).ok()? {
+        if !given.contains(&unit) {
+            given.push(unit);
+        }
+    }
+    Some(given)
+}
+
+/// Whether the node has the units for a task while no other task runs there.
+pub(crate) fn has_units(spec: &TaskSpec, has: &NodeDescription) -> bool {
+    assign(spec, has, &UNUSED).is_some()
+}
+
+/// Chooses the units for the device requests of a task.
+pub(super) fn share(
+    spec: &TaskSpec,
+    has: &NodeDescription,
+    info: &NodeInfo,
+) -> Result<Vec<GenericResource>, Unavailable> {
+    let mut units = Vec::new();
+    for request in spec.container().into_iter().flat_map(|it| &it.device_requests) {
+        for device in request.choose(&has.devices, |kind, name| may_use(spec, kind, name, info))? {
+            units.extend(device.units.iter().map(|name| named(&device.kind, name)));
+        }
+    }
+    Ok(units)
+}
+
+/// Whether the other tasks of the node leave a named unit to this task.
+pub(super) fn may_use(spec: &TaskSpec, kind: &str, name: &str, info: &NodeInfo) -> bool {
+    let sharers = if cdi::reserves(spec, kind) { 0 } else { info.sharers(kind, name) };
+    info.units(kind, name) == sharers
+}
+
+fn named(kind: &str, name: &str) -> GenericResource {
+    GenericResource::Named { kind: kind.to_owned(), value: name.to_owned() }
+}
+
+/// Chooses units for the reservations of a task; `None` if the node has too few.
 pub(super) fn claim(
     wanted: &[GenericResource],
     has: &[GenericResource],
@@ -18,15 +68,12 @@ pub(super) fn claim(
     for wanted in wanted {
         // The API only accepts amounts.
         let GenericResource::Discrete { kind, value } = wanted else { return None };
-        let left = left(kind, has, info);
-        match left {
-            Left::Units(names) => {
-                let count = usize::try_from(*value).ok().filter(|count| *count <= names.len())?;
-                let named = |name: &str| GenericResource::Named {
-                    kind: kind.clone(),
-                    value: name.to_owned(),
-                };
-                given.extend(names.into_iter().take(count).map(named));
+        match left(kind, has, info) {
+            Left::Units(mut units) => {
+                // `gpu` and `nvidia.com/gpu` are two kinds with the same units.
+                units.retain(|unit| !given.contains(*unit));
+                let count = usize::try_from(*value).ok().filter(|count| *count <= units.len())?;
+                given.extend(units.into_iter().take(count).cloned());
             }
             Left::Number(left) if *value <= left => given.push(wanted.clone()),
             Left::Number(_) => return None,
@@ -38,7 +85,7 @@ pub(super) fn claim(
 /// The free units of one kind on a node.
 pub(super) enum Left<'n> {
     /// Named units, in order.
-    Units(Vec<&'n str>),
+    Units(Vec<&'n GenericResource>),
     /// An amount.
     Number(i64),
 }
@@ -47,7 +94,7 @@ impl Left<'_> {
     /// Number of free units.
     pub(super) fn count(&self) -> i64 {
         match self {
-            Self::Units(names) => i64::try_from(names.len()).unwrap_or(i64::MAX),
+            Self::Units(units) => i64::try_from(units.len()).unwrap_or(i64::MAX),
             Self::Number(number) => *number,
         }
     }
@@ -55,13 +102,13 @@ impl Left<'_> {
 
 /// Computes the free units of one kind.
 pub(super) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) -> Left<'n> {
-    let (mut names, mut number, mut named) = (Vec::new(), 0_i64, false);
+    let (mut units, mut number, mut is_named) = (Vec::new(), 0_i64, false);
     for resource in has {
         match resource {
-            GenericResource::Named { kind: of, value } if of == kind => {
-                named = true;
-                if info.units(kind, value) == 0 {
-                    names.push(value.as_str());
+            GenericResource::Named { kind: of, value } if cdi::is_of_kind(kind, of) => {
+                is_named = true;
+                if info.units(of, value) == 0 {
+                    units.push(resource);
                 }
             }
             GenericResource::Discrete { kind: of, value } if of == kind => {
@@ -70,9 +117,9 @@ pub(super) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) 
             _ => {}
         }
     }
-    if named {
-        names.sort_unstable();
-        return Left::Units(names);
+    if is_named {
+        units.sort_unstable();
+        return Left::Units(units);
     }
     Left::Number(number.saturating_sub(info.units(kind, "")))
 }

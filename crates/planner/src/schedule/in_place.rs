@@ -12,6 +12,7 @@ use swarm_types::spec::task::{GenericResource, Reservations};
 use swarm_types::{Node, NodeId, ServiceId, Task};
 
 use super::filter::{first_refusal, has_capacity as fits};
+use super::generic::may_use;
 use super::node_info::{NodeInfo, Overlap, host_ports, used, waits};
 use super::requirements::Requirements;
 use super::{PendingTask, given};
@@ -136,7 +137,7 @@ pub(crate) fn has_capacity(view: &Snapshot, task: &Task) -> bool {
     }
     let requirements = Requirements::of(&task.template, view);
     let given = task.generic.iter().all(|unit| match unit {
-        GenericResource::Named { kind, value } => info.units(kind, value) == 0,
+        GenericResource::Named { kind, value } => may_use(task.spec(), kind, value, &info),
         GenericResource::Discrete { .. } => true,
     });
     given && fits(&requirements, node, &info)

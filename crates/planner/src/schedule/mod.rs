@@ -34,6 +34,7 @@ pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
 pub use filter::Filter;
+pub(crate) use generic::has_units;
 pub(crate) use in_place::has_capacity;
 pub(crate) use node_info::{NodeSet, waits};
 pub(crate) use volumes::{best_node_for, group_refusal};
@@ -186,11 +187,7 @@ fn used<'t>(template: &'t Template, generic: &'t [GenericResource]) -> Use<'t> {
 
 /// User-defined resources for the task; `None` if the node has too few.
 fn given(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> Option<Vec<GenericResource>> {
-    let wanted = &task.template.spec.resources.reservations.generic;
-    if wanted.is_empty() {
-        return Some(Vec::new());
-    }
-    generic::claim(wanted, &node.description.generic, info)
+    generic::assign(&task.template.spec, &node.description, info)
 }
 
 /// Places a task on the node of its predecessors, if they will release enough resources there.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::spec::task::GenericResource;
-use swarm_types::{NodeId, Object, ServiceId, Task, TaskId, TaskState, Template};
+use swarm_types::{NodeId, Object, ServiceId, Task, TaskId, TaskState, Template, cdi};
 
 /// Resources in use on each node, at one log index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,6 +47,8 @@ pub(crate) struct NodeInfo {
     ports: BTreeMap<Port, u64>,
     /// User-defined resources in use, by kind and name. Without named units, the name is empty.
     generic: BTreeMap<(String, String), i64>,
+    /// Number of the tasks in `generic` that use a named unit without a reservation.
+    sharers: BTreeMap<(String, String), u64>,
 }
 
 /// A port of a node.
@@ -60,6 +62,7 @@ pub(super) static UNUSED: NodeInfo = NodeInfo {
     services: BTreeMap::new(),
     ports: BTreeMap::new(),
     generic: BTreeMap::new(),
+    sharers: BTreeMap::new(),
 };
 
 /// Resources that one task uses.
@@ -175,6 +178,12 @@ impl NodeInfo {
         self.generic.get(&(kind.to_owned(), name.to_owned())).copied().unwrap_or(0)
     }
 
+    /// Number of tasks that use a named unit without a reservation.
+    pub(super) fn sharers(&self, kind: &str, name: &str) -> i64 {
+        let tasks = self.sharers.get(&(kind.to_owned(), name.to_owned()));
+        tasks.map_or(0, |tasks| i64::try_from(*tasks).unwrap_or(i64::MAX))
+    }
+
     /// Counts a task.
     pub(super) fn add_task(&mut self, task: Use<'_>) {
         self.change(task, 1);
@@ -212,6 +221,13 @@ impl NodeInfo {
             count(&mut self.ports, port, sign);
         }
         self.give(task.generic, sign);
+        for unit in task.generic {
+            if let GenericResource::Named { kind, value } = unit
+                && !cdi::reserves(&task.template.spec, kind)
+            {
+                count(&mut self.sharers, (kind.clone(), value.clone()), sign);
+            }
+        }
     }
 
     /// Adds user-defined resources if `sign` is 1, and subtracts them if it is -1.
@@ -251,8 +267,9 @@ pub(super) fn used(task: &Task) -> Use<'_> {
     }
 }
 
-fn count<K: Ord + Copy>(counts: &mut BTreeMap<K, u64>, key: K, sign: i64) {
-    let count = counts.entry(key).or_insert(0);
+#[allow(clippy::needless_pass_by_value, reason = "most keys are ids, which are copied")]
+fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u64>, key: K, sign: i64) {
+    let count = counts.entry(key.clone()).or_insert(0);
     *count = count.saturating_add_signed(sign);
     if *count == 0 {
         counts.remove(&key);

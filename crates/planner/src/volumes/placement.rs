@@ -256,6 +256,7 @@ pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     let placement = &spec.task.placement;
     constraint::met(&placement.constraints, node)
         && platform::supports(&placement.platforms, &node.description.platform)
+        && crate::schedule::has_units(&spec.task, &node.description)
 }
 
 /// True if a new task would write to a copy to which an old task writes.

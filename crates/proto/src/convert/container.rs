@@ -1,5 +1,6 @@
 //! Containers: image, process and health.
 
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::spec::container::{
     ContainerSpec, CredentialSpec, Device, DnsConfig, HealthConfig, Isolation, Privileges,
     PullOptions, SeLinuxContext, Seccomp, Ulimit,
@@ -46,6 +47,7 @@ mirror!(ContainerSpec {
     pull: need,
     privileged: same,
     devices: list,
+    device_requests: list,
     ipc: same,
     pid: same,
     userns_mode: same,
@@ -59,6 +61,7 @@ mirror!(ContainerSpec {
     stop_after_disconnect_ns = stop_after_disconnect: span,
 });
 mirror!(Device { source: same, target: same, permissions: same });
+mirror!(DeviceRequest { driver: same, count: same, ids: same, capabilities: same });
 mirror!(PullOptions { registry_auth: need });
 mirror!(Privileges {
     credential_spec: maybe,

@@ -1,6 +1,7 @@
 //! Nodes.
 
 use swarm_types::Node;
+use swarm_types::cdi::CdiDevice;
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::node::{
     NodeAttachment, NodeDescription, NodeSession, NodeState, NodeStatus, Plugin, StopNotice,
@@ -39,6 +40,7 @@ mirror!(NodeDescription {
     nano_cpus: same,
     memory_bytes: same,
     generic: list,
+    devices: list,
     engine_version: same,
     engine_labels: same,
     plugins: list,
@@ -49,6 +51,7 @@ mirror!(NodeDescription {
     host: filled,
     peer_port: small,
 });
+mirror!(CdiDevice { kind: same, name: same, units: same });
 mirror!(HostFacts {
     tcp_ports: smalls,
     udp_ports: smalls,

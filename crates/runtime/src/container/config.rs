@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::spec::Driver;
 pub use swarm_types::spec::container::{Device, SeLinuxContext, Ulimit};
 pub use swarm_types::spec::mount::{BindOptions, Propagation, TmpfsOptions};
@@ -64,6 +65,10 @@ pub struct ContainerConfig {
     pub privileged: bool,
     /// Devices of the host that it may use.
     pub devices: Vec<Device>,
+    /// GPUs and other CDI devices that it gets.
+    pub device_requests: Vec<DeviceRequest>,
+    /// The physical devices that may answer these requests, as `VENDOR/CLASS=NAME`; `None` means all.
+    pub assigned_devices: Option<Vec<String>>,
     /// Volumes of its mounts that must exist. The others are created if they are missing.
     pub required_volumes: Vec<String>,
     /// Shares the host's process ids.

@@ -137,6 +137,7 @@ impl Runtime {
             mounts: &plan.mounts,
             host: &HostFeatures::read(spec::root_propagation(&plan.mounts).is_some()),
         })?;
+        crate::cdi::add_devices(&mut spec, config, &self.options.cdi_dirs)?;
         let extension = RecordExtension {
             name: config.name.clone(),
             labels: config.labels.clone(),

@@ -15,7 +15,8 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] when there is no such container.
+    /// [`Error::NotFound`] when there is no such container. [`Error::BadConfig`] when one of its CDI
+    /// devices is gone.
     pub fn allow_start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let _turn = self.lives.lock(id).await;
@@ -24,6 +25,10 @@ impl Runtime {
             match list::status(task.as_ref(), &record) {
                 Status::Stopped(_) | Status::Lost => {}
                 Status::Created | Status::Running { .. } | Status::Paused { .. } => return Ok(()),
+            }
+            let mut spec = list::spec(&record)?;
+            if crate::cdi::renew_devices(&mut spec, &self.options.cdi_dirs)? {
+                self.store_spec(&record, &spec).await?;
             }
             self.delete_task(id).await?;
             // containerd removes labels that are empty.

@@ -72,6 +72,10 @@ struct Settings {
     /// Parent cgroup of the containers [default: /swarm]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
+    /// Folder with CDI files, which describe GPUs and other devices; may be repeated. In the
+    /// configuration file: a list named `cdi_spec_dirs` [default: /etc/cdi and /var/run/cdi]
+    #[arg(long = "cdi-spec-dir", value_name = "DIR")]
+    cdi_spec_dirs: Option<Vec<PathBuf>>,
     /// Subnet of the bridge through which containers reach other networks [default: 172.29.0.0/16,
     /// or the next one that no route of this host uses]. The node keeps its first choice
     #[arg(long, value_name = "IP/BITS")]
@@ -252,6 +256,7 @@ impl Settings {
             containerd_namespace: self.containerd_namespace.or(other.containerd_namespace),
             listen_addr: self.listen_addr.or(other.listen_addr),
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
+            cdi_spec_dirs: self.cdi_spec_dirs.or(other.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.or(other.gateway_subnet),
             mesh: self.mesh.or(other.mesh),
             docker_socket: self.docker_socket.or(other.docker_socket),
@@ -291,6 +296,7 @@ impl Settings {
             containerd_namespace: self.containerd_namespace.unwrap_or(default.containerd_namespace),
             listen_addr: self.listen_addr.unwrap_or(default.listen_addr),
             cgroup_parent: self.cgroup_parent.unwrap_or(default.cgroup_parent),
+            cdi_spec_dirs: self.cdi_spec_dirs.unwrap_or(default.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.unwrap_or(default.gateway_subnet),
             mesh: self.mesh.map(Into::into),
         })

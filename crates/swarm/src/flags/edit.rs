@@ -95,10 +95,10 @@ pub(crate) struct Edits {
     /// Remove a process limit
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
-    /// Add a user-defined resource (not supported yet)
+    /// Reserve CDI devices for each task alone, such as gpu=1
     #[arg(long, value_name = "KIND=NUMBER", value_parser = grammar::generic)]
     generic_resource_add: Vec<GenericResource>,
-    /// Remove a user-defined resource
+    /// Remove a reservation of devices
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
     /// Add a placement constraint, such as node.role==worker

@@ -60,7 +60,7 @@ pub(crate) struct Lists {
     /// Drop a Linux capability
     #[arg(long, value_name = "CAP")]
     cap_drop: Vec<String>,
-    /// User-defined resource (not supported yet)
+    /// Reserve CDI devices for each task alone, such as gpu=1
     #[arg(long, value_name = "KIND=NUMBER", value_parser = grammar::generic)]
     generic_resource: Vec<GenericResource>,
     /// Placement constraint, such as node.role==worker

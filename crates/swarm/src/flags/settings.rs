@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{CredentialSpec, HealthConfig, Isolation};
 use swarm_types::spec::service::{EndpointMode, ServiceSpec};
@@ -114,6 +115,9 @@ struct Resources {
     /// How readily the kernel kills the container when memory runs out, -1000 to 1000
     #[arg(long, value_name = "N", value_parser = |text: &str| grammar::within(text, -1000..=1000), allow_hyphen_values = true)]
     oom_score_adj: Option<i64>,
+    /// GPUs that each task shares with others: all, a number, or device=ID; 0 means none
+    #[arg(long, value_name = "GPUS", value_parser = swarm_types::text::grammar::gpus)]
+    gpus: Option<DeviceRequest>,
 }
 
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
@@ -223,6 +227,11 @@ impl Process {
 impl Resources {
     fn apply(self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         set(&mut container(spec)?.oom_score_adj, self.oom_score_adj);
+        if let Some(gpus) = self.gpus {
+            let requests = &mut container(spec)?.device_requests;
+            requests.retain(|it| !it.is_for_gpus());
+            requests.extend(Some(gpus).filter(|it| it.count != 0 || !it.ids.is_empty()));
+        }
         let it = &mut spec.task.resources;
         set(&mut it.limits.nano_cpus, self.limit_cpu);
         set(&mut it.limits.memory_bytes, self.limit_memory);

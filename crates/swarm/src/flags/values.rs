@@ -97,11 +97,11 @@ pub(super) fn generic(
 ) -> anyhow::Result<()> {
     for kind in rm {
         let before = resources.len();
-        resources.retain(|resource| kind_of(resource) != kind);
+        resources.retain(|resource| resource.kind() != kind);
         anyhow::ensure!(resources.len() != before, "no generic resource {kind:?} to remove");
     }
     for resource in distinct(add.to_vec())? {
-        resources.retain(|it| kind_of(it) != kind_of(&resource));
+        resources.retain(|it| it.kind() != resource.kind());
         resources.push(resource);
     }
     Ok(())
@@ -111,16 +111,10 @@ pub(super) fn generic(
 pub(super) fn distinct(resources: Vec<GenericResource>) -> anyhow::Result<Vec<GenericResource>> {
     let mut seen = BTreeSet::new();
     for resource in &resources {
-        let kind = kind_of(resource);
+        let kind = resource.kind();
         anyhow::ensure!(seen.insert(kind), "generic resource {kind:?} is given twice");
     }
     Ok(resources)
-}
-
-fn kind_of(resource: &GenericResource) -> &String {
-    match resource {
-        GenericResource::Named { kind, .. } | GenericResource::Discrete { kind, .. } => kind,
-    }
 }
 
 /// Adds and removes networks, and sorts them by target. Fails if a network to add is already there,

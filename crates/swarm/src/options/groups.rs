@@ -134,11 +134,16 @@ fn heading(id: &str) -> Option<&'static str> {
         | "port"
         | "allow_port_conflict" => "Network",
         "memory" | "memory_swap" | "memory_swappiness" | "oom_score_adj" | "ulimit" | "cpus"
-        | "pids_limit" | "shm_size" | "generic_resource" => "Resources",
+        | "pids_limit" | "shm_size" | "generic_resource" | "gpus" => "Resources",
         "constraint" | "placement_pref" | "replicas_max_per_node" => "Placement",
         "log_driver" | "log_opt" => "Logging",
         "no_healthcheck" => "Health check",
-        "containerd" | "containerd_namespace" | "cgroup_parent" | "state_dir" | "run_dir" => "Host",
+        "containerd"
+        | "containerd_namespace"
+        | "cgroup_parent"
+        | "cdi_spec_dirs"
+        | "state_dir"
+        | "run_dir" => "Host",
         "task_history_limit"
         | "rebalance"
         | "dispatcher_heartbeat"

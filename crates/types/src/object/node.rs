@@ -8,6 +8,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::host_facts::HostFacts;
 use super::volume::ReportedVolume;
+use crate::cdi::CdiDevice;
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
 use crate::{NetworkId, NodeId, SessionId, Timestamp};
@@ -25,6 +26,8 @@ pub struct NodeDescription {
     pub memory_bytes: i64,
     /// User-defined resources.
     pub generic: Vec<GenericResource>,
+    /// All names in the node's CDI files. `generic` has the physical devices among them.
+    pub devices: Vec<CdiDevice>,
     /// Version of the daemon.
     pub engine_version: String,
     /// Labels set on the machine.

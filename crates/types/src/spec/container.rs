@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::mount::Mount;
 use super::secret::{ConfigReference, SecretReference};
+use crate::cdi::DeviceRequest;
 use crate::{Role, container_api};
 
 /// Settings of a container task. An empty field takes the image's value.
@@ -80,6 +81,8 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Devices of the node that the container may use.
     pub devices: Vec<Device>,
+    /// GPUs and other CDI devices, which the container shares with others.
+    pub device_requests: Vec<DeviceRequest>,
     /// Network namespace: empty for the networks of the task, `service:NAME` for that of its
     /// [primary](super::sidecar).
     pub network_mode: String,

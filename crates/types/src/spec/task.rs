@@ -168,6 +168,16 @@ pub enum GenericResource {
     },
 }
 
+impl GenericResource {
+    /// The resource's kind.
+    #[must_use]
+    pub fn kind(&self) -> &str {
+        match self {
+            Self::Named { kind, .. } | Self::Discrete { kind, .. } => kind,
+        }
+    }
+}
+
 /// Reaction to the end of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestartPolicy {

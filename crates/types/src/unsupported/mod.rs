@@ -64,12 +64,6 @@ pub const UNSUPPORTED: &[Feature] = &[
         hint: "",
     },
     Feature {
-        field: "TaskTemplate.Resources.Reservations.GenericResources",
-        present: |it| !it.task.resources.reservations.generic.is_empty(),
-        remove: |it| it.task.resources.reservations.generic.clear(),
-        hint: "use placement constraints",
-    },
-    Feature {
         field: "TaskTemplate.Networks.Addresses",
         present: |it| match it.endpoint.mode {
             EndpointMode::Vip => any_network(it, has_other_addresses),

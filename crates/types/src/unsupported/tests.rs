@@ -132,7 +132,7 @@ fn resource_leaves(it: &mut Resources) -> Vec<Leaf<'_>> {
         served(|| *pids = 9),
         served(|| *reserved_cpus = 1 << 30),
         served(|| *reserved_memory = 1 << 30),
-        refused("TaskTemplate.Resources.Reservations.GenericResources", || {
+        served(|| {
             generic.push(GenericResource::Discrete { kind: word(), value: 1 });
         }),
         served(|| *swap_bytes = Some(-1)),
@@ -212,6 +212,7 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         stop_after_disconnect,
         privileged,
         devices,
+        device_requests,
         ipc,
         pid,
         userns_mode,
@@ -270,6 +271,7 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
             let permissions = "rwm".to_owned();
             devices.push(Device { source: path(), target: path(), permissions });
         }),
+        served(|| device_requests.push(crate::text::grammar::gpus("all").unwrap())),
         served(|| *ipc = "host".to_owned()),
         served(|| *pid = "host".to_owned()),
         served(|| *userns_mode = "host".to_owned()),

@@ -3,14 +3,27 @@
 use swarm_proto::field;
 use swarm_proto::v1::cgroup_settings::DeviceValue;
 use swarm_proto::v1::host_options::Paths;
-use swarm_types::TaskId;
 use swarm_types::defaults::{MASKED_PATHS, READ_ONLY_PATHS, SHM_SIZE_BYTES};
+use swarm_types::{TaskId, cdi};
 
 use super::Instance;
 use super::words::RESTART_MODES;
 use crate::schema::{
-    DeviceMapping, HostConfig, LogConfig, RestartPolicy, ThrottleDevice, Ulimit, WeightDevice,
+    DeviceMapping, DeviceRequest, HostConfig, LogConfig, RestartPolicy, ThrottleDevice, Ulimit,
+    WeightDevice,
 };
+
+/// Docker's command line sends empty options with `--gpus`, and none with `--device`.
+fn device_request(request: cdi::DeviceRequest) -> DeviceRequest {
+    let names = |all: &String| all.split_terminator(',').map(str::to_owned).collect();
+    DeviceRequest {
+        options: (request.driver != cdi::DRIVER).then(std::collections::BTreeMap::new),
+        capabilities: request.capabilities.iter().map(names).collect(),
+        driver: request.driver,
+        count: request.count,
+        device_ids: request.ids,
+    }
+}
 
 impl Instance<'_> {
     /// `cgroupns_mode` is the host's default.
@@ -83,6 +96,7 @@ impl Instance<'_> {
             sysctls: spec.sysctls,
             runtime: or(&options.runtime, "runc"),
             devices: devices.collect(),
+            device_requests: spec.device_requests.into_iter().map(device_request).collect(),
             device_cgroup_rules: options.device_rules.clone(),
             annotations: options.annotations.clone(),
             ulimits: spec

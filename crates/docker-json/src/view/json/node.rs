@@ -47,7 +47,7 @@ fn description(description: &NodeDescription) -> wire::Description {
         resources: wire::Resources {
             nano_cpus: description.nano_cpus,
             memory_bytes: description.memory_bytes,
-            generic: None,
+            generic: super::service::generic(&description.generic),
         },
         engine: wire::Engine {
             version: description.engine_version.clone(),

@@ -1,5 +1,6 @@
 //! Objects.
 
+use swarm_types::cdi::CdiDevice;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
 use swarm_types::object::host_facts::HostFacts;
@@ -45,10 +46,11 @@ fields! {
         session, attachments, volumes, unreported_since
     }
     NodeDescription {
-        hostname, platform, nano_cpus, memory_bytes, generic, engine_version, engine_labels,
+        hostname, platform, nano_cpus, memory_bytes, generic, devices, engine_version, engine_labels,
         plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port
     }
     HostFacts { tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key }
+    CdiDevice { kind, name, units }
     Plugin { kind, name }
     TlsInfo { trust_root, issuer_subject, issuer_public_key }
     NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at }

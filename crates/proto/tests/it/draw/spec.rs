@@ -1,5 +1,6 @@
 //! Specs.
 
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::spec::cluster::*;
 use swarm_types::spec::container::*;
 use swarm_types::spec::mount::*;
@@ -32,6 +33,7 @@ fields! {
     Platform { architecture, os }
     NetworkAttachmentConfig { target, aliases, addresses, driver_options }
     ContainerSpec {
+        device_requests,
         image, labels, command, args, hostname, env, dir, user, groups, privileges, init,
         stop_signal, tty, open_stdin, read_only, mounts, stop_grace_period, healthcheck, hosts,
         dns, secrets, configs, isolation, sysctls, capability_add, capability_drop, ulimits,
@@ -39,6 +41,7 @@ fields! {
         network_mode, shm_size_bytes, api_role, attached, domain_name
     }
     Device { source, target, permissions }
+    DeviceRequest { driver, count, ids, capabilities }
     PullOptions { registry_auth }
     Privileges { credential_spec, selinux, seccomp, apparmor_profile, no_new_privileges }
     SeLinuxContext { disable, user, role, kind, level }

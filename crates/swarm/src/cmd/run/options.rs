@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use swarm_docker_json::view::json::words::RESTART_MODES;
 use swarm_proto::v1::RestartMode;
+use swarm_types::cdi::{self, DeviceRequest};
 use swarm_types::spec::container::{Device, Ulimit};
 use swarm_types::spec::mount::Mount;
 use swarm_types::text::grammar::{PortBinding, port_bindings, word};
@@ -124,9 +125,12 @@ pub(super) struct ContainerOptions {
     /// Drop a Linux capability
     #[arg(long, value_name = "CAP")]
     pub(super) cap_drop: Vec<String>,
-    /// Device of this host: SOURCE[:TARGET[:PERMISSIONS]]
+    /// GPUs of this host: all, a number, or device=ID
+    #[arg(long, value_name = "GPUS", value_parser = swarm_types::text::grammar::gpus)]
+    pub(super) gpus: Vec<DeviceRequest>,
+    /// Device of this host: SOURCE[:TARGET[:PERMISSIONS]], or VENDOR/CLASS=NAME of a CDI device
     #[arg(long, value_name = "DEVICE", value_parser = device)]
-    pub(super) device: Vec<Device>,
+    pub(super) device: Vec<DeviceFlag>,
     /// Security option, such as no-new-privileges
     #[arg(long, value_name = "OPTION")]
     pub(super) security_opt: Vec<String>,
@@ -185,7 +189,17 @@ fn restart(text: &str) -> Result<Restart, String> {
     }
 }
 
-fn device(text: &str) -> Result<Device, String> {
+/// The value of `--device`.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum DeviceFlag {
+    Path(Device),
+    Cdi(String),
+}
+
+fn device(text: &str) -> Result<DeviceFlag, String> {
+    if cdi::split(text).is_some() {
+        return Ok(DeviceFlag::Cdi(text.to_owned()));
+    }
     let is_permissions =
         |text: &str| !text.is_empty() && text.bytes().all(|it| b"rwm".contains(&it));
     let parts: Vec<&str> = text.split(':').collect();
@@ -198,11 +212,11 @@ fn device(text: &str) -> Result<Device, String> {
         }
         _ => return Err("expected SOURCE[:TARGET[:PERMISSIONS]]".to_owned()),
     };
-    Ok(Device {
+    Ok(DeviceFlag::Path(Device {
         source: source.to_owned(),
         target: target.to_owned(),
         permissions: permissions.to_owned(),
-    })
+    }))
 }
 
 /// The ports that one flag publishes.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use swarm_docker_json::view::json::words::BRIDGE;
 use swarm_proto::v1::mount_notation::Form;
 use swarm_proto::v1::{ContainerNetwork, CreateContainerRequest, MountNotation, Notation};
+use swarm_types::cdi::DeviceRequest;
 use swarm_types::defaults::STOP_GRACE_PERIOD;
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{ContainerSpec, DnsConfig, HealthConfig};
@@ -14,7 +15,7 @@ use swarm_types::spec::task::{
 };
 use swarm_types::text::grammar::{ShortVolume, security_options, tmpfs};
 
-use super::options::{Attach, ContainerOptions, ProcessOptions};
+use super::options::{Attach, ContainerOptions, DeviceFlag, ProcessOptions};
 use crate::flags::grammar;
 
 /// The request for the node, without the containers whose namespaces the new one shares.
@@ -83,6 +84,13 @@ impl ContainerOptions {
         let seconds =
             |seconds| Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into());
         let none = || HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() };
+        let (mut devices, mut device_requests) = (Vec::new(), self.gpus.clone());
+        for flag in self.device.iter().cloned() {
+            match flag {
+                DeviceFlag::Path(device) => devices.push(device),
+                DeviceFlag::Cdi(name) => device_requests.push(DeviceRequest::named(vec![name])),
+            }
+        }
         Ok(ContainerSpec {
             labels: self.label.iter().cloned().collect(),
             hostname: self.hostname.clone().unwrap_or_default(),
@@ -104,7 +112,8 @@ impl ContainerOptions {
             capability_drop: self.cap_drop.clone(),
             ulimits: self.ulimit.clone(),
             privileged: self.privileged,
-            devices: self.device.clone(),
+            devices,
+            device_requests,
             ipc: self.ipc.clone().filter(|it| !it.starts_with("container:")).unwrap_or_default(),
             pid: self.pid.clone().filter(|it| !it.starts_with("container:")).unwrap_or_default(),
             shm_size_bytes: self.shm_size.unwrap_or_default(),

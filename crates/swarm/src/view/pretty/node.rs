@@ -45,6 +45,16 @@ fn description(lines: &mut Lines, it: &NodeDescription) {
     lines.line("Resources:");
     lines.line(format_args!(" CPUs:\t\t\t{}", it.nano_cpus / 1_000_000_000));
     lines.line(format_args!(" Memory:\t\t{}", binary_size(it.memory_bytes.unsigned_abs())));
+    if !it.devices.is_empty() {
+        lines.line("Devices:");
+    }
+    for device in &it.devices {
+        let units = match device.is_unit() {
+            true => String::new(),
+            false => format!(" (stands for {})", device.units.join(", ")),
+        };
+        lines.line(format_args!(" - {}{units}", device.full_name()));
+    }
     let mut plugins = BTreeMap::<&str, Vec<&str>>::new();
     for plugin in &it.plugins {
         plugins.entry(&plugin.kind).or_default().push(&plugin.name);

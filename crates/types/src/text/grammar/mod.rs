@@ -6,6 +6,7 @@
 #![expect(clippy::missing_errors_doc, reason = "each fails when the value is not as its doc says")]
 
 mod file;
+mod gpus;
 mod list;
 mod mount;
 mod port;
@@ -20,6 +21,7 @@ use crate::spec::node::{Availability, NodeRole};
 use crate::spec::task::{GenericResource, PlacementPreference};
 
 pub use file::{NamedFile, file};
+pub use gpus::gpus;
 pub use list::{caps, env_file, from_environment};
 pub use mount::{CONSISTENCIES, MOUNT_KINDS, PROPAGATIONS, mount};
 pub use port::{PortBinding, port_bindings, port_key, port_range, port_to_remove, ports};

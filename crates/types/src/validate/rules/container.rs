@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Rule;
 use super::form::{bad_label, first_bad, quote_value, too_long, twice};
+use crate::cdi::DeviceRequest;
 use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
 use crate::container_api;
 use crate::host_powers;
@@ -223,6 +224,13 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "a device needs absolute paths without .. and permissions of the letters r, w and m",
         found: |it| it.devices.iter().find(|it| !is_device(it)).map(|it| quote_value(&it.source)),
         breaks: |it| it.devices = vec![Device::default()],
+    },
+    Rule {
+        id: "device-request",
+        field: "TaskTemplate.ContainerSpec.DeviceRequests",
+        says: "a request for devices needs a known driver, and either a count or ids",
+        found: |it| it.device_requests.iter().find_map(DeviceRequest::fault),
+        breaks: |it| it.device_requests = vec![DeviceRequest::named(Vec::new())],
     },
     Rule {
         id: "namespace-mode",

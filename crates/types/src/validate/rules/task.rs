@@ -100,7 +100,7 @@ pub(super) const RULES: &[Rule<TaskSpec>] = &[
         field: "TaskTemplate.Resources.Reservations.GenericResources",
         says: "a kind of generic resource can be asked for once, by number or by name",
         found: |task| {
-            let kinds = task.resources.reservations.generic.iter().map(generic_kind);
+            let kinds = task.resources.reservations.generic.iter().map(GenericResource::kind);
             twice(kinds).map(quote_value)
         },
         breaks: |task| {
@@ -189,12 +189,6 @@ pub(super) const RULES: &[Rule<TaskSpec>] = &[
 
 fn below(value: i64, least: i64) -> Option<String> {
     (value != 0 && value < least).then(|| value.to_string())
-}
-
-fn generic_kind(resource: &GenericResource) -> &str {
-    match resource {
-        GenericResource::Named { kind, .. } | GenericResource::Discrete { kind, .. } => kind,
-    }
 }
 
 fn bad_generic(resource: &GenericResource) -> Option<String> {
