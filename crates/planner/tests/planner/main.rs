@@ -4,6 +4,7 @@
 
 mod dependencies;
 mod deployments;
+mod devices;
 mod disconnect;
 mod drain;
 mod evict;

@@ -97,6 +97,14 @@ impl Auth {
         Ok(Self::password(user, password.trim_end_matches('\0')))
     }
 
+    /// The inverse of [`Self::basic`].
+    pub(super) fn from_basic(header: &str) -> Option<Self> {
+        let (_, pair) = header.split_once(' ').filter(|it| it.0.eq_ignore_ascii_case("basic"))?;
+        let pair = decode(pair.trim().as_bytes())?;
+        let (user, password) = std::str::from_utf8(&pair).ok()?.split_once(':')?;
+        Some(Self::password(user, password))
+    }
+
     /// Value of the `Authorization` header for user and password.
     pub(super) fn basic(&self) -> Option<Zeroizing<String>> {
         let Kind::Password { user, password } = &self.0 else { return None };

@@ -35,7 +35,20 @@ pub enum RegistryError {
         /// Its name in images.
         domain: String,
     },
-    /// The registry cannot answer now, or wants fewer requests. May work later.
+    /// The registry wants fewer requests. Its limit can last for hours, so no request is repeated.
+    #[error(
+        "{host} limits requests: {why}; try again {}, log in, or use a mirror",
+        .wait.map_or_else(|| "later".to_owned(), |wait| format!("in {} s", wait.as_secs()))
+    )]
+    RateLimited {
+        /// The registry's host.
+        host: String,
+        /// The server's answer.
+        why: String,
+        /// How long it wants to be left alone; `None` when it did not say.
+        wait: Option<Duration>,
+    },
+    /// The registry cannot answer now. May work later.
     #[error("{host} answers {status}: {why}")]
     Busy {
         /// The registry's host.
@@ -113,7 +126,7 @@ impl RegistryError {
     /// True when the same request may work later.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::Busy { .. })
+        matches!(self, Self::Unreachable { .. } | Self::Busy { .. } | Self::RateLimited { .. })
     }
 
     /// Adds the error of the next host to this one.
@@ -131,6 +144,7 @@ impl RegistryError {
     pub(crate) fn wait(&self) -> Duration {
         match self {
             Self::Busy { wait, .. } => wait.unwrap_or_default(),
+            Self::RateLimited { .. } => Duration::MAX,
             _ => Duration::ZERO,
         }
     }

@@ -1,10 +1,13 @@
 //! One host: a connection pool, and the `Authorization` it wants.
 
+mod redirect;
+mod refusal;
+
 use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 use tokio::sync::Mutex;
@@ -19,9 +22,6 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of a refusal or of a token that are read.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
-/// Characters of a refusal that are shown.
-const MAX_ERROR_CHARS: usize = 300;
-const MAX_REDIRECTS: usize = 5;
 /// A document may take so long, however steadily it comes.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -65,17 +65,25 @@ impl RegistryHost {
 
     fn silent_for(
         silence: Option<Duration>,
-        endpoint: Endpoint,
+        mut endpoint: Endpoint,
         domain: &str,
         scope: &str,
         auth: &Auth,
     ) -> Result<Self, RegistryError> {
-        let auth = if endpoint.is_mirror { Auth::default() } else { auth.clone() };
+        // A mirror never gets the caller's login. At the registry itself, it replaces the configured one.
+        let configured = endpoint.headers.remove(AUTHORIZATION);
+        let configured = configured.as_ref().and_then(|value| value.to_str().ok());
+        let has_own_login = !endpoint.is_mirror && *auth != Auth::default();
+        let configured = configured.filter(|_| !has_own_login);
+        let auth = match has_own_login {
+            true => auth.clone(),
+            false => configured.and_then(Auth::from_basic).unwrap_or_default(),
+        };
         let origin = endpoint.url.split_once("://").map_or("", |(_, origin)| origin);
         let mut client = Client::builder()
             .user_agent(concat!("swarm/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIMEOUT)
-            .redirect(Policy::custom(redirect))
+            .redirect(Policy::custom(redirect::within_origin))
             .tls_backend_preconfigured(tls::config(&endpoint.tls)?);
         if is_loopback(origin) {
             client = client.no_proxy();
@@ -86,7 +94,7 @@ impl RegistryHost {
         let client = client.build().map_err(|why| broken(&endpoint.url, &why))?;
         let authorization = match &auth.0 {
             Kind::Token(token) => Some(Zeroizing::new(format!("Bearer {}", token.as_str()))),
-            _ => None,
+            _ => configured.map(|value| Zeroizing::new(value.to_owned())),
         };
         let (domain, scope) = (domain.to_owned(), scope.to_owned());
         let authorization = Mutex::new(authorization);
@@ -108,11 +116,7 @@ impl RegistryHost {
         path: &str,
         headers: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
-        let mut url = format!("{}/v2/{path}", self.endpoint.url);
-        if self.endpoint.is_mirror {
-            url = format!("{url}?ns={}", self.domain);
-        }
-        let url = self.url(&url)?;
+        let url = self.api_url(path)?;
         self.request(path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
     }
 
@@ -125,23 +129,41 @@ impl RegistryHost {
         max_wait: Duration,
         fill: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
-        let new = || fill(self.client.request(method.clone(), url.clone()));
-        // A registry may name another host for its blobs. That one gets no credentials.
-        let is_own = self.url(&self.endpoint.url)?.origin() == url.origin();
+        let own = self.url("/")?.origin();
+        // A registry may name another host for its blobs. That one gets no credentials and no headers.
+        let new = |url: &Url| {
+            let request = fill(self.client.request(method.clone(), url.clone()));
+            match url.origin() == own {
+                true => request.headers(self.endpoint.headers.clone()),
+                false => request,
+            }
+        };
+        let is_own = url.origin() == own;
         let mut used = self.authorization.lock().await.clone().filter(|_| is_own);
-        let mut response = self.send(new(), used.as_ref(), max_wait).await?;
+        let mut response = self.send(new(url), used.as_ref(), max_wait).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own {
-            used = Some(self.authorize(path, &response, used).await?);
-            response = self.send(new(), used.as_ref(), max_wait).await?;
+            used = Some(self.authorize(path, response, used).await?);
+            response = self.send(new(url), used.as_ref(), max_wait).await?;
         }
+        let response = self.follow_with_tokens(path, response, &method, max_wait, &new).await?;
         if response.status().is_success() {
             return Ok(response);
         }
         Err(self.refusal(path, response).await)
     }
 
-    /// Reads an address that the registry gave, or `/v2/...` on its host.
-    pub(super) fn url(&self, text: &str) -> Result<Url, RegistryError> {
+    /// The address of `path` in the API of this host.
+    pub(super) fn api_url(&self, path: &str) -> Result<Url, RegistryError> {
+        let mut url = self.url(&format!("{}/{path}", self.endpoint.api_path))?;
+        if self.endpoint.is_mirror {
+            let query = url.query().map(|query| format!("{query}&")).unwrap_or_default();
+            url.set_query(Some(&format!("{query}ns={}", self.domain)));
+        }
+        Ok(url)
+    }
+
+    /// Reads an absolute path on this host.
+    fn url(&self, text: &str) -> Result<Url, RegistryError> {
         let url = Url::parse(&self.endpoint.url).and_then(|own| own.join(text));
         url.map_err(|why| RegistryError::Refused {
             host: self.endpoint.url.clone(),
@@ -192,7 +214,7 @@ impl RegistryHost {
     async fn authorize(
         &self,
         path: &str,
-        challenged: &Response,
+        challenged: Response,
         used: Option<Zeroizing<String>>,
     ) -> Result<Zeroizing<String>, RegistryError> {
         let mut authorization = self.authorization.lock().await;
@@ -200,14 +222,14 @@ impl RegistryHost {
             return Ok(fresh.clone());
         }
         let denied = |why: &str| self.denied(path, why.to_owned());
-        let headers = challenged.headers().get_all(WWW_AUTHENTICATE).iter();
-        let challenge = headers.filter_map(|value| Challenge::parse(value.to_str().ok()?)).next();
+        let challenge = challenge(&challenged);
         let met = match challenge.ok_or_else(|| denied("it wants a login nobody here knows"))? {
-            Challenge::Basic if used.is_some() => return Err(denied("wrong user or password")),
-            Challenge::Basic => self.auth.basic().ok_or_else(|| denied("log in first"))?,
+            Challenge::Basic => match self.auth.basic().filter(|_| used.is_none()) {
+                Some(basic) => basic,
+                None => return Err(self.login_refusal(path, challenged, &self.auth).await),
+            },
             Challenge::Bearer { realm, service, scope } => {
-                let scope = scope.unwrap_or_else(|| self.scope.clone());
-                self.token(path, &realm, service.as_deref(), &scope).await?
+                self.token(path, &self.auth, &realm, service.as_deref(), scope.as_deref()).await?
             }
         };
         *authorization = Some(met.clone());
@@ -217,10 +239,12 @@ impl RegistryHost {
     async fn token(
         &self,
         path: &str,
+        auth: &Auth,
         realm: &str,
         service: Option<&str>,
-        scope: &str,
+        scope: Option<&str>,
     ) -> Result<Zeroizing<String>, RegistryError> {
+        let scope = scope.unwrap_or(&self.scope);
         let denied = |why: &str| self.denied(path, why.to_owned());
         let mut url = Url::parse(realm).map_err(|_| denied("its token server is no URL"))?;
         let plain = self.endpoint.url.starts_with("http://")
@@ -232,7 +256,7 @@ impl RegistryHost {
         // A login has none.
         fields.extend(Some(("scope", scope)).filter(|_| !scope.is_empty()));
         fields.extend(service.map(|service| ("service", service)));
-        let request = if let Kind::Identity(token) = &self.auth.0 {
+        let request = if let Kind::Identity(token) = &auth.0 {
             fields.extend([("grant_type", "refresh_token"), ("client_id", "swarm")]);
             fields.push(("refresh_token", token));
             let body = form(url.clone(), &fields);
@@ -242,53 +266,23 @@ impl RegistryHost {
             url.query_pairs_mut().extend_pairs(fields);
             self.client.get(url)
         };
-        let response =
-            self.send(request, self.auth.basic().as_ref(), CONNECT_TIMEOUT + STALL_TIMEOUT).await?;
+        let max_wait = CONNECT_TIMEOUT + STALL_TIMEOUT;
+        let response = self.send(request, auth.basic().as_ref(), max_wait).await?;
+        let get = |url: &Url| self.client.get(url.clone());
+        let response = self.follow(response, &Method::GET, max_wait, &get).await?;
         if !response.status().is_success() {
-            let refusal = self.refusal(path, response).await;
-            return Err(if refusal.is_transient() { refusal } else { denied("it gives no token") });
+            return Err(self.login_refusal(path, response, auth).await);
         }
         let bytes = Zeroizing::new(bounded(response, MAX_RESPONSE_BYTES, "token").await?);
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
         token.and_then(Token::header).ok_or_else(|| denied("its token server answers without one"))
     }
-
-    async fn refusal(&self, path: &str, response: Response) -> RegistryError {
-        let status = response.status();
-        let (host, what) = (self.endpoint.url.clone(), named(path));
-        let wait = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        let wait = wait.and_then(|value| value.trim().parse().ok()).map(Duration::from_secs);
-        let error_body = bounded(response, MAX_RESPONSE_BYTES, path).await.unwrap_or_default();
-        let why = match explained(&error_body) {
-            Some(why) => format!("{} ({why})", status.as_u16()),
-            None => status.to_string(),
-        };
-        match status {
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
-                RegistryError::Busy { host, status: status.as_u16(), why, wait }
-            }
-            status if status.is_server_error() => {
-                RegistryError::Busy { host, status: status.as_u16(), why, wait }
-            }
-            StatusCode::NOT_FOUND if path.is_empty() => {
-                RegistryError::NotFound { host, what: "registry API under /v2/".to_owned() }
-            }
-            StatusCode::NOT_FOUND => RegistryError::NotFound { host, what },
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                RegistryError::Denied { host, what, why }
-            }
-            _ => RegistryError::Refused { host, what, why },
-        }
-    }
-
-    fn denied(&self, path: &str, why: String) -> RegistryError {
-        RegistryError::Denied { host: self.endpoint.url.clone(), what: named(path), why }
-    }
 }
 
-/// Path of a request for people; a login has none.
-fn named(path: &str) -> String {
-    if path.is_empty() { "the login".to_owned() } else { path.to_owned() }
+/// The first challenge in an answer that this client can meet.
+fn challenge(response: &Response) -> Option<Challenge> {
+    let mut headers = response.headers().get_all(WWW_AUTHENTICATE).iter();
+    headers.find_map(|value| Challenge::parse(value.to_str().ok()?))
 }
 
 /// The fields as a form; `url` is only there to encode them.
@@ -296,17 +290,6 @@ fn form(mut url: Url, fields: &[(&str, &str)]) -> String {
     url.set_query(None);
     url.query_pairs_mut().extend_pairs(fields);
     url.query().unwrap_or_default().to_owned()
-}
-
-/// Blobs are often elsewhere; but never where everybody can read along.
-fn redirect(attempt: reqwest::redirect::Attempt<'_>) -> reqwest::redirect::Action {
-    let secure = |url: &Url| url.scheme() == "https";
-    let weaker = attempt.previous().iter().any(secure) && !secure(attempt.url());
-    if weaker || attempt.previous().len() > MAX_REDIRECTS {
-        attempt.stop()
-    } else {
-        attempt.follow()
-    }
 }
 
 /// The whole body, refused when it is longer than `most`.
@@ -361,14 +344,6 @@ pub(crate) fn broken(host: &str, why: &reqwest::Error) -> RegistryError {
     RegistryError::Unreachable { host: host.into(), why: text }
 }
 
-/// The message in a registry's answer, cut and without control characters.
-fn explained(body: &[u8]) -> Option<String> {
-    let body: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let text = body.get("errors")?.get(0)?.get("message")?.as_str()?;
-    let clean: String = text.chars().filter(|c| !c.is_control()).take(MAX_ERROR_CHARS).collect();
-    Some(clean).filter(|clean| !clean.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -382,6 +357,8 @@ mod tests {
         let auth = Auth::from_header(header.as_bytes()).unwrap();
         let endpoint = Endpoint {
             url: "https://r.io".into(),
+            api_path: "/v2".into(),
+            headers: reqwest::header::HeaderMap::new(),
             resolves: true,
             is_mirror: false,
             tls: super::super::hosts::Tls::default(),

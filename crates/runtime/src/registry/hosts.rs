@@ -1,26 +1,35 @@
 //! Which hosts serve a registry's images: `<registries.d>/HOST[:PORT]/{hosts.toml,ca.crt}`.
 //! Certificates that are there for Docker, in `/etc/docker/certs.d/HOST[:PORT]`, count too.
 //!
-//! A subset of containerd's file: `server`, `ca`, `client`, `skip_verify`, and a table
-//! `[host."URL"]` per mirror with `capabilities` and the same three keys. Mirrors are tried in
+//! A subset of containerd's file: `server`, `ca`, `client`, `skip_verify`, `header`, `override_path`,
+//! and a table `[host."URL"]` per mirror with `capabilities` and the same five keys. Mirrors are tried in
 //! the order of the file, the registry itself last. Any other key is refused, since a setting
 //! that is not followed is worse than none. Plain HTTP is an `http://` URL; hosts of the
-//! loopback need no file for it.
+//! loopback need no file for it. `_default/hosts.toml` serves the registries without a file.
 
 use std::path::{Path, PathBuf};
 
+use reqwest::header::HeaderMap;
 use serde::Deserialize;
 
 use super::RegistryError;
+use super::address::{ApiPath, Headers, endpoint, without_login};
+
+const FILE: &str = "hosts.toml";
+const DEFAULT_DIR: &str = "_default";
 
 /// One host to ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
-    /// Without a slash at its end.
+    /// Scheme, host and port.
     pub(super) url: String,
+    /// Path of the API, such as `/v2`, without a slash at its end.
+    pub(super) api_path: String,
+    /// Headers for each request to this origin. `Debug` does not show their values.
+    pub(super) headers: HeaderMap,
     /// Whether this host may resolve tags. Otherwise it is only asked for digests.
     pub(super) resolves: bool,
-    /// Whether this is a mirror. A mirror gets no credentials, but the name of the original
+    /// Whether this is a mirror. A mirror gets no credentials of the caller, but the name of the original
     /// registry.
     pub(super) is_mirror: bool,
     pub(super) tls: Tls,
@@ -46,6 +55,10 @@ struct File {
     #[serde(default)]
     skip_verify: bool,
     #[serde(default)]
+    header: Headers,
+    #[serde(default)]
+    override_path: ApiPath,
+    #[serde(default)]
     host: toml::Table,
 }
 
@@ -59,6 +72,10 @@ struct Mirror {
     client: Option<Client>,
     #[serde(default)]
     skip_verify: bool,
+    #[serde(default)]
+    header: Headers,
+    #[serde(default)]
+    override_path: ApiPath,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -108,8 +125,10 @@ pub(super) fn endpoints(
     domain: &str,
     settings: Settings<'_>,
 ) -> Result<Vec<Endpoint>, RegistryError> {
-    let dir = settings.own.join(domain);
-    let path = dir.join("hosts.toml");
+    let own_dir = settings.own.join(domain);
+    let is_default = !own_dir.join(FILE).exists();
+    let dir = if is_default { settings.own.join(DEFAULT_DIR) } else { own_dir.clone() };
+    let path = dir.join(FILE);
     let bad = |why: String| RegistryError::Settings { file: path.clone(), why };
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
@@ -119,31 +138,33 @@ pub(super) fn endpoints(
     let file: File = toml::from_str(&text).map_err(|why| bad(why.message().to_owned()))?;
     let mut endpoints = Vec::new();
     for (url, table) in file.host {
-        let mirror: Mirror = table
-            .try_into()
-            .map_err(|why: toml::de::Error| bad(format!("host {url:?}: {}", why.message())))?;
-        if !mirror.capabilities.contains(&Capability::Pull) {
-            continue;
-        }
-        endpoints.push(Endpoint {
-            url: checked(&url).map_err(bad)?,
-            resolves: mirror.capabilities.contains(&Capability::Resolve),
-            is_mirror: true,
-            tls: tls(&dir, mirror.ca, mirror.client, mirror.skip_verify),
-        });
+        endpoints.extend(mirror(&url, table, &dir).map_err(bad)?);
     }
     let mut own = tls(&dir, file.ca, file.client, file.skip_verify);
-    own.roots.extend(Some(dir.join("ca.crt")).filter(|ca| ca.exists()));
+    own.roots.extend(Some(own_dir.join("ca.crt")).filter(|ca| ca.exists()));
     of_docker(&settings.docker.join(domain), &mut own)?;
     // Such a registry may also answer in plain HTTP, so a check of its certificate would protect nothing.
     own.skip_verify |= is_loopback(domain) && file.server.is_none() && own.roots.is_empty();
-    let servers = match file.server {
-        Some(url) => vec![checked(&url).map_err(bad)?],
-        None => servers(domain),
-    };
-    let server = |url| Endpoint { url, resolves: true, is_mirror: false, tls: own.clone() };
-    endpoints.extend(servers.into_iter().map(server));
+    // A `server` for all registries must not get the logins or the pushes of all of them.
+    let is_mirror = is_default && file.server.is_some();
+    for url in file.server.map_or_else(|| servers(domain), |url| vec![url]) {
+        let server = endpoint(&url, file.override_path, &file.header).map_err(bad)?;
+        endpoints.push(Endpoint { is_mirror, tls: own.clone(), ..server });
+    }
     Ok(endpoints)
+}
+
+/// Reads the table of a mirror; `None` if the mirror serves no pulls.
+fn mirror(url: &str, table: toml::Value, dir: &Path) -> Result<Option<Endpoint>, String> {
+    let bad = |why: toml::de::Error| format!("host {:?}: {}", without_login(url), why.message());
+    let mirror: Mirror = table.try_into().map_err(bad)?;
+    let found = Endpoint {
+        resolves: mirror.capabilities.contains(&Capability::Resolve),
+        is_mirror: true,
+        tls: tls(dir, mirror.ca, mirror.client, mirror.skip_verify),
+        ..endpoint(url, mirror.override_path, &mirror.header)?
+    };
+    Ok(mirror.capabilities.contains(&Capability::Pull).then_some(found))
 }
 
 /// Adds the certificates that Docker uses for a registry.
@@ -203,20 +224,6 @@ fn tls(dir: &Path, ca: Paths, client: Option<Client>, skip_verify: bool) -> Tls 
         Client::Pair([(certificate, key)]) => (dir.join(certificate), dir.join(key)),
     });
     Tls { roots: roots.iter().map(|path| dir.join(path)).collect(), client, skip_verify }
-}
-
-/// Allows only an origin. With a path it would be unclear where `/v2/` belongs.
-fn checked(url: &str) -> Result<String, String> {
-    let bad = |why: &str| format!("host {url:?}: {why}");
-    let parsed = reqwest::Url::parse(url).map_err(|why| bad(&why.to_string()))?;
-    if !matches!(parsed.scheme(), "http" | "https") || parsed.host_str().is_none() {
-        return Err(bad("not an http or https URL"));
-    }
-    let extra = parsed.path() != "/" || parsed.query().is_some() || parsed.fragment().is_some();
-    if extra || !parsed.username().is_empty() || parsed.password().is_some() {
-        return Err(bad("only scheme, host and port are supported"));
-    }
-    Ok(url.trim_end_matches('/').to_owned())
 }
 
 #[cfg(test)]
@@ -314,13 +321,53 @@ mod tests {
     }
 
     #[test]
+    fn mirror_has_a_path_headers_and_a_login() {
+        for (table, api_path, authorization) in [
+            ("[host.'https://m']", "/v2", None),
+            ("[host.'https://m/v2/']", "/v2", None),
+            ("[host.'https://m/hub']", "/hub/v2", None),
+            ("[host.'https://m/v2/hub']\noverride_path = true", "/v2/hub", None),
+            ("[host.'https://m'.header]\nAuthorization = ['Bearer t']", "/v2", Some("Bearer t")),
+            // a:b@+
+            ("[host.'https://a:b%40+@m']", "/v2", Some("Basic YTpiQCs=")),
+        ] {
+            let mirror = read("r.io", table).unwrap().remove(0);
+
+            let header = mirror.headers.get("authorization").map(|it| it.to_str().unwrap());
+            assert_eq!(
+                (&*mirror.url, &*mirror.api_path, header),
+                ("https://m", api_path, authorization)
+            );
+            assert!(authorization.is_none_or(|it| !format!("{mirror:?}").contains(it)));
+        }
+    }
+
+    #[test]
+    fn default_file_serves_registries_without_their_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            std::fs::create_dir_all(dir.path().join(name)).unwrap();
+            std::fs::write(dir.path().join(name).join(FILE), text).unwrap();
+        };
+        let of = |domain| endpoints(domain, settings(dir.path())).unwrap();
+        write("own.io", "");
+
+        write(DEFAULT_DIR, "[host.'https://m']");
+        assert_eq!(urls(&of("r.io")), ["https://m", "https://r.io"]);
+        assert_eq!(urls(&of("own.io")), ["https://own.io"]);
+
+        write(DEFAULT_DIR, "server = 'https://m'");
+        assert_eq!((urls(&of("r.io")), of("r.io")[0].is_mirror), (vec!["https://m"], true));
+    }
+
+    #[test]
     fn unsupported_setting_is_refused_by_name() {
         for (text, named) in [
             ("servr = \"https://x\"", "servr"),
-            ("[host.\"https://x\"]\noverride_path = true", "override_path"),
+            ("[host.\"https://x\"]\ndial_timeout = 1", "dial_timeout"),
             ("[host.\"https://x\"]\ncapabilities = [\"fly\"]", "fly"),
-            ("[host.\"https://x/v2\"]", "only scheme"),
-            ("[host.\"https://u:p@x\"]", "only scheme"),
+            ("[host.\"https://x/v2?a\"]", "query"),
+            ("[host.'https://u:p@x']\nheader.authorization = 'a'", "host \"x\": it has two logins"),
             ("server = \"ftp://x\"", "not an http"),
             ("server = 1", "invalid type"),
         ] {

@@ -5,13 +5,14 @@
 //! foreign layers bring. Here every answer is bounded and every wait has a deadline.
 //!
 //! - `hosts`: which hosts to ask, and how they prove who they are (`tls`).
-//! - `auth`: credentials and challenges. Only the registry itself sees credentials.
+//! - `auth`: credentials and challenges. Only the registry itself sees those of the caller.
 //! - [`Remote`]: requests. A host that fails is passed over; when all fail for a reason that may
 //!   go away, the request is made again later.
 //! - [`Destination`]: uploads, to the registry itself only.
 //!
 //! `image::pull` decides which blobs to fetch, and stores them. `image::push` sends them.
 
+mod address;
 mod auth;
 pub(crate) mod error;
 mod host;
@@ -37,7 +38,7 @@ pub(crate) use upload::Destination;
 const MAX_ATTEMPTS: u32 = 6;
 /// Before the second attempt; doubled for each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// Longest pause, also when the registry asks for more.
+/// Longest pause. If the registry asks for more, its answer is shown at once.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Bytes of a manifest or configuration.
 const MAX_MANIFEST_BYTES: usize = 4 << 20;
@@ -83,9 +84,11 @@ impl Backoff {
     }
 
     /// Waits until it is time for another attempt, at least as long as was asked for; false when
-    /// there were enough.
+    /// there were enough, or the wait would be too long.
     pub(crate) async fn pause(&mut self, retry_after: Duration) -> bool {
-        let Some(doubled) = self.pauses.next() else { return false };
+        let Some(doubled) = self.pauses.next().filter(|_| retry_after <= LONGEST_PAUSE) else {
+            return false;
+        };
         let pause = doubled.max(retry_after).min(LONGEST_PAUSE);
         // Nodes that failed together do not return together.
         let jitter = pause.mul_f64(rand::random::<f64>() / 4.0);
@@ -232,7 +235,8 @@ pub(crate) async fn login(
     upload::reach(domain, "", auth, settings).await.map(drop)
 }
 
-/// The tags of an image's repository. Mirrors are not asked: they know only the tags that they have cached.
+/// The tags of an image's repository. As in Docker, the first mirror that may resolve tags and
+/// has the repository answers.
 pub(crate) async fn tags(
     image: &ImageRef,
     auth: &Auth,
@@ -243,13 +247,12 @@ pub(crate) async fn tags(
         tags: Option<Vec<String>>,
     }
 
-    let scope = format!("repository:{}:pull", image.path());
-    let registry = upload::reach(image.domain(), &scope, auth, settings).await?;
+    let remote = Remote::open(image, auth, settings)?;
     let list = format!("{}/tags/list", image.path());
     let bad = |why: String| RegistryError::Document { what: list.clone(), why };
     let (mut tags, mut path) = (Vec::new(), list.clone());
     while tags.len() <= MAX_TAGS {
-        let response = registry.ask(Method::GET, &path, |request| request).await?;
+        let response = remote.ask(Method::GET, &path, true, 0).await?;
         let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
         let next = link.and_then(next_page).map(|query| format!("{list}?{query}"));
         let bytes = host::bounded(response, MAX_MANIFEST_BYTES, &list).await?;

@@ -65,7 +65,7 @@ impl Destination {
         fill: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
         let path = format!("{}/{path}", self.repository);
-        let url = self.host.url(&format!("/v2/{path}"))?;
+        let url = self.host.api_url(&path)?;
         self.host.request(&path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, fill).await
     }
 

@@ -13,6 +13,7 @@ mod mock;
 mod options;
 mod pulls;
 mod registry;
+mod registry_answers;
 mod restarts;
 mod seccomp;
 mod stats;

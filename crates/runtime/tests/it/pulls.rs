@@ -282,7 +282,7 @@ async fn mismatched_content_is_refused_without_leftovers() {
 #[tokio::test]
 async fn a_busy_registry_is_asked_again_and_a_refusal_is_not() {
     let world = World::empty().await;
-    for status in [429, 500, 503] {
+    for status in [500, 503] {
         let left = AtomicUsize::new(2);
         let mock = Mock::start(Content::of(&image()), move |_, _| {
             let busy = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));

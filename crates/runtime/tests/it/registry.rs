@@ -86,6 +86,8 @@ async fn tls_and_a_login_are_met_and_the_image_runs() {
         "{stranger:?}"
     );
     for refused in [anonymous, wrong] {
+        let words = format!("{refused:?}");
+        assert!(words.contains("authentication required"), "{words}");
         let denied = matches!(refused, Err(Error::Registry(RegistryError::Denied { .. })));
         assert!(denied, "{refused:?}");
     }

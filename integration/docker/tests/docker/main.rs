@@ -9,6 +9,7 @@ mod commands;
 mod compose;
 mod containers;
 mod cuts;
+mod devices;
 mod files;
 mod followers;
 mod full_disk;
