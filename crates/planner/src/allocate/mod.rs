@@ -15,4 +15,4 @@ mod task;
 pub(crate) use network::network;
 pub(crate) use node::node;
 pub(crate) use service::{Allocated, service};
-pub(crate) use task::{pending, task, tasks};
+pub(crate) use task::{awaits_address, pending, task, tasks};

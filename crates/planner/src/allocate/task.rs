@@ -61,6 +61,17 @@ pub(crate) fn pending(
     attachments.map(|attachments| Change::SetTaskPending(id, attachments))
 }
 
+/// Whether `new` cannot get its addresses before `old` has ended, because `old` has one that it asks for.
+pub(crate) fn awaits_address(new: &Task, old: &Task) -> bool {
+    let is_held = |wanted: &NetworkAttachmentConfig| {
+        let on =
+            old.networks.iter().filter(|it| wanted.target == NetworkTarget::Network(it.network));
+        let asked = wanted.address(std::net::IpAddr::is_ipv4);
+        on.flat_map(|it| &it.addresses).any(|it| Some(it.ip()) == asked)
+    };
+    new.status.state == TaskState::New && new.spec().networks.iter().any(is_held)
+}
+
 fn attachments(
     builder: &mut PlanBuilder<'_>,
     template: &Template,
@@ -70,8 +81,8 @@ fn attachments(
         let NetworkTarget::Network(network) = wanted.target else { continue };
         let network = builder.view.network(&network).cloned();
         let network = network.ok_or("a network of the service was removed")?;
-        // An address in the spec of a service is its virtual address.
-        let fixed = template.service.is_none().then_some(wanted);
+        // An address in the spec of a service is its virtual address. A macvlan network has none.
+        let fixed = (template.service.is_none() || network.spec.is_macvlan()).then_some(wanted);
         attachments.push(attach(builder, &network, wanted.aliases.clone(), fixed)?);
     }
     if template.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress) {

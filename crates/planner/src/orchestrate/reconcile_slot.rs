@@ -117,7 +117,11 @@ fn take_over(
     if new.desired == TaskState::Ready && delay_ends > now {
         return builder.wake(service, delay_ends);
     }
-    match succession::next(order(builder, desired, new, old), progress) {
+    let step = match crate::allocate::awaits_address(new, old.task) && old.tenure != Tenure::Away {
+        true => Step::StopOld,
+        false => succession::next(order(builder, desired, new, old), progress),
+    };
+    match step {
         Step::StartNew => start(builder, desired, slot, new, Some(old.task)),
         // Until the slot's turn, the old task keeps serving.
         Step::StopOld if turn == Turn::Wait && old.serves() && progress < New::Good => {}

@@ -64,6 +64,10 @@ fn hosts_on_the_parent_link_reach_containers_and_services() {
     fs::write(&file, COMPOSE).unwrap();
     let _ = node.swarm(&["up", "--detach", "-p", "shop", "-f", file.to_str().unwrap()]).ok();
     answers(20, "task");
+    // The successor needs the address of the task that it replaces.
+    fs::write(&file, COMPOSE.replace("echo, task", "echo, next")).unwrap();
+    let _ = node.swarm(&["up", "--detach", "-p", "shop", "-f", file.to_str().unwrap()]).ok();
+    answers(20, "next");
     let twice = docker(&format!("{CREATE}lan0 second"));
     assert!(twice.refusal().contains("overlaps"), "{twice}");
 }
