@@ -7,6 +7,7 @@
 //! Daemons are real ones, in networks of their own with nothing but loopback in them.
 
 mod agents;
+mod builds;
 mod cgroup;
 mod cluster;
 mod containers;
@@ -49,7 +50,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 19] = [
+const BENCHES: [Bench; 20] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -59,6 +60,7 @@ const BENCHES: [Bench; 19] = [
     Bench { name: "networks", run: networks::run },
     Bench { name: "volumes", run: volumes::run },
     Bench { name: "images", run: images::run },
+    Bench { name: "builds", run: builds::run },
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
     Bench { name: "docker", run: docker::run },

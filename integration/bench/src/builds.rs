@@ -1,0 +1,72 @@
+//! `docker build` on a node, in turns with plain `buildah` on the same Dockerfile.
+
+use std::fs;
+use std::process::Command;
+use std::time::Instant;
+
+use docker_test::Docker;
+use node_test::{Node, Ran};
+use testbed::Format;
+
+use crate::figure::{note, spread};
+use crate::{Effort, Outcome};
+
+const DOCKERFILE: &str = "\
+FROM busybox:test AS first
+ARG MIB
+RUN dd if=/dev/urandom of=/data bs=1M count=$MIB
+FROM busybox:test
+RUN mkdir /app
+COPY --from=first /data /app/
+COPY Dockerfile /app/
+";
+
+pub(crate) fn run(effort: Effort) -> Outcome {
+    let (rounds, mebibytes) = match effort {
+        Effort::Full => (7, 50),
+        Effort::Smoke => (1, 1),
+    };
+    let node = Node::start();
+    let archive = node.archive(Format::DockerArchive);
+    let _ = node.swarm(&["image", "load", "-i", &archive]).ok();
+    let docker = Docker::at(&node.dir().join("run/docker.sock"));
+    let dir = tempfile::tempdir()?;
+    let context = dir.path().join("context");
+    fs::create_dir(&context)?;
+    fs::write(context.join("Dockerfile"), DOCKERFILE)?;
+    let buildah = |words: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--net", "buildah", "--storage-driver", "overlay"]);
+        command.arg("--root").arg(dir.path().join("store"));
+        command.arg("--runroot").arg(dir.path().join("run")).args(words);
+        command
+    };
+    seconds(&mut buildah(&["pull", &format!("docker-archive:{archive}")]))?;
+
+    note(format_args!("builds: n = {rounds} rounds, a layer of {mebibytes} MiB"));
+    let argument = format!("--build-arg=MIB={mebibytes}");
+    for (name, cache) in
+        [("docker_build", "--no-cache=true"), ("docker_build_cached", "--no-cache=false")]
+    {
+        let words = ["build", "--tag=app", "--network=host", &argument, cache, "."];
+        let (mut times, mut ratios) = (Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            let mut plain = buildah(&words);
+            let least = seconds(plain.args(["--layers", "--pull=never"]).current_dir(&context))?;
+            let mut ours = docker.command(&words);
+            let time = seconds(ours.env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
+            times.push(time);
+            ratios.push(time / least);
+        }
+        spread(name, &mut times, "s");
+        spread(&format!("{name}_to_buildah"), &mut ratios, "ratio");
+    }
+    Ok(())
+}
+
+fn seconds(command: &mut Command) -> std::io::Result<f64> {
+    let start = Instant::now();
+    let output = command.output()?;
+    let _ = Ran::new(format!("{command:?}"), &output).ok();
+    Ok(start.elapsed().as_secs_f64())
+}
