@@ -2,3 +2,5 @@
 swarm_address: "{{ ansible_facts.default_ipv4.address }}"
 # Labels for constraints on `node.labels`. Labels that are not named here stay.
 swarm_labels: {}
+# Whether to install buildah, which `docker build` and `swarm up --build` need.
+swarm_builds: true

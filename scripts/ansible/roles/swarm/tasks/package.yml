@@ -32,4 +32,4 @@
     install_recommends: false
     update_cache: true
     cache_valid_time: 3600
-  when: swarm_builds | default(true) | bool
+  when: swarm_builds | bool
