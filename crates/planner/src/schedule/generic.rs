@@ -11,7 +11,7 @@ use swarm_types::cdi::{self, Unavailable};
 use swarm_types::object::node::NodeDescription;
 use swarm_types::spec::task::{GenericResource, TaskSpec};
 
-use super::node_info::{NodeInfo, UNUSED};
+use super::node_info::NodeInfo;
 
 /// Chooses all units of a task, the reserved ones and the shared ones; `None` if the node has too few.
 pub(super) fn assign(
@@ -28,9 +28,18 @@ pub(super) fn assign(
     Some(given)
 }
 
-/// Whether the node has the units for a task while no other task runs there.
-pub(crate) fn has_units(spec: &TaskSpec, has: &NodeDescription) -> bool {
-    assign(spec, has, &UNUSED).is_some()
+/// Whether the node has the units for that many tasks of each spec, while no other task runs there.
+pub(crate) fn has_units(tasks: &[(&TaskSpec, i64)], has: &NodeDescription) -> bool {
+    let mut info = NodeInfo::default();
+    for (spec, count) in tasks {
+        // Further tasks without a reservation share the units of the first.
+        let count = if spec.resources.reservations.generic.is_empty() { 1 } else { *count };
+        for _ in 0..count {
+            let Some(given) = assign(spec, has, &info) else { return false };
+            info.hold(spec, &given, 1);
+        }
+    }
+    true
 }
 
 /// Chooses the units for the device requests of a task.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
-use swarm_types::spec::task::GenericResource;
+use swarm_types::spec::task::{GenericResource, TaskSpec};
 use swarm_types::{NodeId, Object, ServiceId, Task, TaskId, TaskState, Template, cdi};
 
 /// Resources in use on each node, at one log index.
@@ -220,10 +220,15 @@ impl NodeInfo {
         for port in host_ports(task.bound) {
             count(&mut self.ports, port, sign);
         }
-        self.give(task.generic, sign);
-        for unit in task.generic {
+        self.hold(&task.template.spec, task.generic, sign);
+    }
+
+    /// As [`Self::give`] for the resources of a task, which may share some of them.
+    pub(super) fn hold(&mut self, spec: &TaskSpec, generic: &[GenericResource], sign: i64) {
+        self.give(generic, sign);
+        for unit in generic {
             if let GenericResource::Named { kind, value } = unit
-                && !cdi::reserves(&task.template.spec, kind)
+                && !cdi::reserves(spec, kind)
             {
                 count(&mut self.sharers, (kind.clone(), value.clone()), sign);
             }

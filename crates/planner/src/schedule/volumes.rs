@@ -112,7 +112,8 @@ pub(crate) fn group_refusal<'s>(
             if let Some(filter) = first_refusal(&requirements, node, info) {
                 return Some((service, filter));
             }
-            info.add_task(Use { template: &template, generic: &[], bound: &[], wanted: true });
+            let generic = given(&requirements, node, info).unwrap_or_default();
+            info.add_task(Use { template: &template, generic: &generic, bound: &[], wanted: true });
         }
     }
     None

@@ -225,7 +225,7 @@ fn group(
         held: BTreeMap::new(),
     };
     group.services.sort();
-    let mut tasks = 0;
+    let (mut tasks, mut counts) = (0, Vec::new());
     for member in &members {
         let mounter = Mounter::of_service(member);
         let is_shared = volumes.iter().any(|it| is_shared_by_slots(&mounter, it.name()));
@@ -236,6 +236,7 @@ fn group(
         add(&mut group.nano_cpus, reserved.nano_cpus);
         add(&mut group.memory_bytes, reserved.memory_bytes);
         add(&mut tasks, 1);
+        counts.push((&member.spec.task, count));
         let counts = |task: &Task| task.may_run() && (is_shared || task.slot == slot);
         for task in view.tasks_of_service(&member.id).filter(|task| counts(task)) {
             let Some(node) = task.node else { continue };
@@ -247,6 +248,8 @@ fn group(
             );
         }
     }
+    let has_units = |node: &Node| crate::schedule::has_units(&counts, &node.description);
+    group.nodes.retain(|id| view.node(id).is_some_and(|node| has_units(node)));
     // For one task, the other filters give more precise reasons.
     Ok(if tasks > 1 || members.len() > 1 { VolumeRule::Group(group) } else { VolumeRule::Any })
 }
@@ -256,7 +259,7 @@ pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     let placement = &spec.task.placement;
     constraint::met(&placement.constraints, node)
         && platform::supports(&placement.platforms, &node.description.platform)
-        && crate::schedule::has_units(&spec.task, &node.description)
+        && crate::schedule::has_units(&[(&spec.task, 1)], &node.description)
 }
 
 /// True if a new task would write to a copy to which an old task writes.

@@ -23,6 +23,7 @@ devices:
 - {name: GPU-a, containerEdits: {deviceNodes: [*a]}}
 - {name: 1, containerEdits: {deviceNodes: [*b]}}
 - {name: '0', containerEdits: {deviceNodes: [*a]}}
+- {name: '0:0', containerEdits: {deviceNodes: [*a, {path: /dev/nvidia-caps/nvidia-cap21}]}}
 - {name: both, containerEdits: {deviceNodes: [*a, *b]}}
 ";
 
@@ -52,8 +53,11 @@ fn gpu_with_several_names_counts_once_and_broken_files_hide_nothing() {
 
     let CdiDevices { devices, warnings } = Catalog::read(&dirs).found;
 
-    let names = devices.iter().map(|it| format!("{}:{}", it.name, it.units.join("+")));
-    assert_eq!(Vec::from_iter(names), ["0:0", "1:1", "all:0+1", "both:0+1", "GPU-a:0"]);
+    let names = devices.iter().map(|it| format!("{}={}", it.name, it.units.join("+")));
+    assert_eq!(
+        Vec::from_iter(names),
+        ["0=0", "1=1", "0:0=0:0", "all=0+1+0:0", "both=0+1", "GPU-a=0"]
+    );
     let parts = ["a.yaml is not used", "containerEdits.intelRdt is not supported", "it twice"];
     assert_eq!(warnings.len(), parts.len(), "{warnings:?}");
     for (warning, part) in warnings.iter().zip(parts) {

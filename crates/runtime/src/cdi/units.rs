@@ -2,7 +2,8 @@
 //!
 //! NVIDIA's tool lists each GPU by its index and by its UUID, and all GPUs as `all`. The format does
 //! not say so. Names with the same device nodes mean one device, and a name whose nodes include those
-//! of another name is a group.
+//! of several devices is a group. A name that only adds nodes to one other, as a MIG instance does to its
+//! GPU, is a device of its own.
 
 use std::collections::BTreeSet;
 
@@ -19,15 +20,20 @@ pub(super) fn describe(kind: &str, devices: &[(&str, &Edits)]) -> Vec<CdiDevice>
         devices.iter().map(|(name, edits)| (*name, footprint(name, edits))).collect();
     all.sort_by_key(|(name, _)| (name.parse::<u32>().unwrap_or(u32::MAX), name.len(), *name));
     let singles = || all.iter().filter(|(name, _)| *name != ALL);
+    let is_group = |own: &Footprint| {
+        let parts = singles().map(|it| &it.1).filter(|other| *other != own && other.is_subset(own));
+        parts.collect::<BTreeSet<_>>().len() > 1
+    };
     let mut units: Vec<&(&str, Footprint)> = Vec::new();
     for device in singles() {
-        let is_group = singles().any(|other| other.1 != device.1 && other.1.is_subset(&device.1));
-        if !is_group && units.iter().all(|unit| unit.1 != device.1) {
+        if !is_group(&device.1) && units.iter().all(|unit| unit.1 != device.1) {
             units.push(device);
         }
     }
     let described = all.iter().map(|(name, own)| {
-        let parts = units.iter().filter(|unit| *name == ALL || unit.1.is_subset(own));
+        let is_several = is_group(own);
+        let is_part = |part: &Footprint| part == own || is_several && part.is_subset(own);
+        let parts = units.iter().filter(|unit| *name == ALL || is_part(&unit.1));
         let mut units: Vec<String> = parts.map(|unit| unit.0.to_owned()).collect();
         // Under WSL, `all` is the only name.
         if units.is_empty() {

@@ -23,13 +23,16 @@ impl Runtime {
         if let Some(digest) = image.digest() {
             return Ok(Some(digest.to_owned()));
         }
-        let was_pulled = self.records().await?.iter().any(|record| {
-            record.labels.contains_key(DIGEST) && repository(&record.name) == repository(name)
+        let mut records = self.records().await?;
+        records.retain(|it| {
+            it.labels.contains_key(DIGEST) && repository(&it.name) == repository(name)
         });
-        if !was_pulled {
+        if records.is_empty() {
             return Ok(None);
         }
-        Ok(remote.digest(image.tag().unwrap_or("latest")).await)
+        // No document proves this digest, so it must not lead to an image of another repository.
+        let digest = remote.digest(image.tag().unwrap_or("latest")).await;
+        Ok(digest.filter(|digest| records.iter().any(|it| it.labels.get(DIGEST) == Some(digest))))
     }
 
     /// Makes a record of that name for the image with that digest; `None` when it is not here.
