@@ -103,6 +103,8 @@ fn deployer_cannot_pass_a_container_off_as_one_of_another_stack() {
         (CONTAINER_NAME, "till", ""),
         (CONTAINER_NAME, "postbox", "the container name postbox"),
         (CONTAINER_NAME, "mail_db", "the container name mail_db"),
+        (CONTAINER_NAME, "mail_db.2", "the container name mail_db.2"),
+        (CONTAINER_NAME, &world.service("mail_db").id.as_str()[..12], "the container name"),
     ] {
         assert_spec(&world, |it| label(it, key, value), expected, value);
     }

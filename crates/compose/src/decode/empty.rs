@@ -27,6 +27,15 @@ pub(super) fn places(service: &Fields) -> Vec<Path> {
     found
 }
 
+/// The same places in the networks and volumes of a file.
+pub(super) fn places_of_objects(file: &Fields) -> Vec<Path> {
+    let mut found = Vec::new();
+    for (key, value) in file.map.iter().filter(|(key, _)| *key == "networks" || *key == "volumes") {
+        below(value, &file.path.child(key), &mut found);
+    }
+    found
+}
+
 fn below(value: &Value, at: &Path, found: &mut Vec<Path>) {
     match value {
         // A limit needs both of its numbers, and a later limit replaces the whole earlier one.

@@ -125,6 +125,9 @@ pub(crate) fn config(mut top: Fields, context: &mut Context<'_>) -> Read<Config>
         (Dialect::Stack, Some(item)) => version(item)?,
         (Dialect::Stack, None) => LATEST.to_owned(),
     };
+    if context.dialect == Dialect::Compose {
+        context.cleared.extend(empty::places_of_objects(&top));
+    }
     let services = top.read("services", |item| extends::services(item, context))?;
     let networks = top.read("networks", |item| objects::each(item, objects::network))?;
     let volumes = top.read("volumes", |item| objects::each(item, objects::volume))?;

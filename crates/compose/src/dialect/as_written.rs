@@ -60,6 +60,11 @@ fn keys_of_a_service_mean_what_they_mean_to_compose() {
         ("environment: {A: '$2a$14$ $(id) $'}", "A=$2a$14$ $(id) $"),
         ("healthcheck: {test: x, disable: true}", r#"test: ["NONE"]"#),
         ("extra_hosts: {x: [192.0.2.1, 192.0.2.2]}", r#"["192.0.2.1 x", "192.0.2.2 x"]"#),
+        ("container_name: db, scale: 2", "container_name: names one container"),
+        (
+            "ports: ['0.0.0.0:80:80', '[::]:80:80']",
+            r#"ports: [PortConfig { name: "", protocol: Tcp, target: 80, published: 80, mode: Ingress, host_ip: None }]"#,
+        ),
         ("container_name: db", r#""swarm.container-name": "db""#),
         ("container_name: 'a b'", "compose.yaml:1:26: services.a.container_name: must be a name"),
         ("user: x", r#""com.docker.compose.project": "s", "com.docker.compose.service": "a""#),
@@ -84,6 +89,11 @@ fn networks_decide_where_ports_are_open() {
         ("127.0.0.2:80:80", bound, "mode: Host, host_ip: Some(127.0.0.2)"),
         ("0.0.0.0:80:80", bound, "mode: Ingress, host_ip: None"),
         ("80:80", "internal: true", "ports: []"),
+        (
+            "80:80",
+            "driver_opts: {com.docker.network.bridge.inhibit_ipv4: 1}",
+            "inhibit_ipv4 is ignored",
+        ),
         (
             "80:80",
             "driver_opts: {com.docker.network.bridge.host_binding_ipv4: local}",
@@ -144,6 +154,11 @@ fn objects_of_a_project_are_as_in_compose() {
             "services: {a: {image: a}}\nnetworks: {default: {internal: true}}---\
              networks: {default: {labels: [x=y]}}",
             "internal: true",
+        ),
+        (
+            "services: {a: {image: a}}\nnetworks: {default: {internal: true}}---\
+             networks: {default: {internal: false}}",
+            "internal: false",
         ),
         (
             "services: {a: {extends: b, profiles: !reset []},

@@ -1,13 +1,14 @@
 //! What the options of a bridge network mean for the overlay network that takes its place.
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING, MTU};
+use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING};
 
 use crate::convert::DEFAULT_NETWORK;
 use crate::error::Path;
 use crate::fields::Read;
-use crate::model::{Config, Network, Service};
+use crate::model::{Config, Network, Port, Service};
 
 /// Publishes ports only where Compose would, and takes the bridge's options out. Returns warnings.
 pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
@@ -29,19 +30,45 @@ pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
                 (port.mode, port.host_ip) = ("host".to_owned(), address.to_string());
             }
         }
+        join_families(&mut service.ports);
     }
-    for (key, network) in &mut config.networks {
+    let used: BTreeSet<String> = config.services.values().flat_map(joined).collect();
+    for (key, network) in config.networks.iter_mut().filter(|(key, _)| used.contains(*key)) {
         check_options(key, network)?;
-        if matches!(network.driver.as_str(), "bridge" | "default") {
-            if network.driver_opts.contains_key(MTU) {
-                warnings.push(format!("{} is ignored: the nodes' MTU counts", option(key, MTU)));
-            }
+        let is_bridge = matches!(network.driver.as_str(), "bridge" | "default");
+        if is_bridge {
             network.driver.clear();
-            network.driver_opts.clear();
         }
-        network.driver_opts.retain(|name, _| !name.starts_with("com.docker.network.bridge."));
+        network.driver_opts.retain(|name, _| {
+            let is_dropped = is_bridge || name.starts_with("com.docker.network.bridge.");
+            if is_dropped && !is_covered(name) {
+                warnings
+                    .push(format!("{} is ignored: it is an overlay network", option(key, name)));
+            }
+            !is_dropped
+        });
     }
     Ok(warnings)
+}
+
+/// Whether the network does what an option of a bridge asks for. No container sees the name of the link,
+/// and the key `enable_ipv6` has replaced the option.
+fn is_covered(name: &str) -> bool {
+    [HOST_BINDING, "com.docker.network.bridge.name", "com.docker.network.enable_ipv6"]
+        .contains(&name)
+        || FIXED_BRIDGE_OPTIONS.iter().any(|(fixed, _)| *fixed == name)
+}
+
+/// `0.0.0.0:80:80` and `[::]:80:80` together are one port on all addresses.
+fn join_families(ports: &mut Vec<Port>) {
+    for mut port in std::mem::take(ports) {
+        if port.host_ip.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified()) {
+            port.host_ip.clear();
+        }
+        if port.published == 0 || !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
 }
 
 fn joined(service: &Service) -> Vec<String> {

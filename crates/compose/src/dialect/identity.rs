@@ -36,6 +36,10 @@ pub(super) fn label_containers(config: &mut Config, project: &str) -> Read<()> {
                 "must be a name of letters, digits and . _ - that does not look like an id";
             return Err(path.child("container_name").fault(reason));
         }
+        if service.deploy.replicas.is_some_and(|replicas| replicas > 1) {
+            let reason = "names one container: remove it, or run one replica";
+            return Err(path.child("container_name").fault(reason));
+        }
         labels.insert(CONTAINER_NAME.to_owned(), name.to_owned());
     }
     Ok(())
