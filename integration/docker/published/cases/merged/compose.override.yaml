@@ -1,0 +1,3 @@
+services:
+  web:
+    ports: ["8080:80"]
