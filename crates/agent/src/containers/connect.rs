@@ -44,8 +44,10 @@ impl Parts {
         if !ipv6.is_empty() && ipv6.parse::<Ipv6Addr>().is_err() {
             return Err(ContainerError::Invalid(format!("invalid IPv6 address: {ipv6}")));
         }
-        let mut fixed = [&wanted.address, ipv6].into_iter().filter_map(|it| it.parse().ok());
-        if let Some(address) = fixed.find(|it: &IpAddr| self.networks.lacks(&network, *it)) {
+        let fixed = [&wanted.address, ipv6].map(|it| it.parse::<IpAddr>().ok());
+        if let Some(address) =
+            fixed.into_iter().flatten().find(|it| self.networks.lacks(&network, *it))
+        {
             return Err(ContainerError::Invalid(format!(
                 "invalid config for network {network}: invalid endpoint settings:\nno configured \
                  subnet or ip-range contain the IP address {address}"

@@ -76,6 +76,7 @@ pub(super) fn service(
         )?,
         endpoint: endpoint(service, &path)?,
         depends_on: depends_on(service, config, namespace, &path)?,
+        networks_beside_task: false,
     };
     check_shared_network(service, &spec, &path)?;
     Ok(StackService {

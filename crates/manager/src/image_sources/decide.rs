@@ -129,7 +129,8 @@ pub(super) fn locate(
     let offer = |Holder { node: id, image: held }: &Holder| {
         let holder = snapshot.node(id).filter(|_| *id != node && is_alike(snapshot, node, *id))?;
         // Only a manager says what a tag means: a worker could put its own image into any service.
-        if !is_pinned && !(held.is_loaded && holder.is_manager()) {
+        let is_trusted = is_pinned || (held.is_loaded && holder.is_manager());
+        if !is_trusted {
             return None;
         }
         let is_shared =
