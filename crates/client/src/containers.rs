@@ -16,7 +16,7 @@ use crate::{CALL_DEADLINE, Client, ClientError, LocalTask, MAX_ANSWER, TerminalS
 const IN_FLIGHT: usize = 16;
 
 /// A change of a container.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub enum ContainerChange {
     /// Starts it.
     Start,

@@ -276,7 +276,6 @@ impl<'a> File<'a> {
                 driver_opts: network.driver_options.clone(),
                 ipv4_address: address(IpAddr::is_ipv4).unwrap_or_default(),
                 ipv6_address: address(IpAddr::is_ipv6).unwrap_or_default(),
-                ..ServiceNetwork::default()
             };
             let options = (options != ServiceNetwork::default()).then_some(options);
             attachments.insert(self.network(name, spec), options);
