@@ -199,7 +199,7 @@ impl HostNetwork {
         ipv6::check(&request, &networks)?;
         self.unlink_task(id, &self.left(id, &request.networks))?;
         let before = self.leases().get(id).map(ruleset::elements).unwrap_or_default();
-        let lease = self.lease(id, &request)?;
+        let lease = self.lease(id, &request, ipv6::lead_out(&networks))?;
         self.sync_ipv6_if_used()?;
         let elements = ruleset::elements(&lease);
         let dropped: Vec<_> =
@@ -235,14 +235,15 @@ impl HostNetwork {
         Ok(self.attached(netns, first, lease))
     }
 
-    /// Leases the address and the ports of a request.
-    fn lease(&self, id: &str, request: &AttachRequest) -> Result<Lease, NetError> {
+    /// Leases the address and the ports of a request. Only with `has_ipv6` do they displace listeners of IPv6.
+    fn lease(&self, id: &str, request: &AttachRequest, has_ipv6: bool) -> Result<Lease, NetError> {
         let mesh = if request.avoids_mesh { self.networks.published() } else { BTreeSet::new() };
         let is_in_mesh = |protocol: &str, port| {
             mesh.iter().any(|it| (it.protocol.as_str(), it.published) == (protocol, port))
         };
         let leased = self.leases().lease(id, request, |protocol, at| {
-            !is_in_mesh(protocol.as_str(), at.port()) && ports::is_free(protocol, at)
+            let is_unused = at.is_ipv6() && !has_ipv6;
+            !is_in_mesh(protocol.as_str(), at.port()) && (is_unused || ports::is_free(protocol, at))
         });
         leased.map_err(|error| match error {
             NetError::PortTaken { protocol, port, .. } if is_in_mesh(protocol, port) => {

@@ -12,9 +12,9 @@ mod gateway;
 mod rules;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
+use std::{fs, io};
 
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use swarm_types::defaults::IPV6_MTU;
@@ -28,7 +28,7 @@ use crate::mesh::ipv6::{FORWARD, is_switched_off, switch};
 use crate::netlink::ipv6::{BITS, counterpart};
 use crate::netlink::ipv6_link;
 use crate::netlink::route::{self, Mac, RouteSocket};
-use crate::{apply, mac, sysctl};
+use crate::{apply, mac, names, sysctl};
 
 /// Hardware addresses by IPv6 address.
 type Neighbours = BTreeMap<Ipv6Addr, Mac>;
@@ -52,6 +52,21 @@ pub fn check_ipv6(network: &str, mtu: u32) -> Result<(), NetError> {
     Err(NetError::NoIpv6 { network: network.to_owned(), why })
 }
 
+/// The IPv6 addresses of this host with their prefix lengths, except those on its local networks.
+#[must_use]
+pub fn ipv6_subnets() -> Vec<Ipv6Network> {
+    // Each line has address, index, prefix length, scope, flags and the name of the link.
+    let parse = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [address, _, prefix, _, _, link] = words[..] else { return None };
+        let address = Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?);
+        let subnet = Ipv6Network::new(address, u8::from_str_radix(prefix, 16).ok()?).ok();
+        subnet.filter(|_| !names::is_local_link(link))
+    };
+    let all = fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    all.lines().filter_map(parse).collect()
+}
+
 /// Refuses a request whose IPv6 cannot work. The calling thread is in the host's namespace.
 pub(crate) fn check(
     request: &AttachRequest,
@@ -68,7 +83,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-fn lead_out(networks: &[Arc<ClusterNetwork>]) -> bool {
+/// Whether one of the networks gives its tasks a way out for IPv6.
+pub(crate) fn lead_out(networks: &[Arc<ClusterNetwork>]) -> bool {
     networks.iter().any(|network| network.ipv6_gateway.is_some() && !network.internal)
 }
 

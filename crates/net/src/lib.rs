@@ -83,7 +83,7 @@ pub use cluster::{
 pub use error::{Lack, NetError};
 pub use external::ExternalLink;
 pub use host_port::HostPort;
-pub use ipv6::check_ipv6;
+pub use ipv6::{check_ipv6, ipv6_subnets};
 pub use mac::{InvalidMac, MacAddress};
 pub use macvlan::check_parent;
 pub use mesh::Balancer;

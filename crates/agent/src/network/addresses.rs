@@ -56,6 +56,13 @@ pub(super) fn check_ipv6(spec: &NetworkSpec) -> Result<(), LocalNetworkError> {
         // As in Docker, an IPv6 subnet is unused then. Compose files switch IPv6 by a variable.
         return Ok(());
     }
+    // The host takes the gateway's address and a route. It would lose its own network.
+    for config in spec.subnets() {
+        let IpNetwork::V6(subnet) = config.subnet else { continue };
+        if swarm_net::ipv6_subnets().iter().any(|used| used.overlaps(subnet)) {
+            return Err(LocalNetworkError::Overlap(config.subnet));
+        }
+    }
     let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
     let checked = swarm_net::check_ipv6(&spec.annotations.name, mtu.unwrap_or(u32::MAX));
     checked.map_err(|error| LocalNetworkError::Spec { field: "EnableIPv6", why: error.to_string() })

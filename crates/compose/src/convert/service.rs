@@ -241,7 +241,7 @@ fn port(port: &Port, path: &Path) -> Read<PortConfig> {
         published: port.published,
         mode: word(&port.mode, &PUBLISH_MODES)
             .map_err(|_| path.child("mode").fault("must be ingress or host"))?,
-        host_ip: port.host_ip.parse::<std::net::IpAddr>().ok().filter(|ip| !ip.is_unspecified()),
+        host_ip: port.host_ip.parse().ok(),
     })
 }
 

@@ -59,10 +59,19 @@ fn is_covered(name: &str) -> bool {
         || FIXED_BRIDGE_OPTIONS.iter().any(|(fixed, _)| *fixed == name)
 }
 
-/// `0.0.0.0:80:80` and `[::]:80:80` together are one port on all addresses.
+/// `0.0.0.0:80:80` and `[::]:80:80` together are one port on all addresses. In host mode, one of them
+/// alone keeps its IP version.
 fn join_families(ports: &mut Vec<Port>) {
-    for mut port in std::mem::take(ports) {
-        if port.host_ip.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified()) {
+    let is_unspecified =
+        |port: &Port| port.host_ip.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+    let all = std::mem::take(ports);
+    for mut port in all.clone() {
+        let is_twin = |other: &Port| {
+            is_unspecified(other)
+                && other.host_ip != port.host_ip
+                && Port { host_ip: port.host_ip.clone(), ..other.clone() } == port
+        };
+        if is_unspecified(&port) && (port.mode != "host" || all.iter().any(is_twin)) {
             port.host_ip.clear();
         }
         if port.published == 0 || !ports.contains(&port) {

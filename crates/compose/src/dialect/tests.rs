@@ -129,6 +129,8 @@ fn a_port_with_an_address_is_open_only_there() {
         assert_eq!(ports(Dialect::Compose, text).unwrap(), expected, "{text}");
         assert_eq!(ports(Dialect::Stack, text).unwrap(), open, "{text}");
     }
+    let only_ipv4 = ports(Dialect::Compose, "{target: 80, mode: host, host_ip: 0.0.0.0}").unwrap();
+    assert!(format!("{only_ipv4:?}").contains("0.0.0.0"), "{only_ipv4:?}");
     let refusal = ports(Dialect::Compose, "'[::1]:80:80'").unwrap_err().to_string();
     assert!(refusal.contains("services.db.ports.0: ::1 is not supported yet"), "{refusal}");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -255,7 +255,9 @@ fn choose_port(
     free: impl Fn(Protocol, SocketAddr) -> bool,
 ) -> Result<u16, NetError> {
     let (protocol, address) = (request.protocol, request.address);
-    let at = |port| SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port);
+    let everywhere: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let addresses = address.map_or(everywhere.to_vec(), |address| vec![address]);
+    let is_free = |port| addresses.iter().all(|ip| free(protocol, SocketAddr::new(*ip, port)));
     let owner = |port| {
         let mut users = taken.get(&(protocol, port)).into_iter().flatten();
         users.find(|(used, _)| overlap(*used, address)).map(|(_, owner)| format!("task {owner}"))
@@ -268,7 +270,7 @@ fn choose_port(
             let user = match owner(port) {
                 Some(owner) => owner,
                 None if chosen.iter().any(is_same) => "the same task".to_owned(),
-                None if free(protocol, at(port)) => return Ok(port),
+                None if is_free(port) => return Ok(port),
                 None => "a process of this host".to_owned(),
             };
             Err(NetError::taken(protocol, port, user))
@@ -284,13 +286,11 @@ fn choose_port(
         .map(|one| one.published)
         .collect();
     let unused = |port: &u16| !own.contains(port) && owner(*port).is_none();
-    ports::candidates().filter(unused).find(|port| free(protocol, at(*port))).ok_or(
-        NetError::NoPortLeft {
-            protocol: protocol.as_str(),
-            first: ports::DYNAMIC_PORT_START,
-            last: ports::DYNAMIC_PORT_END,
-        },
-    )
+    ports::candidates().filter(unused).find(|port| is_free(*port)).ok_or(NetError::NoPortLeft {
+        protocol: protocol.as_str(),
+        first: ports::DYNAMIC_PORT_START,
+        last: ports::DYNAMIC_PORT_END,
+    })
 }
 
 #[cfg(test)]

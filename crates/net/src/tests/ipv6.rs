@@ -1,6 +1,6 @@
 //! Networks with IPv6: addresses, virtual addresses, the way out, ports and isolation.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use ipnetwork::Ipv6Network;
@@ -138,6 +138,13 @@ fn tasks_reach_their_network_and_the_outside_and_nothing_else() {
         ("across the gateway bridge", &c.netns, Tcp, (on_bridge(&a), 80), None),
     ]);
     assert!(a.has_ipv6 && !e.has_ipv6);
+    one.apply(&[&back, &local, &inner]).unwrap();
+    let _listener = within(Some(&one.netns), || TcpListener::bind((host, 84)).unwrap());
+    let refusal = attach(&one, "d", &local, &[port(Tcp, 80, 84)]);
+    assert!(matches!(refusal, Err(NetError::PortTaken { .. })), "{refusal:?}");
+    let subnets = within(Some(&one.netns), crate::ipv6_subnets);
+    let has = |address| subnets.iter().any(|it| it.contains(address));
+    assert!(has(outside) && !has(at(2, 10)), "{subnets:?}");
 }
 
 #[test]
