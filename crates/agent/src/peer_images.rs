@@ -80,7 +80,14 @@ impl PeerImages {
         let v1::ReadBlobRequest { image, digest } = request;
         let (node, key) = (field::put_id(peer.node), peer.key.to_vec());
         let request = v1::AuthorizeImageReadRequest { image: image.clone(), node, key };
-        answer(self.manager().await?.authorize_image_read(request)).await?;
+        if answer(self.manager().await?.authorize_image_read(request)).await?.only_if_loaded {
+            let held = self.runtime.held_images(std::slice::from_ref(&image)).await;
+            if !held.unwrap_or_default().into_iter().flatten().any(|it| it.is_loaded) {
+                return Err(Status::permission_denied(format!(
+                    "the caller has no task of {image}"
+                )));
+            }
+        }
         let blob = self.runtime.image_blob(&image, &digest).await;
         blob.map_err(|error| Status::not_found(with_causes(&error)))
     }

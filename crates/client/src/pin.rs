@@ -38,7 +38,7 @@ pub struct ResolvedImage {
     pub size_bytes: u64,
     /// A node has loaded or built the image, and the digest is that of its manifest.
     pub is_loaded: bool,
-    /// Host name of the worker that has chosen the digest of a loaded image; else empty.
+    /// Host name of the worker that has chosen the digest of the tag; else empty.
     pub worker: String,
 }
 
@@ -139,9 +139,9 @@ impl Client {
             match self.resolve_image(&image.to_string(), auth).await {
                 Ok(ResolvedImage { digest, platforms, is_loaded, worker, .. }) => {
                     set(spec, pinned(&image, &digest), schedulable(platforms));
-                    if is_loaded {
+                    if is_loaded || !worker.is_empty() {
                         return Ok((!worker.is_empty()).then(|| format!(
-                            "image {image} is not from a registry: the service gets the build of node {worker}"
+                            "image {image} was not found in a registry: the service gets the build of node {worker}"
                         )));
                     }
                     let is_missing = self.lacks_login(spec, &image, auth).await?;

@@ -51,17 +51,21 @@ pub(crate) async fn on_any_node(
     };
     let holders = manager.image_holders(&names).await;
     let is_gone = matches!(refusal, RegistryError::NotFound { .. });
+    // While the registry does not say so, a worker must not replace an image that is known to come from there.
+    let was_pulled = holders.iter().flatten().any(|it| !it.image.is_loaded);
+    let is_busy = matches!(refusal, RegistryError::Busy { .. });
+    let trusts_workers = is_local_name(&image) && !was_pulled && !is_busy;
     let mut found = Vec::new();
     for (name, holders) in names.iter().zip(holders) {
         let pinned = name.split_once('@').map(|(_, digest)| digest);
         for Holder { node, image: held } in holders {
             let Some(node) = snapshot.node(&node) else { continue };
             let is_workers_word = pinned.is_none() && !node.is_manager();
-            if !is_gone && (!held.is_loaded || is_workers_word && !is_local_name(&image)) {
+            if !is_gone && (!held.is_loaded || is_workers_word && !trusts_workers) {
                 continue;
             }
             let loaded_on = held.is_loaded.then_some(&node.description);
-            let worker = loaded_on.filter(|_| is_workers_word).map(|it| it.hostname.clone());
+            let worker = is_workers_word.then(|| node.reference(snapshot.nodes().map(|it| &**it)));
             let answer = v1::ResolveResponse {
                 digest: pinned.map_or(held.digest, str::to_owned),
                 platforms: loaded_on.map(|it| (&it.platform).into()).into_iter().collect(),

@@ -189,10 +189,10 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<v1::AuthorizeImageReadRequest>,
     ) -> Result<Response<v1::AuthorizeImageReadResponse>, Status> {
-        self.caller(&request)?;
+        let (holder, _) = self.caller(&request)?;
         // An outdated replica may not know that the peer was removed.
         self.core.require_fit()?;
-        self.images.authorize(&request.into_inner()).await.map(Response::new)
+        self.images.authorize(holder, &request.into_inner()).await.map(Response::new)
     }
 
     async fn kept_images(

@@ -63,8 +63,17 @@ fn tasks<'a>(snapshot: &'a Snapshot, node: NodeId, image: &str) -> Vec<&'a Task>
     tasks
 }
 
-/// A node may read the images of its tasks, of the tasks that follow a volume to it, and those that it keeps.
-pub(super) fn may_read(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> bool {
+/// Why a node may read an image.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Grant {
+    /// It has a task with the image, or such a task follows a volume to it.
+    Runs,
+    /// It keeps the image if no registry has it.
+    Keeps,
+}
+
+pub(super) fn grant(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> Option<Grant> {
+    snapshot.node(&node).filter(|it| it.revoked_at.is_none())?;
     let image = name(image);
     let follows_volume = || {
         let jobs = swarm_planner::volume_jobs(snapshot, node);
@@ -74,8 +83,10 @@ pub(super) fn may_read(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> b
         pinned_images(snapshot).contains_key(&image)
             && keepers(snapshot, node, &image).contains(&node)
     };
-    snapshot.node(&node).is_some_and(|it| it.revoked_at.is_none())
-        && (!tasks(snapshot, node, &image).is_empty() || follows_volume() || keeps())
+    if !tasks(snapshot, node, &image).is_empty() || follows_volume() {
+        return Some(Grant::Runs);
+    }
+    keeps().then_some(Grant::Keeps)
 }
 
 /// An order of the nodes that differs for each `seed`, and that all managers compute alike.
@@ -94,7 +105,7 @@ fn keepers(snapshot: &Snapshot, like: NodeId, image: &str) -> Vec<NodeId> {
 }
 
 /// A node has only the layers for its own platform.
-fn is_alike(snapshot: &Snapshot, one: NodeId, other: NodeId) -> bool {
+pub(super) fn is_alike(snapshot: &Snapshot, one: NodeId, other: NodeId) -> bool {
     let platform = |node: NodeId| snapshot.node(&node).map(|it| it.description.platform.clone());
     platform(one) == platform(other)
 }
@@ -111,8 +122,13 @@ pub(super) fn must_keep(
         return false;
     }
     let holds = |node: &NodeId| holders.iter().any(|it| it.node == *node);
+    // A drained node is often removed next.
+    let lasts = |it: &&Holder| {
+        is_alike(snapshot, node, it.node)
+            && snapshot.node(&it.node).is_some_and(|it| it.takes_tasks())
+    };
     holds(&node)
-        || holders.len() < COPIES
+        || holders.iter().filter(lasts).count() < COPIES
             && keepers(snapshot, node, image).into_iter().find(|it| !holds(it)) == Some(node)
 }
 
@@ -169,8 +185,7 @@ fn puller<'a>(
     let serves = |node: &NodeId| snapshot.node(node).is_some_and(|it| it.peer_addr().is_some());
     let nodes = survey.responsive.iter().filter(|it| serves(it) && is_alike(snapshot, like, **it));
     let waiting = nodes.flat_map(|node| tasks(snapshot, *node, image)).filter(|task| {
-        (TaskState::Assigned..=TaskState::Preparing).contains(&task.status.state)
-            && task.desired <= TaskState::Running
+        (TaskState::Assigned..=TaskState::Preparing).contains(&task.status.state) && task.wanted()
     });
     waiting.min_by_key(|task| (task.meta.created_at, task.id))
 }

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use crate::{Core, FOR_NODE, relay};
+use decide::Grant;
 pub use decide::pinned_images;
 
 /// Nodes that are asked at a time.
@@ -73,7 +74,7 @@ impl ImageSources {
         node: NodeId,
         image: &str,
     ) -> Result<v1::LocateImageResponse, Status> {
-        let image = self.granted(node, image).await?;
+        let (image, _) = self.granted(node, image).await?;
         let names = [decide::name(&image)];
         let mut answer = v1::LocateImageResponse::default();
         // An old survey may miss a finished pull, so only a new one sends the node to the registry.
@@ -89,16 +90,21 @@ impl ImageSources {
 
     pub(crate) async fn authorize(
         &self,
+        holder: NodeId,
         request: &v1::AuthorizeImageReadRequest,
     ) -> Result<v1::AuthorizeImageReadResponse, Status> {
         let peer: NodeId = field::id(&request.node, "node")
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.granted(peer, &request.image).await?;
+        let (_, grant) = self.granted(peer, &request.image).await?;
         let snapshot = self.core.raft.snapshot();
         if !snapshot.node(&peer).is_some_and(|it| decide::keys(it).contains(&request.key)) {
             return Err(Status::permission_denied(format!("node {peer} shows an unknown key")));
         }
-        Ok(v1::AuthorizeImageReadResponse {})
+        // A node reports its own platform, and would be the keeper of all images of an invented one.
+        if grant == Grant::Keeps && !decide::is_alike(&snapshot, holder, peer) {
+            return Err(Status::permission_denied(format!("node {peer} has another platform")));
+        }
+        Ok(v1::AuthorizeImageReadResponse { only_if_loaded: grant == Grant::Keeps })
     }
 
     pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
@@ -118,18 +124,22 @@ impl ImageSources {
     }
 
     /// Fails unless the node may read the image.
-    async fn granted(&self, node: NodeId, image: &str) -> Result<ImageRef, Status> {
+    async fn granted(&self, node: NodeId, image: &str) -> Result<(ImageRef, Grant), Status> {
         let parsed = image.parse::<ImageRef>();
         let parsed = parsed.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let is_granted = async {
-            while !decide::may_read(&self.core.raft.snapshot(), node, &parsed) {
+            loop {
+                let grant = decide::grant(&self.core.raft.snapshot(), node, &parsed);
+                if let Some(grant) = grant {
+                    return grant;
+                }
                 sleep(REPLICA_LAG / 10).await;
             }
         };
         let denied =
             |_| Status::permission_denied(format!("node {node} neither runs nor keeps {image}"));
-        timeout(REPLICA_LAG, is_granted).await.map_err(denied)?;
-        Ok(parsed)
+        let grant = timeout(REPLICA_LAG, is_granted).await.map_err(denied)?;
+        Ok((parsed, grant))
     }
 
     /// A survey that began at most `max_age` before this call.

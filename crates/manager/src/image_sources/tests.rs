@@ -52,19 +52,21 @@ async fn loaded_image_with_one_holder_gets_one_more_that_may_read_it() {
         let all = nodes.iter().copied();
         all.filter(|node| decide::must_keep(&snapshot, *node, &image, holders)).collect()
     };
-    let may_read = |node, image: &str| decide::may_read(&snapshot, node, &image.parse().unwrap());
+    let grant = |node, image: &str| decide::grant(&snapshot, node, &image.parse().unwrap());
 
     for &first in &nodes {
         let kept = keepers(&[holder(first, true, false)]);
         assert!(kept.len() == 2 && kept.contains(&first), "{first}: {kept:?}");
-        assert!(kept.iter().all(|node| *node == first || may_read(*node, &image)));
+        assert!(
+            kept.iter().all(|node| *node == first || grant(*node, &image) == Some(Grant::Keeps))
+        );
     }
     assert_eq!(
         keepers(&[holder(nodes[0], true, false), holder(nodes[1], true, false)]),
         nodes[..2]
     );
     assert!(keepers(&[holder(nodes[0], false, true)]).is_empty(), "a registry has it");
-    assert!(nodes.iter().all(|node| !may_read(*node, &image.replace("web", "other"))));
+    assert!(nodes.iter().all(|node| grant(*node, &image.replace("web", "other")).is_none()));
 }
 
 #[tokio::test]

@@ -37,6 +37,7 @@ pub(super) fn index_label(digest: &str) -> String {
 
 impl Runtime {
     /// For each reference, the image of this node; `None` if there is none, or the reference is malformed.
+    /// [`HeldImage::is_public`] costs a call for each image, so it is set only for a single reference.
     ///
     /// # Errors
     ///
@@ -56,8 +57,9 @@ impl Runtime {
                 };
                 let (origin, manifest) = (record.labels.get(DIGEST), manifest_digest(record));
                 let is_loaded = origin.is_none();
-                let is_public =
-                    !is_loaded && content::label(&self.link, manifest, PUBLIC).await?.is_some();
+                let is_public = !is_loaded
+                    && references.len() == 1
+                    && content::label(&self.link, manifest, PUBLIC).await?.is_some();
                 let digest = image.digest().or(origin.map(String::as_str)).unwrap_or(manifest);
                 images.push(Some(HeldImage { digest: digest.to_owned(), is_loaded, is_public }));
             }
