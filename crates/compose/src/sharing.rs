@@ -20,6 +20,7 @@ pub(crate) fn resolve(config: &mut Config) -> Read<Vec<String>> {
     let mut warnings = Vec::new();
     for key in &keys {
         resolve_modes(config, key)?;
+        warnings.extend(drop_resolver_options(config, key));
         inherit_volumes(config, &mut vec![key.clone()], &mut warnings)?;
     }
     keys.iter().try_for_each(|key| check_cycle(config, key))?;
@@ -79,6 +80,19 @@ fn resolve_modes(config: &mut Config, key: &str) -> Read<()> {
     Ok(())
 }
 
+/// Docker starts a container with these keys in another one's network, and they have no effect there.
+fn drop_resolver_options(config: &mut Config, key: &str) -> Vec<String> {
+    let service = config.services.get_mut(key).filter(|it| names_other(&it.network_mode));
+    let Some(it) = service else { return Vec::new() };
+    let options = [("dns_search", take(&mut it.dns_search)), ("dns_opt", take(&mut it.dns_opt))];
+    let set = options.into_iter().filter(|(_, values)| !values.is_empty());
+    let mode = &it.network_mode;
+    set.map(|(field, _)| {
+        format!("services.{key}.{field} is ignored: it has the resolv.conf of {mode}")
+    })
+    .collect()
+}
+
 fn check_cycle(config: &Config, key: &str) -> Read<()> {
     let joined = |key: &str| {
         let modes = modes(config.services.get(key)?);
@@ -112,7 +126,14 @@ fn inherit_volumes(
         chain.push(source.clone());
         inherit_volumes(config, chain, warnings)?;
         chain.pop();
-        let mounts = shared_mounts(config, &source);
+        name_anonymous_volumes(config, &source, &path, warnings)?;
+        let Some(owner) = config.services.get(&source) else { continue };
+        let mounts =
+            Vec::from_iter(owner.volumes.iter().filter(|it| it.r#type != "tmpfs").cloned());
+        // The folders are those of the nodes on which the other service may run.
+        let has_binds = mounts.iter().any(|it| it.r#type == "bind");
+        let constraints = owner.deploy.placement.constraints.iter().filter(|_| has_binds);
+        let constraints: Vec<String> = constraints.cloned().collect();
         if mounts.is_empty() {
             return Err(path.fault(format!(
                 "service {source} has no volumes in this file; list the VOLUME paths of its image there"
@@ -123,6 +144,7 @@ fn inherit_volumes(
              list each VOLUME of its image there"
         ));
         let Some(service) = config.services.get_mut(&key) else { continue };
+        service.deploy.placement.constraints.extend(constraints);
         for mount in mounts {
             if !is_mounted(service, &mount.target) {
                 service
@@ -140,20 +162,37 @@ fn is_mounted(service: &Service, target: &str) -> bool {
     targets.any(|it| it.trim_end_matches('/') == target.trim_end_matches('/'))
 }
 
-/// The volumes and binds of a service. Its anonymous volumes get names, so that another service can mount them.
-fn shared_mounts(config: &mut Config, key: &str) -> Vec<ServiceVolume> {
-    let Some(service) = config.services.get_mut(key) else { return Vec::new() };
+/// Gives the anonymous volumes of a service names, so that another service can mount them.
+fn name_anonymous_volumes(
+    config: &mut Config,
+    key: &str,
+    path: &Path,
+    warnings: &mut Vec<String>,
+) -> Read<()> {
+    let Some(service) = config.services.get_mut(key) else { return Ok(()) };
+    let has_replicas = service.deploy.replicas.is_some_and(|count| count > 1);
     let is_anonymous = |it: &&mut ServiceVolume| it.r#type == "volume" && it.source.is_empty();
     for mount in service.volumes.iter_mut().filter(is_anonymous) {
-        let path =
-            mount.target.trim_matches('/').replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-        mount.source = format!("{key}-{path}");
-        while config.volumes.contains_key(&mount.source) {
-            mount.source.push('_');
+        let target = &mount.target;
+        if has_replicas {
+            return Err(path.fault(format!(
+                "each replica of {key} has its own volume at {target}; give that volume a name"
+            )));
         }
-        config.volumes.insert(mount.source.clone(), Volume::default());
+        let readable =
+            target.trim_matches('/').replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let mut name = format!("{key}-{readable}");
+        while config.volumes.contains_key(&name) {
+            name.push('_');
+        }
+        warnings.push(format!(
+            "service {key} has the volume {name} at {target} only while volumes_from names {key}; \
+             give that volume a name to keep its data in both cases"
+        ));
+        config.volumes.insert(name.clone(), Volume::default());
+        mount.source = name;
     }
-    service.volumes.iter().filter(|it| it.r#type != "tmpfs").cloned().collect()
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ fn stack(services: &str, dialect: Dialect) -> Result<Stack, ComposeError> {
 #[test]
 fn modes_name_the_service_in_its_stack() {
     for dialect in DIALECTS {
-        let services = "a: {image: a, container_name: app, network_mode: 'container:tunnel',
+        let services =
+            "a: {image: a, container_name: app, dns_search: x, network_mode: 'container:tunnel',
             pid: 'service:vpn', ipc: 'service:vpn'}, vpn: {image: b, container_name: tunnel}";
         let stack = stack(services, dialect).unwrap();
 
@@ -68,6 +69,11 @@ fn impossible_sharing_is_refused_with_its_key() {
             format!("{joins}, extra_hosts: ['x:10.0.0.1']").as_str(),
             "",
             "a.extra_hosts: conflicts with",
+        ),
+        (
+            "volumes_from: [b]",
+            "volumes: [/x], deploy: {replicas: 2}",
+            "each replica of b has its own",
         ),
         ("volumes_from: [b]", "", "a.volumes_from: service b has no volumes"),
         ("volumes_from: [b]", "volumes_from: [a]", "b.volumes_from: the services take"),
