@@ -172,8 +172,7 @@ pub(crate) fn are_starting(builder: &mut PlanBuilder<'_>, service: &Service, tas
         let tasks = view.tasks_in_slot(&sidecar.id, task.slot);
         let tasks = tasks.filter(|it| it.wanted() && (!it.template.global || it.node == task.node));
         let tasks: Vec<_> = tasks.collect();
-        let serves =
-            |it: &Task| it.status.state == TaskState::Running && it.primary == Some(task.id);
+        let serves = |it: &Task| it.status.is_healthy() && it.primary == Some(task.id);
         !sidecar.spec.mode.is_job() && !tasks.is_empty() && !tasks.iter().any(|it| serves(it))
     };
     let waits = sidecars_of(view, &service.spec).into_iter().any(is_starting);

@@ -256,7 +256,9 @@ impl Executor for Containerd {
     }
 
     async fn deregistered(&self, task: &Task) {
-        if let Some(networks) = self.networks.as_ref().filter(|_| !task.networks.is_empty()) {
+        // A sidecar serves at the addresses of its primary.
+        let is_reached = !task.networks.is_empty() || task.spec().shares_network();
+        if let Some(networks) = self.networks.as_ref().filter(|_| is_reached) {
             networks.deregistered(task.meta.decided_version).await;
         }
         let delay = task.spec().container().map(|spec| spec.shutdown_delay);

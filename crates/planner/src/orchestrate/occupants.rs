@@ -33,7 +33,8 @@ impl Tenure {
         let Some(id) = task.node else { return Self::Stays };
         let Some(node) = builder.view.node(&id) else { return Self::Lost(Reason::NodeInvalid) };
         if let Some(primary) = task.primary {
-            if !builder.view.task(&primary).is_some_and(|it| sidecars::is_live(it)) {
+            let is_live = builder.view.task(&primary).is_some_and(|it| sidecars::is_live(it));
+            if !is_live && task.status.state != TaskState::Complete {
                 return Self::Lost(Reason::PrimaryEnded);
             }
             // A sidecar leaves its node only together with its primary.
