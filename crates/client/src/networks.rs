@@ -131,7 +131,7 @@ impl Client {
     }
 
     /// The name of the link of the network `bridge`, and the node's address on it. The node has none
-    /// if it cannot make the bridge.
+    /// if it cannot make the bridge. Only a call of an admin makes it.
     ///
     /// # Errors
     ///

@@ -159,6 +159,9 @@ pub static CALLS: &[Call] = &[
             list(cx, &mut it.networks, answers::network)
         })),
     Call::new("NodeLocal/Networks", Viewer)
+        .request(|_, bytes| filter(bytes, |it: &mut v1::ListLocalNetworksRequest| {
+            it.open_bridge = false;
+        }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalNetworksResponse| {
             list(cx, &mut it.networks, answers::network); it.local.retain(|_| cx.reads(""));
         })),

@@ -11,6 +11,7 @@ use swarm_proto::{DecodeError, field};
 use swarm_types::TaskId;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::task::{self, NetworkTarget};
+use swarm_types::unsupported::is_endpoint_setting;
 use tracing::warn;
 
 use super::owner::Owner;
@@ -40,6 +41,11 @@ impl Parts {
     ) -> Result<ContainerNetwork, ContainerError> {
         let network = self.network_name(&wanted.network)?;
         mac_of(&wanted).map_err(|error| ContainerError::Invalid(error.to_string()))?;
+        if let Some(key) = wanted.driver_options.keys().find(|key| is_endpoint_setting(key)) {
+            let why =
+                format!("not supported yet: DriverOpts {key} of network {network} (leave it out)");
+            return Err(ContainerError::Invalid(why));
+        }
         let ipv6 = &wanted.ipv6_address;
         if !ipv6.is_empty() && ipv6.parse::<Ipv6Addr>().is_err() {
             return Err(ContainerError::Invalid(format!("invalid IPv6 address: {ipv6}")));

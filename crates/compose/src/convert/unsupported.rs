@@ -2,7 +2,7 @@
 
 use swarm_types::defaults::NETWORK_DRIVER;
 use swarm_types::spec::Driver;
-use swarm_types::unsupported::leave_out;
+use swarm_types::unsupported::{is_endpoint_setting, leave_out};
 
 use super::{Object, Stack};
 
@@ -29,9 +29,11 @@ impl Stack {
                 warnings.push(format!("service {name}: {part}; it is left out"));
             }
             let options = service.networks.iter_mut().map(|network| &mut network.driver_options);
-            for options in options.filter(|options| !options.is_empty()) {
-                warnings.push(format!("service {name}: driver_opts of networks are left out"));
-                options.clear();
+            for options in options.filter(|it| it.keys().any(|key| is_endpoint_setting(key))) {
+                warnings.push(format!(
+                    "service {name}: the driver_opts com.docker.network.* of a network are left out"
+                ));
+                options.retain(|key, _| !is_endpoint_setting(key));
             }
         }
     }

@@ -7,7 +7,6 @@ use swarm_proto::v1::ContainerNetwork;
 use swarm_types::spec::service::{PortConfig, PublishMode};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 use swarm_types::text::grammar::{InvalidValue, port_key, port_range};
-use swarm_types::unsupported::is_endpoint_setting;
 
 use super::ReadError;
 use crate::schema::{Config, Create, EndpointSettings, HostConfig};
@@ -67,11 +66,6 @@ pub fn endpoint(network: String, settings: EndpointSettings) -> Result<Container
             !ipam.link_local_ips.is_empty(),
             "IPAMConfig.LinkLocalIPs",
             " (leave out --link-local-ip)",
-        ),
-        (
-            settings.driver_opts.keys().any(|key| is_endpoint_setting(key)),
-            "DriverOpts",
-            " (leave out the options com.docker.network.*)",
         ),
     ];
     if let Some((_, key, hint)) = unsupported.into_iter().find(|(is_asked, ..)| *is_asked) {
@@ -145,14 +139,6 @@ mod tests {
             assert_eq!(names.join(" "), expected);
             assert_eq!(joined[0].links, ["db:sql"]);
         }
-    }
-
-    #[test]
-    fn driver_option_is_refused_if_docker_acts_on_it() {
-        let with = |key: &str| read("shop", &json!({ "shop": { "DriverOpts": { key: "x" } } }));
-
-        assert_eq!(with("note").unwrap()[0].driver_options["note"], "x");
-        assert!(with("com.docker.network.endpoint.sysctls").is_err());
     }
 
     #[test]

@@ -24,6 +24,8 @@ fn a_refused_container_is_explained() {
     };
     let on_host = |host: Value| container(json!({ "HostConfig": host }));
     let create = "/containers/create";
+    let options = json!({ "DriverOpts": { "com.docker.network.endpoint.ifname": "lan" } });
+    let named_link = json!({ "EndpointsConfig": { "bridge": options } });
 
     for (path, body, status, words) in [
         (create, "{}".to_owned(), 400, "config cannot be empty"),
@@ -43,6 +45,12 @@ fn a_refused_container_is_explained() {
             on_host(json!({ "VolumeDriver": "nfs", "Binds": ["v:/v"] })),
             400,
             "VolumeDriver nfs",
+        ),
+        (
+            create,
+            container(json!({ "NetworkingConfig": named_link })),
+            400,
+            "DriverOpts com.docker",
         ),
         (create, on_host(json!({ "NetworkMode": "nope" })), 400, "network nope not found"),
         (create, on_host(json!({ "NetworkMode": "container:nope" })), 400, "No such container"),
