@@ -64,6 +64,15 @@ fn deployer_loads_images_only_by_digest() {
 }
 
 #[test]
+fn deployer_makes_no_bridge_by_listing_networks() {
+    let list = |open_bridge| v1::ListLocalNetworksRequest { open_bridge }.encode_to_vec();
+
+    let passed = request(&World::new(), &ann(), "NodeLocal/Networks", &list(true));
+
+    assert_eq!(passed, Ok(Some(list(false))));
+}
+
+#[test]
 fn deployer_gets_only_new_events_of_its_containers() {
     let world = World::new();
     let events = |stacks: &[Option<&str>]| {
