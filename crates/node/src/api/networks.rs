@@ -32,9 +32,12 @@ pub(crate) fn refused(error: &LocalNetworkError) -> Status {
         E::Missing(_) => Status::not_found(text),
         E::NameTaken(_) => Status::already_exists(text),
         E::Spec { .. } | E::Outside { .. } => Status::invalid_argument(text),
-        E::Overlap(_) | E::NoSubnet | E::InUse(..) | E::Full(_) | E::Address { .. } | E::Mac(_) => {
-            Status::failed_precondition(text)
-        }
+        E::Overlap(_)
+        | E::NoSubnet
+        | E::InUse(..)
+        | E::Full(..)
+        | E::Address { .. }
+        | E::Mac(_) => Status::failed_precondition(text),
         E::Record(_) => Status::internal(text),
     }
 }
