@@ -27,7 +27,14 @@ fn begin(config: UpdateConfig) -> (World, ServiceId, TaskId) {
 }
 
 fn state(world: &World, service: ServiceId) -> UpdateState {
-    world.view().service(&service).unwrap().update_status.as_ref().unwrap().state
+    world
+        .view()
+        .service(&service)
+        .expect("a service")
+        .update_status
+        .as_ref()
+        .expect("an update")
+        .state
 }
 
 #[test]

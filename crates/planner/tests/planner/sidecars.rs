@@ -12,6 +12,8 @@ use swarm_types::{Change, NodeId, ServiceId, TaskState};
 
 use crate::world::World;
 
+type Event = fn(&mut Pair);
+
 type Edit = fn(&mut ServiceSpec);
 
 const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
@@ -76,7 +78,7 @@ impl Pair {
 
 #[test]
 fn sidecar_without_restarts_follows_each_replacement_of_its_primary() {
-    let cases: [(&str, fn(&mut Pair)); 6] = [
+    let cases: [(&str, Event); 6] = [
         ("update", |it| it.world.update(it.vpn, |spec| spec.task.force_update += 1)),
         ("start-first", |it| {
             it.world.update(it.vpn, |spec| {
@@ -193,7 +195,7 @@ fn sidecar_takes_the_slots_that_its_primary_has_kept() {
 
 #[test]
 fn sidecar_says_why_it_waits() {
-    let cases: [(fn(&mut Pair), &str); 3] = [
+    let cases: [(Event, &str); 3] = [
         (|it| it.world.scale(it.vpn, 0), "waiting for service vpn to run"),
         (
             |it| it.world.change(Change::RemoveService(it.vpn)),
