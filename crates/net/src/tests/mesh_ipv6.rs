@@ -122,7 +122,9 @@ fn a_published_port_answers_over_ipv6_and_shows_the_client() {
         has_default_route(a)
     });
     // `nft` can show the rules.
-    for (netns, part) in [(&two.netns, " . 8080 : 80"), (&b.netns, "dnat ip6 to fd53:")] {
+    for (netns, part) in
+        [(&two.netns, " . 8080 : fd53:5761:726d::aff:c . 80"), (&b.netns, "dnat ip6 to fd53:")]
+    {
         let listed = run(netns, "nft list table inet swarm-mesh");
         assert!(listed.contains(part), "{listed}");
     }
