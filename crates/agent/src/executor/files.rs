@@ -21,14 +21,14 @@ const HOST_GATEWAY: &str = "host-gateway";
 const MAX_HOSTNAME: usize = 255;
 
 /// The names that every container knows, then the lines of the spec and of links, then the container's own name.
-fn hosts(extra: &[String], links: &[String], own: Option<IpAddr>, hostname: &str) -> String {
+fn hosts(extra: &[String], links: &[String], own: [Option<IpAddr>; 2], hostname: &str) -> String {
     let mut text = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
                     fe00::\tip6-localnet\nff00::\tip6-mcastprefix\n\
                     ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"
         .to_owned();
     push_hosts(&mut text, extra);
     text.extend(links.iter().map(|line| format!("{line}\n")));
-    if let Some(own) = own {
+    for own in own.into_iter().flatten() {
         let short = hostname.split('.').next().unwrap_or_default();
         let alias = if short == hostname { String::new() } else { format!(" {short}") };
         text.push_str(&format!("{own}\t{hostname}{alias}\n"));
@@ -77,8 +77,10 @@ pub(super) fn wanted(
     let mut wanted = Vec::new();
     let extra = with_node(&spec.hosts, node);
     if let Some(own) = connected {
-        wanted
-            .push(("hosts", hosts(&extra, &own.links, own.address, hostname.unwrap_or_default())));
+        wanted.push((
+            "hosts",
+            hosts(&extra, &own.links, [own.address, own.ipv6], hostname.unwrap_or_default()),
+        ));
     } else if !spec.hosts.is_empty() {
         let host = fs::read_to_string("/etc/hosts").unwrap_or_default();
         wanted.push(("hosts", hosts_of_host(&host, &extra)));
@@ -169,11 +171,13 @@ mod tests {
     fn a_container_knows_itself_and_the_names_it_was_given() {
         let extra = list(&["10.0.0.9 db db.local", "::5 six", "nothing"]);
 
-        let text = hosts(&extra, &[], Some([172, 29, 0, 5].into()), "web.example");
+        let text = hosts(&extra, &[], [Some([172, 29, 0, 5].into()), None], "web.example");
 
         assert!(text.starts_with("127.0.0.1\tlocalhost\n::1\tlocalhost"));
         assert!(text.ends_with("10.0.0.9\tdb\n::5\tsix\n172.29.0.5\tweb.example web\n"), "{text}");
-        assert!(hosts(&[], &[], None, "web").ends_with("ip6-allrouters\n"));
+        assert!(hosts(&[], &[], [None; 2], "web").ends_with("ip6-allrouters\n"));
+        let both = hosts(&[], &[], ["10.0.0.2", "fd00::2"].map(|it| it.parse().ok()), "web");
+        assert!(both.ends_with("10.0.0.2\tweb\nfd00::2\tweb\n"), "{both}");
         assert_eq!(hosts_of_host("1.2.3.4 x", &extra[..1]), "1.2.3.4 x\n10.0.0.9\tdb\n");
     }
 
@@ -189,6 +193,7 @@ mod tests {
         };
         let connected = |has_names| Connected {
             address: attached.address,
+            ipv6: None,
             attached: attached.clone(),
             has_names,
             links: Vec::new(),

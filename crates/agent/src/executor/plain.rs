@@ -64,7 +64,13 @@ impl Containerd {
                     has_ipv6: false,
                     ports: Vec::new(),
                 };
-                Connected { attached, address: None, has_names: false, links: Vec::new() }
+                Connected {
+                    attached,
+                    address: None,
+                    ipv6: None,
+                    has_names: false,
+                    links: Vec::new(),
+                }
             });
             // The next start writes the addresses into its files.
             self.add_network(task, &mut config, connected.as_ref()).await?;

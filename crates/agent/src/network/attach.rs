@@ -37,13 +37,23 @@ impl Networks {
             let removed = dns::remove_task(&self.shared.run_dir, task.as_str());
             removed.map_err(|error| refused("connect", error))?;
             let address = attached.address;
-            return Ok(Connected { attached, address, has_names: false, links: Vec::new() });
+            return Ok(Connected {
+                attached,
+                address,
+                ipv6: None,
+                has_names: false,
+                links: Vec::new(),
+            });
         };
         let written = dns::write_task(&self.shared.run_dir, task.as_str(), &resolver).await;
         written.map_err(|error| refused("resolve names for", error))?;
         let first = request.networks.iter().find(|it| resolver.networks.contains(&it.network));
         let address = first.map(|it| IpAddr::V4(it.address));
-        Ok(Connected { attached, address, has_names: true, links: Vec::new() })
+        let applied = self.shared.applied.borrow();
+        let ipv6_of =
+            |it: &NetworkAttachment| applied.get(&it.network)?.endpoints.get(&it.address)?.ipv6;
+        let ipv6 = request.networks.iter().find_map(ipv6_of).map(IpAddr::V6);
+        Ok(Connected { attached, address, ipv6, has_names: true, links: Vec::new() })
     }
 
     /// Waits until the kernel has the addresses of a task.

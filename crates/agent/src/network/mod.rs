@@ -60,6 +60,8 @@ pub(crate) struct Connected {
     /// because clustered programs announce it to each other. Without a cluster network it is the
     /// address on the gateway bridge.
     pub(crate) address: Option<IpAddr>,
+    /// Its first IPv6 address on these networks.
+    pub(crate) ipv6: Option<IpAddr>,
     /// Whether the task uses the cluster's resolver.
     pub(crate) has_names: bool,
     /// Lines of `/etc/hosts` for the containers that it has links to.
