@@ -95,7 +95,9 @@ mod long {
 
     #[test]
     fn late_node_gets_a_loaded_image_after_its_first_holder_is_lost() {
-        let cluster = Cluster::up(2);
+        let cluster = Cluster::up(3);
+        let _ = swarm(&cluster, "w3", "leave").ok();
+        let _ = swarm(&cluster, "m1", "node rm --force w3");
         let image = load(&cluster, "w1", "built");
         let _ = swarm(
             &cluster,
@@ -107,7 +109,9 @@ mod long {
 
         let _ = cluster.dev(&["kill", "w1"]).ok();
         until_copies(&cluster, &["m1", "w2"], &image, 2);
-        let _ = cluster.dev(&["up", "--workers", "3"]).ok();
+        let token = swarm(&cluster, "m1", "join-token worker");
+        let join = token.ok().lines().find_map(|line| line.strip_prefix("    swarm ")).unwrap();
+        let _ = swarm(&cluster, "w3", join).ok();
 
         let _ = swarm(
             &cluster,

@@ -70,7 +70,11 @@ pub(crate) struct Ls {
 pub(crate) async fn run(args: Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = args.filter.of(&filter::KEYS)?;
     let images = client.images_with_containers().await?;
-    let images = filter::matching(&images, &filters, args.name.as_deref())?;
+    let mut images = filter::matching(&images, &filters, args.name.as_deref())?;
+    // A service names its image by digest. As in Docker, that name has no row beside a tag.
+    let key = |image: &Image| (repository(&image.name).0, image.digest.clone());
+    let tagged: Vec<_> = images.iter().filter(|it| it.has_tag()).map(key).collect();
+    images.retain(|it| it.has_tag() || !tagged.contains(&key(it)));
     let kind = if args.digests { &WITH_DIGESTS } else { &KIND };
     let ids = if args.no_trunc { Ids::Whole } else { Ids::Short };
     out.list(&list(kind, images, ids, Timestamp::now()))
