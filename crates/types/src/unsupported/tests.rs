@@ -216,7 +216,8 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         ipc,
         pid,
         userns_mode,
-        network_mode,
+        // It excludes the network of `base`, so it has a test of its own.
+        network_mode: _,
         shm_size_bytes,
         api_role,
         attached,
@@ -275,7 +276,6 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         served(|| *ipc = "host".to_owned()),
         served(|| *pid = "host".to_owned()),
         served(|| *userns_mode = "host".to_owned()),
-        served(|| *network_mode = word()),
         served(|| *shm_size_bytes = 1),
         served(|| *api_role = Some(crate::Role::Viewer)),
         served(|| *attached = true),
@@ -338,6 +338,16 @@ fn every_field_is_served_or_refused_by_name() {
     named.extend(alternatives().map(|(field, _)| field));
     let table: BTreeSet<_> = UNSUPPORTED.iter().map(|feature| feature.field).collect();
     assert_eq!(named, table, "every row of the table has a negative case");
+}
+
+#[test]
+fn network_of_another_service_is_served() {
+    let mut spec = base();
+    spec.task.networks.clear();
+    let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!("no container") };
+    "service:vpn".clone_into(&mut container.network_mode);
+
+    assert_eq!(refusals(spec), [""; 0]);
 }
 
 fn alternatives() -> impl Iterator<Item = (&'static str, ServiceSpec)> {
