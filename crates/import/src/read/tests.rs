@@ -56,6 +56,8 @@ fn deployed(
     let deployed = project.unwrap().stack(stack, host).unwrap();
     let services = deployed.services.iter().map(|service| {
         let mut spec = valid(service.bind(ids).unwrap());
+        // A written file leaves out a `rollback_config` that has only defaults.
+        spec.rollback.get_or_insert_default();
         let TaskRuntime::Container(container) = &mut spec.task.runtime else {
             panic!("no container")
         };
