@@ -9,7 +9,7 @@ use std::pin::pin;
 
 use anyhow::Context;
 use swarm_client::{Client, ClientError, ExecInput, ExecOutput};
-use swarm_types::{Task, TaskState};
+use swarm_types::Task;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -69,11 +69,11 @@ pub(crate) async fn run(
     }
 }
 
-/// The running task with the lowest slot.
+/// The task with a process and the lowest slot. Healthy tasks come first.
 async fn running(target: &str, client: &Client) -> anyhow::Result<Task> {
     let tasks = task::find_all(target, client).await?.into_iter();
-    let running = tasks.filter(|it| it.status.state == TaskState::Running);
-    let first = running.min_by_key(|it| (!it.wanted(), it.slot));
+    let running = tasks.filter(|it| it.status.has_process());
+    let first = running.min_by_key(|it| (!it.wanted(), !it.status.is_healthy(), it.slot));
     first.with_context(|| format!("{target} has no running task: see `swarm service ps`"))
 }
 
