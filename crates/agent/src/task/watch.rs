@@ -134,6 +134,7 @@ fn why(probed: &Probed) -> String {
     match probed {
         Probed::Passed { .. } => String::new(),
         Probed::Failed { code: TIMED_OUT, output } => output.clone(),
+        Probed::Failed { code, output } if output.trim().is_empty() => format!("exit {code}"),
         Probed::Failed { code, output } => format!("exit {code}: {output}"),
         Probed::Unasked { why } => why.clone(),
     }

@@ -13,6 +13,8 @@ pub(super) fn fault(task: &Task) -> Option<(String, String)> {
         true => task.id.to_string(),
         false => format!("{service}.{}", task.slot),
     };
+    let of_service =
+        if task.template.global { format!(" of service {service}") } else { String::new() };
     let state = match task.status.state {
         TaskState::Running => "is unhealthy",
         _ => "is unhealthy, and has never passed its health check",
@@ -21,7 +23,7 @@ pub(super) fn fault(task: &Task) -> Option<(String, String)> {
     let fix = format!(
         "see `swarm service logs {service}`; `swarm task restart {name}` replaces the task"
     );
-    Some((format!("task {name} {state}{output}"), fix))
+    Some((format!("task {name}{of_service} {state}{output}"), fix))
 }
 
 #[cfg(test)]
