@@ -19,7 +19,7 @@ use crate::{Error, Runtime};
 /// A larger cache is removed. On a small disk, the limit is half of the free space.
 const MAX_BYTES: u64 = 10 << 30;
 /// How long a build waits for the end of others, before it lets a cache grow beyond its limit.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often, and at which interval, the removal of a cgroup is tried while its killed processes end.
 const CGROUP_ATTEMPTS: (u32, Duration) = (50, Duration::from_millis(100));
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -53,6 +53,13 @@ impl Runtime {
         }
         let has_leftovers = self.remove_build_containers().await.is_err();
         let is_removed = has_leftovers || self.is_build_cache_full();
+        if is_removed {
+            tracing::info!(
+                bytes = self.build_cache_size(),
+                has_leftovers,
+                "remove the build cache"
+            );
+        }
         if (is_removed || self.options.build_dir.join("removed").exists())
             && let Err(error) = self.remove_build_store().await
         {

@@ -116,7 +116,7 @@ impl Build {
     ///
     /// # Errors
     ///
-    /// [`BuildError::Failed`], [`BuildError::Pull`], or [`Error::DiskFull`]. No tag has moved then.
+    /// [`BuildError::Failed`], [`BuildError::Pull`], or [`Error::DiskFull`].
     pub fn run<'a>(
         &'a self,
         output: &'a mpsc::Sender<String>,
@@ -194,14 +194,17 @@ impl Build {
 
     /// Copies an image to buildah's store, unless it is there. Returns its id in the store.
     async fn provide(&self, image: &Image, buildah: &Buildah) -> Result<String, BuildError> {
-        let digest = archive::digest(&self.runtime.image_document(&image.digest).await?);
+        let config = self.runtime.image_document(&image.digest).await?;
+        let config = with_history(&config, image.layers.len()).unwrap_or(config);
+        let digest = archive::digest(&config);
         let id = digest.trim_start_matches("sha256:");
         if cache::has_image(&self.runtime.build_store(), id) {
             return Ok(id.to_owned());
         }
         let path = self.path("base.tar");
         let file = tokio::fs::File::create(&path).await.map_err(Error::io("copy a base image"))?;
-        self.runtime.archive_of(std::slice::from_ref(&image.digest)).await?.write(file).await?;
+        let archive = self.runtime.archive_of(std::slice::from_ref(&image.digest)).await?;
+        archive.write_with_config(&config, file).await?;
         let id = buildah.output(&["pull", "--quiet", "docker-archive:base.tar"]).await?;
         tokio::fs::remove_file(&path).await.map_err(Error::io("copy a base image"))?;
         Ok(id)
@@ -221,4 +224,19 @@ impl Build {
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
+}
+
+/// The history of an image is optional, but buildah needs one entry for each layer. Returns the configuration
+/// with such a history; `None` if it has one.
+fn with_history(config: &[u8], layers: usize) -> Option<Vec<u8>> {
+    let mut config: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_slice(config).ok()?;
+    let history = config.get("history").and_then(serde_json::Value::as_array);
+    let listed = history.into_iter().flatten().filter(|it| it["empty_layer"] != true).count();
+    if listed == layers {
+        return None;
+    }
+    let entry = serde_json::json!({ "created": "1970-01-01T00:00:00Z" });
+    config.insert("history".to_owned(), vec![entry; layers].into());
+    serde_json::to_vec(&config).ok()
 }
