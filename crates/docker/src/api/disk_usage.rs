@@ -101,7 +101,7 @@ async fn build_cache(api: &Api) -> Result<Usage, ApiError> {
     if size > 0 {
         let item = serde_json::json!({
             "ID": super::build::CACHE_ID, "Type": "regular", "Size": size,
-            "Description": "layers of all builds",
+            "Description": "layers of all builds", "CreatedAt": swarm_docker_json::view::moment::nine_digits(api.started),
         });
         add(&mut usage, &item, size, false);
     }
