@@ -87,7 +87,8 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
              process or container of this host that uses it; move one of them to another port"
         )
     }));
-    let networks = host.networks.all();
+    let mut networks = host.networks.all();
+    networks.retain(|network| network.macvlan.is_none());
     warnings.extend(facts.subnets.iter().filter_map(|used| overlapped(*used, &networks)));
     let underlay_mtu = host.read_underlay_mtu()?;
     let of_cluster = host.networks.of_cluster();

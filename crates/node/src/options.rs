@@ -100,6 +100,6 @@ pub enum ContainerPolicy {
     /// Admins get all that `docker run` can ask for.
     #[default]
     Full,
-    /// They can be neither created nor started, and no command gets all capabilities.
+    /// They can be neither created nor started, the node builds no images, and no command gets all capabilities.
     Off,
 }

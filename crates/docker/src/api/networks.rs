@@ -191,6 +191,14 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     }
     match driver.as_str() {
         "overlay" => {}
+        "macvlan"
+            if !is_local_macvlan && !is_of_cluster && !api.client.info().await?.is_manager =>
+        {
+            return Err(ApiError::invalid(
+                "cannot create a macvlan network on a worker: create it on a manager, or add --scope local \
+                 and an --ip-range that no other node uses",
+            ));
+        }
         "macvlan" if !is_local_macvlan => {}
         "" if is_of_cluster => {}
         "" | "bridge" if name.trim().is_empty() => {

@@ -51,13 +51,13 @@ fn hosts_on_the_parent_link_reach_containers_and_services() {
     let missing = docker(&format!("{CREATE}none0 lan"));
     assert!(missing.refusal().contains("has no link none0"), "{missing}");
     let _ = docker(&format!("{CREATE}lan0 lan")).ok();
-    let _ = docker("run -d --name a --network lan base:1 nc -ll -p 80 -e echo plain").ok();
+    let _ = docker("run -d --name plain --network lan base:1 nc -ll -p 80 -e echo plain").ok();
     answers(9, "plain");
     let routes = docker("run --rm --network lan --ip 198.51.100.30 base:1 ip route");
     assert!(routes.ok().contains("default via 198.51.100.254 dev eth0"), "{routes}");
     let taken = docker("run --rm --network lan --ip 198.51.100.9 base:1 true");
     assert!(taken.stderr.contains("Address already in use"), "{taken}");
-    let _ = (docker("rm -f a").ok(), docker("network rm lan").ok());
+    let _ = (docker("rm -f plain").ok(), docker("network rm lan").ok());
 
     let _ = node.swarm(&["init", "--advertise-addr", "198.51.100.2"]).ok();
     let file = node.dir().join("compose.yaml");

@@ -64,7 +64,7 @@ pub(super) async fn build(
         other => other?,
     };
     let folder = files.first().and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
-    let (mut plans, mut others) = (Vec::new(), Vec::new());
+    let (mut plans, mut others) = (Vec::<Plan>::new(), Vec::<Build>::new());
     for build in builds {
         let service = &build.service;
         let definition: Definition = serde_json::from_value(build.definition.clone())
@@ -83,6 +83,13 @@ pub(super) async fn build(
         }
         let plan = Plan::new(build, definition, &Path::new(".").join(folder), host);
         plans.push(plan.with_context(|| format!("build service {service}"))?);
+    }
+    // An image that starts from one of `others` would get an old build, or the registry's image of that name.
+    while let Some(at) =
+        plans.iter().position(|plan| others.iter().any(|it| plan.starts_from(&it.image)))
+    {
+        let service = plans.remove(at).service;
+        others.extend(builds.iter().filter(|it| it.service == service).cloned());
     }
     while !plans.is_empty() {
         let is_ready = |plan: &Plan| !plans.iter().any(|other| plan.needs(other));
@@ -148,9 +155,12 @@ impl Plan {
 
     /// Whether this build starts from the image of another service.
     fn needs(&self, other: &Self) -> bool {
-        let mut tags = other.options.tags.iter().filter_map(|tag| tag.parse::<ImageRef>().ok());
-        self.service != other.service
-            && tags.any(|tag| self.bases.iter().any(|base| base.canonical() == tag.canonical()))
+        self.service != other.service && other.options.tags.iter().any(|tag| self.starts_from(tag))
+    }
+
+    fn starts_from(&self, image: &str) -> bool {
+        let image = image.parse::<ImageRef>();
+        image.is_ok_and(|image| self.bases.iter().any(|it| it.canonical() == image.canonical()))
     }
 
     async fn run(self, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
