@@ -65,7 +65,11 @@ fn container_gets_exactly_its_devices() {
         let is_done = lines == ["nvidia0 1 lib 4242 0", "nvidia1 1 lib 4242 1"];
         if is_done { Ok(()) } else { Err(format!("{logs}\n{:?}", node.history_now("own"))) }
     });
+    fs::write(dir.path().join("nvidia.yaml"), FILE.replace("DIR", path).replace("R=1", "R=2"))
+        .unwrap();
+    let restarted = docker.run(&["start", "--attach", "all"]);
 
+    assert_eq!(restarted.ok(), "nvidia0 nvidia1 2 lib 4242");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(dir.path().join("hooked").exists());
     let request = r#""Count":-1,"DeviceIDs":null,"Capabilities":[["gpu"]],"Options":{}"#;

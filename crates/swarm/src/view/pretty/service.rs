@@ -8,7 +8,9 @@ use swarm_types::spec::Driver;
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::secret::FileTarget;
 use swarm_types::spec::service::{PortConfig, ServiceMode, UpdateConfig};
-use swarm_types::spec::task::{Limits, NetworkTarget, Placement, PlacementPreference, Resources};
+use swarm_types::spec::task::{
+    GenericResource, Limits, NetworkTarget, Placement, PlacementPreference, Resources, TaskSpec,
+};
 use swarm_types::text::{binary_size, format_duration};
 use swarm_types::{NetworkId, Service, Timestamp};
 
@@ -45,6 +47,7 @@ pub(crate) fn service(
         log_driver(&mut lines, driver);
     }
     resources(&mut lines, &spec.task.resources);
+    devices(&mut lines, &spec.task);
     let name = |target| match target {
         NetworkTarget::Network(id) => networks.get(&id).cloned(),
         _ => None,
@@ -213,6 +216,22 @@ fn resources(lines: &mut Lines, it: &Resources) {
         if limits.pids > 0 {
             lines.line(format_args!("  PIDs:\t\t{}", limits.pids));
         }
+    }
+}
+
+fn devices(lines: &mut Lines, task: &TaskSpec) {
+    for resource in &task.resources.reservations.generic {
+        if let GenericResource::Discrete { kind, value } = resource {
+            lines.line(format_args!(" Reserved devices:\t{kind}={value}"));
+        }
+    }
+    for request in task.container().into_iter().flat_map(|it| &it.device_requests) {
+        let which = match request.count {
+            0 => request.ids.join(", "),
+            -1 => "gpu=all".to_owned(),
+            count => format!("gpu={count}"),
+        };
+        lines.line(format_args!(" Shared devices:\t{which}"));
     }
 }
 
