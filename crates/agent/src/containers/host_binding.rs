@@ -1,4 +1,4 @@
-//! The address on which a container publishes its ports, if one of its networks names one.
+//! What the local networks of a container say about its published ports.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,9 +9,21 @@ use swarm_types::spec::service::PortConfig;
 use swarm_types::{Network, Task};
 
 /// The task of a container, with the [`HOST_BINDING`] of its networks in each port without an address.
-pub(super) fn apply(task: &Task, request: &CreateContainerRequest, local: &[Network]) -> Task {
+/// As in Docker, a container with only internal networks publishes no port.
+pub(super) fn apply(
+    task: &Task,
+    request: &CreateContainerRequest,
+    local: &[Network],
+    is_on_bridge: bool,
+) -> Task {
+    let own = &task.networks;
+    let joined = local.iter().filter(|it| own.iter().any(|own| own.network == it.id));
     let mut task = task.clone();
-    let joined = local.iter().filter(|it| task.networks.iter().any(|own| own.network == it.id));
+    let internal = joined.clone().filter(|it| it.spec.internal).count();
+    if !is_on_bridge && internal > 0 && internal == task.networks.len() {
+        Arc::make_mut(&mut task.template).endpoint.ports.clear();
+        return task;
+    }
     let options = joined.filter_map(|it| it.spec.driver.options.get(HOST_BINDING));
     let address =
         options.filter_map(|it| it.parse::<IpAddr>().ok()).find(|it| !it.is_unspecified());

@@ -189,7 +189,7 @@ fn resolv(host: &str, dns: &DnsConfig, loopback: Loopback) -> String {
         given => given.to_vec(),
     };
     let mut search = or_hosts(&dns.search, "search");
-    search.retain(|domain| domain != ".");
+    search.retain(|domain| !domain.is_empty() && domain != ".");
     let options = or_hosts(&dns.options, "options");
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
     for (key, words) in [("search", search), ("options", options)] {
