@@ -9,6 +9,7 @@ import io
 import json
 import os
 import re
+import resource
 import subprocess
 import sys
 import tarfile
@@ -22,7 +23,7 @@ NAMES = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.ya
 OVERRIDE = Path("/run/test/stand-in.yaml")
 TOOLS = "sh awk cat find md5sum mkdir nslookup readlink sed sleep stat timeout tr".split()
 # Seconds for one command, and for all containers of a project to report.
-TIMEOUT = 240
+TIMEOUT = 180
 
 
 class Failed(Exception):
@@ -86,6 +87,15 @@ def make_image(name, services):
     run("docker", "import", *(f"--change={it}" for it in settings), "-", name, data=archive.getvalue())
 
 
+def lowered_limits(service):
+    """The ulimits that this host cannot grant, as in a container without CAP_SYS_RESOURCE, at their highest value."""
+    for name, wanted in service.get("ulimits", {}).items():
+        soft, hard = (wanted["soft"], wanted["hard"]) if isinstance(wanted, dict) else (wanted, wanted)
+        if subprocess.run(["prlimit", f"--{name}={hard}", "true"], capture_output=True).returncode:
+            highest = resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))[1]
+            yield name, {"soft": highest if soft == -1 else min(soft, highest), "hard": highest}
+
+
 def write_override(image, services):
     """Replaces the images, tells the stand-in what to do, and shortens the waits for health checks."""
     awaited = {(name, it["condition"]) for service in services.values() for name, it in service.get("depends_on", {}).items()}
@@ -99,6 +109,8 @@ def write_override(image, services):
             variables["STAND_IN_ENDS"] = "1"
         lines += [f"  {json.dumps(name)}:", f"    image: {image}", f"    environment: {json.dumps(variables)}"]
         lines += [f"    {key}: !reset null" for key in ("build", "pull_policy", "platform") if key in service]
+        if limits := dict(lowered_limits(service)):
+            lines.append(f"    ulimits: {json.dumps(limits)}")
         if (name, "service_healthy") in awaited:
             check = {"interval": "1s", "timeout": "30s", "start_period": "1ms"}
             if not (service.get("healthcheck") or {}).get("test"):
@@ -205,11 +217,12 @@ def main():
     folders = [Path(word) for word in sys.argv[1:] if word != "--show"]
     failures = 0
     for folder in folders:
+        start = time.monotonic()
         try:
             count, problems = compare(folder, "--show" in sys.argv)
         except Failed as error:
             count, problems = 0, [str(error)]
-        print(f"{folder.name}: {count} services, {'DIFFERENT' if problems else 'the same'}")
+        print(f"{folder.name}: {count} services, {'DIFFERENT' if problems else 'the same'} ({time.monotonic() - start:.0f} s)")
         print("".join(f"    {line}\n" for line in problems), end="")
         failures += bool(problems)
     print(f"{len(folders) - failures} of {len(folders)} projects run the same both ways")

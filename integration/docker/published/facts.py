@@ -20,7 +20,14 @@ def facts_of(service, container, report, run):
     lines = report.replace("\r", "").split("end of report")[0].splitlines()
     files = {line.split()[1] for line in lines if line.startswith("file ")}
     facts = {fact for line in lines if (fact := from_inside(line, files))}
+    # A folder of the host brings along the mounts below it, also those of other containers.
+    volumes = service.get("volumes", [])
+    binds = tuple(f"mount {it['target'].rstrip('/')}/" for it in volumes if it["type"] == "bind")
+    named = tuple(f"mount {it['target'].rstrip('/')} " for it in volumes)
+    facts = {fact for fact in facts if fact.startswith(named) or not fact.startswith(binds)}
     facts |= from_outside(container, {it.get("published") for it in service.get("ports", [])}, run)
+    if hostname := next((line.split()[1] for line in lines if line.startswith("hostname ")), None):
+        facts = {re.sub(rf"^hosts \S+ (?=(.* )?{re.escape(hostname)}( |$))", "hosts OWN ", fact) for fact in facts}
     # A container without a host name is called by its id, or by that of the container whose network it has.
     return {re.sub(r"^(hostname |env HOSTNAME=)[0-9a-f]{12}$", r"\1ID", fact) for fact in facts}
 
@@ -45,6 +52,7 @@ def mount(line, files):
     if target == "/" or target.startswith(("/sys/fs/cgroup", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf")):
         return f"mount {target} {options[:2]}"
     source = re.sub(r".*/volumes/([0-9a-f]{64}|[^/]+\.\d+\.[^/]+)/.*", "anonymous", source)
+    source = re.sub(r"/api/[0-9a-z]{25}/", "/api/ID/", source)
     return f"mount {target} from {system[0]}:{source} {options} {system[2] if source == '/' else ''}".strip()
 
 
