@@ -58,11 +58,9 @@ pub(crate) fn stack(
             // The container listens on its node itself, or nowhere.
             service.ports.clear();
         }
-        if matches!(service.network_mode.as_str(), "bridge" | "default") {
-            service.network_mode.clear();
-        }
         service.expose.clear();
     }
+    bridges::use_default_bridge(&mut config);
     order_starts(&mut config);
     identity::label_containers(&mut config, name)?;
     add_aliases(&mut config);

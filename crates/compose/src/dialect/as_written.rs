@@ -68,6 +68,7 @@ fn keys_of_a_service_mean_what_they_mean_to_compose() {
         ("container_name: db", r#""swarm.container-name": "db""#),
         ("container_name: 'a b'", "compose.yaml:1:26: services.a.container_name: must be a name"),
         ("user: x", r#""com.docker.compose.project": "s", "com.docker.compose.service": "a""#),
+        ("network_mode: bridge", r#"networks: [Attachment { network: "bridge""#),
         ("network_mode: none, ports: ['80:80']", r#"Attachment { network: "none""#),
         ("network_mode: none, networks: [default]", "network_mode: must not be set beside"),
         ("extends: {file: base.yaml, service: used}", r#"user: "inner""#),

@@ -10,6 +10,29 @@ use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, Network, Port, Service};
 
+/// Key of the node's bridge among the networks. A file cannot have this key.
+const NODE_BRIDGE: &str = ":bridge";
+
+/// Keeps services with `network_mode: bridge` out of the project's networks. `links` need names, which
+/// the node's bridge does not have, so services with a link stay on the default network.
+pub(super) fn use_default_bridge(config: &mut Config) {
+    let links = config.services.values().flat_map(|it| &it.links);
+    let linked: BTreeSet<String> =
+        links.filter_map(|link| link.split(':').next()).map(str::to_owned).collect();
+    for (key, service) in &mut config.services {
+        if !matches!(service.network_mode.as_str(), "bridge" | "default") {
+            continue;
+        }
+        service.network_mode.clear();
+        if service.networks.is_empty() && service.links.is_empty() && !linked.contains(key) {
+            service.networks.insert(NODE_BRIDGE.to_owned(), None);
+            let bridge =
+                Network { name: "bridge".to_owned(), external: true, ..Network::default() };
+            config.networks.insert(NODE_BRIDGE.to_owned(), bridge);
+        }
+    }
+}
+
 /// Publishes ports only where Compose would, and takes the bridge's options out. Returns warnings.
 pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
     let mut warnings = Vec::new();

@@ -6,6 +6,10 @@ services:
     image: app
     network_mode: none
     ports: ["8003:80"]
+  apart:
+    image: app
+    network_mode: bridge
+    ports: ["8005:80"]
   inner:
     image: app
     networks: [closed]
