@@ -48,13 +48,14 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     for (name, cache) in
         [("docker_build", "--no-cache=true"), ("docker_build_cached", "--no-cache=false")]
     {
-        let words = ["build", "--tag=app", "--network=host", &argument, cache, "."];
+        let words = ["build", "--tag=app", "--network=host", &argument, cache];
         let (mut times, mut ratios) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             let mut plain = buildah(&words);
-            let least = seconds(plain.args(["--layers", "--pull=never"]).current_dir(&context))?;
+            let least =
+                seconds(plain.args(["--layers", "--pull=never", "."]).current_dir(&context))?;
             let mut ours = docker.command(&words);
-            let time = seconds(ours.env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
+            let time = seconds(ours.arg(".").env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
             times.push(time);
             ratios.push(time / least);
         }
