@@ -12,10 +12,10 @@ use crate::figure::{note, spread};
 use crate::{Effort, Outcome};
 
 const DOCKERFILE: &str = "\
-FROM busybox:test AS first
+FROM base:1 AS first
 ARG MIB
 RUN dd if=/dev/urandom of=/data bs=1M count=$MIB
-FROM busybox:test
+FROM base:1
 RUN mkdir /app
 COPY --from=first /data /app/
 COPY Dockerfile /app/
@@ -33,6 +33,12 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     let dir = tempfile::tempdir()?;
     let context = dir.path().join("context");
     fs::create_dir(&context)?;
+    // Plain buildah needs a base image with a history. The test image has none, and a build of it has one.
+    fs::write(context.join("Dockerfile"), "FROM busybox:test\n")?;
+    let mut base = docker.command(&["build", "--tag=base:1", "."]);
+    seconds(base.env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
+    let archive = dir.path().join("base.tar").display().to_string();
+    seconds(&mut docker.command(&["save", "--output", &archive, "base:1"]))?;
     fs::write(context.join("Dockerfile"), DOCKERFILE)?;
     let buildah = |words: &[&str]| {
         let mut command = Command::new("unshare");
