@@ -110,9 +110,10 @@ fn events_are_in_order(docker: &Docker) {
     let since = ["events", "--since", "0", "--until=-1s", "--filter", "container=box"];
     let output = docker.run(&[&since[..], &["--format", "{{.Action}}"]].concat());
     let all: Vec<&str> = output.ok().lines().filter(|it| !it.starts_with("exec_")).collect();
-    let expected = "create extract-to-dir extract-to-dir start archive-path kill die stop archive-path \
-                    update start update update export pause commit unpause kill die start restart kill die stop \
-                    destroy";
+    // Each stop sends SIGTERM, which `sleep` ignores as the first process, and then SIGKILL.
+    let expected = "create extract-to-dir extract-to-dir start archive-path kill kill die stop archive-path \
+                    update start update update export pause commit unpause kill kill die stop start restart \
+                    kill kill die stop destroy";
     assert_eq!(all.join(" "), expected);
 }
 
