@@ -4,6 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::io::AsyncRead;
@@ -18,12 +19,32 @@ pub(super) const DIR: &str = "context";
 /// Begins the names of the directories and cgroups of builds.
 pub(super) const PREFIX: &str = "build-";
 const MAX_DOCKERFILE_BYTES: u64 = 4 << 20;
+/// How often, and at which interval, the removal of a build's directory is tried.
+const REMOVAL_ATTEMPTS: (u32, Duration) = (100, Duration::from_millis(100));
 
 /// Makes a directory for a build that only root may enter: a context may have secrets and setuid programs.
 pub(super) fn directory(parent: &Path) -> Result<TempDir, Error> {
     let mut builder = tempfile::Builder::new();
     builder.prefix(PREFIX).permissions(Permissions::from_mode(0o700));
     builder.tempdir_in(parent).map_err(Error::io("make a directory for the build"))
+}
+
+/// Removes the directory of a build once no process works in it. On a busy host, buildah runs on for a moment
+/// after its parent was killed, and would create its files again. Blocks the thread.
+pub(super) fn remove(dir: TempDir) {
+    let path = dir.path().canonicalize().unwrap_or_else(|_| dir.path().to_owned());
+    let is_used = || {
+        let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+        processes
+            .any(|it| fs::read_link(it.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(&path)))
+    };
+    for _ in 0..REMOVAL_ATTEMPTS.0 {
+        if !is_used() && (fs::remove_dir_all(&path).is_ok() || !path.exists()) {
+            break;
+        }
+        std::thread::sleep(REMOVAL_ATTEMPTS.1);
+    }
+    drop(dir);
 }
 
 /// Returns the directory of a new build, with the context in [`DIR`].

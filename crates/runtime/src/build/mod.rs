@@ -133,7 +133,7 @@ impl Build {
     pub async fn finish(self) {
         let Self { runtime, dir, running, .. } = self;
         // The next start of the daemon removes what stays.
-        let _ = tokio::task::spawn_blocking(move || drop(dir)).await;
+        let _ = tokio::task::spawn_blocking(move || context::remove(dir)).await;
         drop(running);
         runtime.tidy_builds().await;
     }
