@@ -54,7 +54,7 @@ fn statuses(docker: &Docker) {
         ),
         ("POST", "/services/create", r#"{"Name":3}"#, 400, "Name"),
         ("POST", "/containers/create", r#"{"Image":"nope:1"}"#, 404, "No such image"),
-        ("POST", "/build", "", 501, "not supported yet"),
+        ("POST", "/build", "", 400, "Cannot locate specified Dockerfile"),
         ("POST", "/swarm/init", "{}", 503, "already part of a swarm"),
     ] {
         let answer = docker.ask(method, path, body);
