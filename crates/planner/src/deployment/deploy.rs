@@ -170,6 +170,11 @@ impl<'a> Candidate<'a> {
 /// Takes over the parts of the present spec that the files do not determine.
 fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
     spec.task.force_update = present.task.force_update;
+    // The defaults of a rollback mean the same whether a spec has them or not.
+    let rollback = |it: &ServiceSpec| it.rollback.clone().unwrap_or_default();
+    if !spec.mode.is_job() && rollback(spec) == rollback(present) {
+        spec.rollback.clone_from(&present.rollback);
+    }
     // Without this label, the next tasks would start with empty anonymous volumes.
     if let Some(rules) = present.annotations.labels.get(RULES_LABEL) {
         spec.annotations.labels.insert(RULES_LABEL.to_owned(), rules.clone());
