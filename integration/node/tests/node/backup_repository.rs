@@ -78,11 +78,13 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
 
     fs::rename(&repository, &moved).unwrap();
     let node = Node::start();
+    // The image has another digest in this format, as after a new build.
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
     let restore = format!("restore --repository {moved} --env-file {env} --wait-for-nodes 0s");
     let _ = run(&node, &format!("{restore} --key-file {key}")).ok();
 
     assert_eq!(node.swarm(&["ca"]).ok(), root);
+    let _ = run(&node, "service update --detach --image busybox:test db").ok();
     until("the task has its data and its secret", || {
         let read = node.inside("db.1", "cat /data/table /run/secrets/key");
         if read.stdout == "rows\nhunter2" { Ok(()) } else { Err(read.to_string()) }

@@ -5,6 +5,7 @@ use swarm_transfer::Usage;
 use swarm_transfer::restic::{self, Snapshot};
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::text::short_id;
+use tracing::warn;
 
 use super::backup::repositories;
 use super::job::{Job, done, new_mark, pull_images};
@@ -26,7 +27,10 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     let replaced = if replaces { job.names() } else { Vec::new() };
     job.node.task_mounters(replaced.clone()).await?;
-    pull_images(&job.node, &job.spec.images).await?;
+    // An image that no registry has may be lost with the hosts. The data must come back without it.
+    if let Err(CopyFailure(why)) = pull_images(&job.node, &job.spec.images).await {
+        warn!(%why, "restoring volumes without the images of their services");
+    }
     let staging = job.staging_dir().await?;
     for ((volume, repository), snapshot) in
         job.spec.volumes.iter().zip(&repositories).zip(snapshots)
