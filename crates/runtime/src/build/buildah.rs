@@ -18,7 +18,7 @@ use super::BuildError;
 use crate::{Error, Image, Runtime};
 
 /// An empty file in the directory of a build. It replaces the host's settings for buildah.
-pub(super) const EMPTY: &str = "empty";
+const EMPTY: &str = "empty";
 /// Programs and their packages in Debian.
 const PROGRAMS: [(&str, &str); 4] = [
     ("buildah", "buildah"),

@@ -18,6 +18,7 @@ use crate::free_space::FreeSpace;
 pub(super) const DIR: &str = "context";
 /// Begins the names of the directories and cgroups of builds.
 pub(super) const PREFIX: &str = "build-";
+const IGNORE: &str = ".dockerignore";
 const MAX_DOCKERFILE_BYTES: u64 = 4 << 20;
 /// How often, and at which interval, the removal of a build's directory is tried.
 const REMOVAL_ATTEMPTS: (u32, Duration) = (100, Duration::from_millis(100));
@@ -93,9 +94,31 @@ pub(super) fn dockerfile(context: &Path, name: &str) -> Result<String, BuildErro
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
+/// The `.dockerignore` of the context, in the form that buildah reads as Docker does: without blanks after `!`.
+pub(super) fn ignored(context: &Path) -> Result<String, BuildError> {
+    if !context.join(IGNORE).is_file() {
+        return Ok(String::new());
+    }
+    let line = |line: &str| match line.trim().strip_prefix('!') {
+        Some(pattern) => ["!", pattern.trim(), "\n"].concat(),
+        None => [line, "\n"].concat(),
+    };
+    Ok(dockerfile(context, IGNORE)?.lines().map(line).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exception_of_the_ignore_file_loses_its_blanks() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(ignored(dir.path()).unwrap(), "");
+
+        fs::write(dir.path().join(IGNORE), "*.md\n ! README.md \n").unwrap();
+
+        assert_eq!(ignored(dir.path()).unwrap(), "*.md\n!README.md\n");
+    }
 
     #[test]
     fn dockerfile_outside_of_the_context_is_not_read() {

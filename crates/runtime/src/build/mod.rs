@@ -147,6 +147,12 @@ impl Build {
         }
         let written = tokio::fs::write(self.path("Dockerfile"), self.dockerfile.with_ids(&ids));
         written.await.map_err(Error::io("write the Dockerfile"))?;
+        let ignored = match self.options.dockerfile_text {
+            Some(_) => String::new(),
+            None => context::ignored(&self.path(context::DIR))?,
+        };
+        let written = tokio::fs::write(self.path("ignore"), ignored);
+        written.await.map_err(Error::io("write the list of ignored files"))?;
         let with_names =
             |line: String| ids.iter().fold(line, |line, (name, id)| line.replace(id, name));
         buildah.run(self.command(&buildah), with_names, output).await?;
@@ -164,14 +170,12 @@ impl Build {
 
     fn command(&self, buildah: &Buildah) -> tokio::process::Command {
         let context = self.path(context::DIR);
-        let ignore = Some(context.join(".dockerignore"));
-        let ignore = ignore.filter(|it| self.options.dockerfile_text.is_none() && it.is_file());
         let name = self.dir.path().file_name().unwrap_or_default().to_string_lossy();
         let mut command = buildah.command();
         command.arg("build").args(self.options.arguments());
         command.arg(format!("--cgroup-parent={}/{name}", self.runtime.options.cgroup_parent));
         command.arg(format!("--runtime-flag=root={}", self.path("runc").display()));
-        command.arg("--ignorefile").arg(ignore.unwrap_or_else(|| self.path(buildah::EMPTY)));
+        command.arg("--ignorefile").arg(self.path("ignore"));
         command.arg("--iidfile").arg(self.path("id"));
         command.arg("--file").arg(self.path("Dockerfile")).arg(context);
         command
