@@ -1,6 +1,7 @@
 """usage: compare.py RESULTS LIBRARY...
 
-Prints how many of the tests that Docker passed Swarm passed too, and fails below the aim. Only the tests that ran on
+Prints how many of the tests that Docker passed Swarm passed too, and fails below the aim. Tests that build
+an image are reported beside it: Swarm builds with another program. Only the tests that ran on
 Swarm count, so that a selection can be compared with an earlier run of all tests.
 """
 
@@ -14,10 +15,11 @@ AIM_PERCENT = 98
 def read(engine, library):
     files = Path(sys.argv[1], engine, library).glob("*/tests.jsonl")
     lines = (json.loads(line) for file in files for line in file.open())
-    return {test: (outcome, cause) for test, outcome, cause in lines}
+    return {test: facts for test, *facts in lines}
 
 
-wanted = passed = 0
+# Whether each test passed on Swarm, by whether it builds.
+results = {False: [], True: []}
 for library in sys.argv[2:]:
     docker, swarm = read("docker", library), read("swarm", library)
     if not swarm.keys() <= docker.keys():
@@ -30,10 +32,12 @@ for library in sys.argv[2:]:
     )
     for test in failed:
         print(f"  {test.split('/')[-1]}\n      {swarm[test][1][:300]}")
-    wanted += len(counted)
-    passed += len(counted) - len(failed)
+    for test in counted:
+        results[docker[test][2]].append(test not in failed)
 
-if wanted == 0:
+if not results[False] + results[True]:
     sys.exit("no test passed on Docker")
-print(f"Swarm passed {passed} of {wanted}: {100 * passed / wanted:.1f} %; the aim is {AIM_PERCENT} %")
+print(f"Of the tests that build, Swarm passed {sum(results[True])} of {len(results[True])}")
+passed, wanted = sum(results[False]), len(results[False])
+print(f"Of the others, Swarm passed {passed} of {wanted}: {100 * passed / max(wanted, 1):.1f} %; the aim is {AIM_PERCENT} %")
 sys.exit(100 * passed < AIM_PERCENT * wanted)

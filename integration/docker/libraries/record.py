@@ -2,10 +2,29 @@
 
 import json
 import os
+from urllib.parse import urlsplit
+
+import aiohttp
+import requests
 
 # Read now: a test of docker-py replaces the environment.
 RESULTS = os.environ["OUT"] + "/tests.jsonl"
 outcomes = {}
+# The builds that the present test has sent.
+builds = []
+
+
+def noting_builds(request):
+    def noted(session, method, url, *arguments, **options):
+        if method.upper() == "POST" and urlsplit(str(url)).path.endswith("/build"):
+            builds.append(url)
+        return request(session, method, url, *arguments, **options)
+
+    return noted
+
+
+requests.Session.request = noting_builds(requests.Session.request)
+aiohttp.ClientSession.request = noting_builds(aiohttp.ClientSession.request)
 
 
 def pytest_collection_modifyitems(items):
@@ -22,4 +41,5 @@ def pytest_runtest_makereport(item, call):
 
 def pytest_runtest_logfinish(nodeid):
     with open(RESULTS, "a") as out:
-        print(json.dumps([nodeid, *outcomes.get(nodeid, ("passed", ""))]), file=out)
+        print(json.dumps([nodeid, *outcomes.get(nodeid, ("passed", "")), bool(builds)]), file=out)
+    builds.clear()
