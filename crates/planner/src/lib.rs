@@ -22,6 +22,7 @@
 
 mod allocate;
 mod comparison;
+mod container_names;
 mod deployment;
 mod dirty;
 mod ended;
@@ -38,6 +39,7 @@ mod sidecars;
 mod versions;
 mod volumes;
 
+pub use container_names::check_container_name;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
     deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,

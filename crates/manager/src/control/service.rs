@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    VolumeReview, check_scheduled_job, review_sidecars, review_volumes, service_progress,
-    update_service,
+    VolumeReview, check_container_name, check_scheduled_job, review_sidecars, review_volumes,
+    service_progress, update_service,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -285,7 +285,8 @@ impl Control {
     }
 }
 
-/// Checks the volumes and sidecars of a spec. A repeated request gets the first answer, so it is not checked.
+/// Checks the container name, volumes and sidecars of a spec. A repeated request gets the first answer, so
+/// it is not checked.
 fn reviewed(
     snapshot: &Snapshot,
     request: &RequestId,
@@ -296,6 +297,7 @@ fn reviewed(
         return Ok(VolumeReview::default());
     }
     let old = snapshot.service(&id).map(|it| &it.spec);
+    check_container_name(snapshot.services().map(|it| &it.spec), old, spec).map_err(invalid)?;
     let warnings = review_sidecars(snapshot, old, spec).map_err(invalid)?;
     let mut review = review_volumes(snapshot, id, old, spec).map_err(invalid)?;
     review.warnings.extend(warnings);

@@ -108,7 +108,8 @@ pub enum DeployError {
         /// The part that may not change.
         reason: NotUpdatable,
     },
-    /// The tasks of a service could never run where their data or their primary is.
+    /// The tasks of a service could never run where their data or their primary is, or its container name
+    /// is taken.
     #[error("service {service}: {message}")]
     Placement {
         /// Its name.
