@@ -1,11 +1,13 @@
 //! `/containers/json`
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 use serde_json::Value;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
 use swarm_types::text::grammar::port_key;
-use swarm_types::{Task, Timestamp};
+use swarm_types::{Task, TaskId, Timestamp};
 
 use super::super::{Api, Shared, images};
 use crate::http::ApiError;
@@ -71,11 +73,13 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
         since.is_none_or(|since| task.meta.created_at > since)
             && before.is_none_or(|before| task.meta.created_at < before)
     };
+    let kept = kept_names(&tasks);
+    let shown = |task: &Task| kept.get(&task.id).cloned().unwrap_or_else(|| task.docker_name());
     tasks.retain(|local| {
         (all || matches!(json::container_state(local), "running" | "paused" | "restarting"))
             && is_task.is_none_or(|is_task| is_task == local.container.is_none())
             && is_between(&local.task)
-            && (has_name(local.task.name()) || has_name(local.task.docker_name()))
+            && has_name(shown(&local.task))
             && filters.any("health", |health| health == json::health(local).unwrap_or("none"))
     });
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
@@ -86,6 +90,7 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     let mut views = Vec::new();
     for instance in matching {
         let mut view = json::container_summary(instance, &around);
+        view.names = vec![format!("/{}", shown(&instance.local.task))];
         if query.flag("size") {
             (view.size_rw, view.size_root_fs) =
                 super::extras::sizes(api, instance.local.task.id).await;
@@ -93,6 +98,15 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
         views.push(view);
     }
     Ok(views)
+}
+
+/// The task that holds each `container_name`. When all tasks with a name have ended, the newest keeps it.
+fn kept_names(tasks: &[LocalTask]) -> BTreeMap<TaskId, String> {
+    let mut sorted: Vec<&Task> = tasks.iter().map(|it| &it.task).collect();
+    sorted.sort_by_key(|task| (!task.status.state.is_terminal(), task.meta.created_at));
+    let holders: BTreeMap<&str, TaskId> =
+        sorted.into_iter().filter_map(|task| Some((task.container_name()?, task.id))).collect();
+    holders.into_iter().map(|(name, id)| (id, name.to_owned())).collect()
 }
 
 fn checked_filters(query: &Query) -> Result<Filters, ApiError> {
