@@ -67,6 +67,9 @@ pub enum Unavailable {
     /// A task has reserved the device with this name, or a part of it.
     #[error("another task has reserved {0}")]
     Reserved(String),
+    /// No CDI file of the node has a device.
+    #[error("needs a GPU, but the node has no CDI file with one")]
+    NoFile,
     /// Too few GPUs exist, or other tasks have reserved them.
     #[error("needs {wanted} {kind}, {left} available")]
     TooFew {
@@ -155,6 +158,9 @@ impl DeviceRequest {
         };
         if self.count == 0 {
             return self.ids.iter().map(|id| find(id.as_str())).collect();
+        }
+        if devices.is_empty() {
+            return Err(Unavailable::NoFile);
         }
         let count = usize::try_from(self.count).ok();
         if let (None, Ok(all)) = (count, find(ALL)) {
@@ -272,6 +278,8 @@ mod tests {
             assert_eq!(found, expected, "{request} while {reserved:?} is reserved");
         }
         assert_eq!(resources(&devices).len(), 3);
+        let without_file = gpus("all").unwrap().choose(&[], |_, _| true).err();
+        assert_eq!(without_file, Some(Unavailable::NoFile));
     }
 
     #[test]
