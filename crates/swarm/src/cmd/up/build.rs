@@ -38,6 +38,19 @@ pub(super) async fn all(
     if others.is_empty() { Ok(Digests::new()) } else { build(files, &others, client, out).await }
 }
 
+/// Without the plugin, `docker buildx bake` only prints the usage of `docker`.
+async fn check_plugin() -> anyhow::Result<()> {
+    let mut version = Command::new("docker");
+    version.args(["buildx", "version"]).stdin(Stdio::null()).kill_on_drop(true);
+    if !version.output().await.is_ok_and(|it| it.status.success()) {
+        bail!(
+            "this machine has no docker buildx: install the packages docker-cli and docker-buildx, \
+             or remove the key of `build` that the node cannot serve, if one is named above"
+        );
+    }
+    Ok(())
+}
+
 /// Builds the images and loads them on the node. Returns the builds that got no tag there.
 async fn build(
     files: &[String],
@@ -45,6 +58,7 @@ async fn build(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Digests> {
+    check_plugin().await?;
     let dir = tempfile::tempdir().context("make a directory for the images")?;
     let archive = |build: &Build| dir.path().join(format!("{}.tar", build.service));
     let mut bake = Command::new("docker");
