@@ -2,6 +2,7 @@
 //!
 //! [`stack`] rewrites the merged files so that their conversion to specs means what Compose means.
 
+mod addresses;
 mod bridges;
 mod identity;
 
@@ -67,6 +68,7 @@ pub(crate) fn stack(
     let warnings = bridges::translate(&mut config)?;
     drop_unused_files(&mut config, host);
     let mut stack = convert::stack(&config, disabled, name, host)?;
+    addresses::check(&config)?;
     stack.warnings.extend(warnings);
     identity::allow_names(&mut stack);
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {

@@ -170,6 +170,27 @@ networks: {n: {ipam: {config: [{subnet: 10.5.0.0/24}]}}}";
 }
 
 #[test]
+fn an_address_that_its_network_cannot_give_is_refused() {
+    let (v4, v6) = ("ipv4_address: 10.5.0.5", "ipv6_address: 'fd00::5'");
+    for (address, network, is_refused) in [
+        (v4, "ipam: {config: [{subnet: 10.6.0.0/24}]}", true),
+        (v4, "internal: true", false),
+        (v6, "ipam: {config: [{subnet: 'fd00::/64'}]}", true),
+        (v6, "enable_ipv6: true", true),
+        (v6, "enable_ipv6: true, ipam: {config: [{subnet: 'fd00::/64'}]}", false),
+        (v6, "external: true", false),
+    ] {
+        let text = "services: {a: {image: a, networks: {n: {ADDRESS}}}}\nnetworks: {n: {NETWORK}}";
+        let text = text.replace("ADDRESS", address).replace("NETWORK", network);
+        let stack = |dialect| read_as(&text, dialect).unwrap().stack("s", &client());
+        let refusal = stack(Dialect::Compose).err().map(|it| it.to_string());
+        let names_key = refusal.map(|it| it.contains("a.networks.n.ipv"));
+        assert_eq!(names_key, is_refused.then_some(true), "{text}");
+        assert!(stack(Dialect::Stack).is_ok(), "{text}");
+    }
+}
+
+#[test]
 fn unhealthy_tasks_are_kept_unless_a_label_says_otherwise() {
     for (dialect, text, expected) in [
         (Dialect::Compose, "", true),

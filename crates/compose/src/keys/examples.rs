@@ -445,7 +445,7 @@ fn specs(mapping: &str, keys: &str) -> String {
         let image = if keys.contains("image:") { "" } else { "image: a, " };
         format!(
             "services: {{a: {{{image}{keys}}}, b: {{image: b, command: b}}}}
-networks: {{n: }}
+networks: {{n: {{enable_ipv6: true, ipam: {{config: [{{subnet: 'fd00::/64'}}]}}}}}}
 volumes: {{v: }}
 configs: {{c: {{content: x}}}}
 secrets: {{s: {{environment: WORD}}}}"
