@@ -226,7 +226,8 @@ impl Project {
             return Err(self.fault(refused.clone()));
         }
         let mut config = self.config.clone();
-        let warnings = sharing::resolve(&mut config).map_err(|fault| self.fault(fault))?;
+        let warnings =
+            sharing::resolve(&mut config, name, self.dialect).map_err(|fault| self.fault(fault))?;
         let stack = match self.dialect {
             Dialect::Stack => {
                 convert::stack(&config, &self.disabled, name, host).map(|mut it| {

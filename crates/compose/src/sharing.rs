@@ -7,7 +7,9 @@
 use std::mem::take;
 
 use swarm_types::spec::sidecar::{SERVICE_MODE, SHAREABLE, service_of};
+use swarm_types::volume_names::anonymous_name;
 
+use crate::Dialect;
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, Service, ServiceVolume, Volume};
@@ -15,7 +17,7 @@ use crate::model::{Config, Service, ServiceVolume, Volume};
 const CONTAINER_MODE: &str = "container:";
 
 /// Rewrites the services, and returns warnings.
-pub(crate) fn resolve(config: &mut Config) -> Read<Vec<String>> {
+pub(crate) fn resolve(config: &mut Config, stack: &str, dialect: Dialect) -> Read<Vec<String>> {
     let keys: Vec<String> = config.services.keys().cloned().collect();
     let mut warnings = Vec::new();
     for key in &keys {
@@ -24,6 +26,7 @@ pub(crate) fn resolve(config: &mut Config) -> Read<Vec<String>> {
         inherit_volumes(config, &mut vec![key.clone()], &mut warnings)?;
     }
     keys.iter().try_for_each(|key| check_cycle(config, key))?;
+    declare_shared_volumes(config, stack, dialect)?;
     Ok(warnings)
 }
 
@@ -126,7 +129,7 @@ fn inherit_volumes(
         chain.push(source.clone());
         inherit_volumes(config, chain, warnings)?;
         chain.pop();
-        name_anonymous_volumes(config, &source, &path, warnings)?;
+        mark_anonymous_volumes(config, &source, &path)?;
         let Some(owner) = config.services.get(&source) else { continue };
         let mounts =
             Vec::from_iter(owner.volumes.iter().filter(|it| it.r#type != "tmpfs").cloned());
@@ -162,13 +165,13 @@ fn is_mounted(service: &Service, target: &str) -> bool {
     targets.any(|it| it.trim_end_matches('/') == target.trim_end_matches('/'))
 }
 
-/// Gives the anonymous volumes of a service names, so that another service can mount them.
-fn name_anonymous_volumes(
-    config: &mut Config,
-    key: &str,
-    path: &Path,
-    warnings: &mut Vec<String>,
-) -> Read<()> {
+/// Key of a shared anonymous volume among the volumes. A file cannot have this key.
+fn shared_key(service: &str, target: &str) -> String {
+    format!(":{service}:{target}")
+}
+
+/// Gives the anonymous volumes of a service keys, so that another service can mount them.
+fn mark_anonymous_volumes(config: &mut Config, key: &str, path: &Path) -> Read<()> {
     let Some(service) = config.services.get_mut(key) else { return Ok(()) };
     let has_replicas = service.deploy.replicas.is_some_and(|count| count > 1);
     let is_anonymous = |it: &&mut ServiceVolume| it.r#type == "volume" && it.source.is_empty();
@@ -179,18 +182,33 @@ fn name_anonymous_volumes(
                 "each replica of {key} has its own volume at {target}; give that volume a name"
             )));
         }
-        let readable =
-            target.trim_matches('/').replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-        let mut name = format!("{key}-{readable}");
-        while config.volumes.contains_key(&name) {
-            name.push('_');
+        mount.source = shared_key(key, target);
+    }
+    Ok(())
+}
+
+/// Declares each shared anonymous volume with the name that it has under Compose's rules, so that
+/// `volumes_from` never moves data. Under those rules the owner's spec stays as it is.
+fn declare_shared_volumes(config: &mut Config, stack: &str, dialect: Dialect) -> Read<()> {
+    for (key, service) in &mut config.services {
+        let is_replicated = matches!(service.deploy.mode.as_str(), "" | "replicated");
+        for mount in &mut service.volumes {
+            if mount.source != shared_key(key, &mount.target) {
+                continue;
+            }
+            let name = anonymous_name(&format!("{stack}_{key}"), 1, &mount.target);
+            config.volumes.insert(mount.source.clone(), Volume { name, ..Volume::default() });
+            if dialect == Dialect::Stack {
+                continue;
+            }
+            if !is_replicated {
+                return Err(Path::of(&["services", key, "volumes"]).fault(format!(
+                    "each task has its own volume at {}; give that volume a name for volumes_from",
+                    mount.target
+                )));
+            }
+            mount.source.clear();
         }
-        warnings.push(format!(
-            "service {key} has the volume {name} at {target} only while volumes_from names {key}; \
-             give that volume a name to keep its data in both cases"
-        ));
-        config.volumes.insert(name.clone(), Volume::default());
-        mount.source = name;
     }
     Ok(())
 }

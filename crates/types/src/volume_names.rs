@@ -7,6 +7,8 @@ use crate::object::volume_operation::OperationKind;
 
 /// Characters of a name that a derived name keeps. A name has at most 255.
 const MAX_STEM: usize = 230;
+/// Maximum number of characters of a path in the name of its anonymous volume.
+const MAX_PATH_IN_NAME: usize = 100;
 const STALE: &str = "stale-";
 const INCOMING: &str = "incoming-";
 const STANDBY: &str = "standby-";
@@ -15,6 +17,28 @@ const STANDBY: &str = "standby-";
 #[must_use]
 pub fn derived_prefix(owner: &str) -> String {
     owner.chars().take(MAX_STEM).chain(['.']).collect()
+}
+
+/// The start of the names of the anonymous volumes of a slot.
+#[must_use]
+pub fn anonymous_prefix(service: &str, slot: u64) -> String {
+    format!("{}{slot}.", derived_prefix(service))
+}
+
+/// `SERVICE.SLOT.PATH`, such as `shop_db.1.var-lib-mysql`. If the path has other characters than
+/// letters, digits and `/`, a hash keeps the names of different paths apart.
+#[must_use]
+pub fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
+    let path = path.trim_matches('/');
+    let letter = |it: char| if it.is_ascii_alphanumeric() { it } else { '-' };
+    let readable: String = path.chars().take(MAX_PATH_IN_NAME).map(letter).collect();
+    let name = anonymous_prefix(service, slot) + &readable;
+    if readable.replace('-', "/") == path {
+        return name;
+    }
+    // FNV-1a. The names are stored, so this function must never change.
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    format!("{name}.{:08x}", path.bytes().fold(0x811c_9dc5, mix))
 }
 
 /// The name of the copy that an operation makes on a node, such as `pg.standby-4fz0c1qx`.

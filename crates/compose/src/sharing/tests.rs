@@ -44,9 +44,9 @@ fn volumes_from_gives_the_same_mounts() {
             mounts.collect::<Vec<_>>().join(" ")
         });
         let expected = [
-            "/srv/a:/own s_v:/v:ro s_c-var-db:/var/db:ro",
-            "/srv/b:/own s_v:/v s_c-var-db:/var/db",
-            "s_c-var-db:/var/db :/tmp",
+            "/srv/a:/own s_v:/v:ro s_c.1.var-db:/var/db:ro",
+            "/srv/b:/own s_v:/v s_c.1.var-db:/var/db",
+            if dialect == Dialect::Stack { "s_c.1.var-db:/var/db :/tmp" } else { ":/var/db :/tmp" },
         ];
         assert_eq!(mounts, expected);
     }

@@ -15,11 +15,8 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::derived_prefix;
+use swarm_types::volume_names::{anonymous_name, anonymous_prefix};
 use swarm_types::{Node, Service, ServiceId, Template};
-
-/// Maximum number of characters of a path in the name of its anonymous volume.
-const MAX_PATH_IN_NAME: usize = 100;
 
 /// A tracked volume of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -239,25 +236,6 @@ pub(crate) fn is_anonymous(mount: &Mount) -> bool {
 fn is_external(mount: &Mount) -> bool {
     let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
     driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
-}
-
-fn anonymous_prefix(service: &str, slot: u64) -> String {
-    format!("{}{slot}.", derived_prefix(service))
-}
-
-/// `SERVICE.SLOT.PATH`, such as `shop_db.1.var-lib-mysql`. If the path has other characters than
-/// letters, digits and `/`, a hash keeps the names of different paths apart.
-fn anonymous_name(service: &str, slot: u64, path: &str) -> String {
-    let path = path.trim_matches('/');
-    let letter = |it: char| if it.is_ascii_alphanumeric() { it } else { '-' };
-    let readable: String = path.chars().take(MAX_PATH_IN_NAME).map(letter).collect();
-    let name = anonymous_prefix(service, slot) + &readable;
-    if readable.replace('-', "/") == path {
-        return name;
-    }
-    // FNV-1a. The names are stored, so this function must never change.
-    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    format!("{name}.{:08x}", path.bytes().fold(0x811c_9dc5, mix))
 }
 
 /// The labels that are options, apart from the scope, which is a field of the volume.

@@ -312,8 +312,10 @@ pub(crate) fn new_volume(
     let users = services_by_volume(view, slot).remove(&mount.name).unwrap_or_default();
     let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
     let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
-    let of_others =
-        all_mounts.filter(|it| it.name == mount.name).flat_map(|it| options(&it.labels));
+    let same: Vec<TrackedMount> = all_mounts.filter(|it| it.name == mount.name).collect();
+    let of_others = same.iter().flat_map(|it| options(&it.labels));
+    // A service that mounts the anonymous volume of another one may start first.
+    let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
     let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
     let scope = match initial_scope(view, mount, users, slot) {
         // No spec names the volume of an image.
@@ -332,7 +334,7 @@ pub(crate) fn new_volume(
         stack: mounter.annotations.stack().to_owned(),
         scope,
         slot,
-        anonymous_path: if mount.is_anonymous { mount.target.clone() } else { String::new() },
+        anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
         node,
         removed_hostname: String::new(),
         generation: 1,

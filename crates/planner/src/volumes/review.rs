@@ -179,11 +179,11 @@ impl Findings {
             ));
         }
         for path in mounter.anonymous_paths(view, slot) {
-            if mounter.mount_at(path).is_some_and(|mount| !is_anonymous(mount)) {
+            let name = mounter.anonymous(path, slot).name;
+            if mounter.mount_at(path).is_some_and(|it| !is_anonymous(it) && it.source != name) {
                 self.warnings.push(format!(
                     "the mount at {path} hides the data that {service} had there: it stays in volume \
-                     {}, so copy its files, or use that volume as the source",
-                    mounter.anonymous(path, slot).name
+                     {name}, so copy its files, or use that volume as the source"
                 ));
             }
         }
