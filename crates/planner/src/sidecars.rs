@@ -53,7 +53,7 @@ fn primary_of<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v Service>
 }
 
 /// The primary of a spec, then the primary of that service, and so on.
-fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Service> {
+pub(crate) fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Service> {
     let first = primary_of(view, spec);
     std::iter::successors(first, |it| primary_of(view, &it.spec)).take(MAX_CHAIN).collect()
 }
@@ -107,6 +107,18 @@ pub(crate) fn primary_slots(view: &Snapshot, service: &Service) -> BTreeSet<u64>
 /// Whether sidecars can join a task, or stay in it.
 pub(crate) fn is_live(task: &Task) -> bool {
     task.wanted() && task.may_run()
+}
+
+/// Whether the tasks of a sidecar have yet to follow their primary, so that they prove nothing about it.
+pub(crate) fn has_yet_to_follow(view: &Snapshot, service: &Service) -> bool {
+    let primaries = chain(view, &service.spec);
+    let is_left = |task: &Task| {
+        let has_ended =
+            task.primary.is_some_and(|id| !view.task(&id).is_some_and(|it| is_live(it)));
+        has_ended && is_live(task) && !view.is_lost(task)
+    };
+    primaries.iter().any(|it| it.is_updating())
+        || !primaries.is_empty() && view.tasks_of_service(&service.id).any(|it| is_left(it))
 }
 
 /// Holds a sidecar back while its primary has no task at all.

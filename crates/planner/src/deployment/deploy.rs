@@ -59,7 +59,29 @@ pub fn plan_deploy(
             Err(migration) => plan.blocked_by = Some(migration),
         }
     }
+    if plan.objects.iter().all(|it| it.action == DeployAction::Keep) {
+        let services = services_of(view, &stack.name).into_values();
+        plan.warnings.extend(services.filter_map(|it| shortage(view, it, now)));
+    }
     Ok(plan)
+}
+
+/// The warning for a service that is short of healthy tasks. In a crash loop, a task runs for moments.
+fn shortage(view: &Snapshot, service: &Service, now: Timestamp) -> Option<String> {
+    if service.spec.mode.is_job() || jobs::must_complete(view, service) {
+        return None;
+    }
+    let health = Health::of(view, service);
+    let (name, ready, desired) = (&service.spec.annotations.name, health.ready(), health.desired);
+    let has_failed = health.failed_tasks().next().is_some();
+    let fault = if ready < desired {
+        format!("has {ready} of {desired} healthy tasks")
+    } else if has_failed && health.stable_at_all().is_some_and(|at| at > now) {
+        "has just restarted after a failure".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("service {name} {fault}; see `swarm service ps {name}`"))
 }
 
 impl<'a> Candidate<'a> {

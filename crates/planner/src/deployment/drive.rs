@@ -29,6 +29,7 @@ use super::rollback_rules::rewrites_data;
 use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
+use crate::sidecars::has_yet_to_follow;
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
@@ -171,6 +172,10 @@ impl<'v> Step<'v> {
             };
         }
         let verdict = health.verdict(&status.failed_tasks, since, self.now);
+        // In a rollback, a sidecar may fail until its earlier primary is back.
+        let is_early = (verdict == Verdict::Healthy || self.rolls_back())
+            && has_yet_to_follow(self.view, service);
+        let verdict = if is_early { Verdict::Pending(None) } else { verdict };
         let is_healthy = verdict == Verdict::Healthy;
         status.state = match (self.rolls_back(), is_healthy) {
             (false, false) => RolloutState::InProgress,

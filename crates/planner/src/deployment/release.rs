@@ -24,7 +24,7 @@ use super::{
 };
 use crate::container_names::check_container_name;
 use crate::orchestrate::replaced_tasks;
-use crate::sidecars::review_sidecars;
+use crate::sidecars::{chain, review_sidecars};
 use crate::volumes::review_volumes;
 
 /// The changes of one stack that will be written together.
@@ -190,6 +190,7 @@ impl<'v> Release<'v> {
         if header.target_revision.is_none() {
             self.check_container_names(&after)?;
         }
+        self.await_sidecars(&after);
         for (entry, _) in self.services.values_mut() {
             let Some(service) = after.service_by_name(&entry.name) else { continue };
             let is_restarted = service.spec.task.restart.condition == RestartCondition::Any;
@@ -228,6 +229,41 @@ impl<'v> Release<'v> {
         let unused = remove_unused_versions(&after.after(&changes)?, stack);
         plan.changes.extend(changes.into_iter().chain(unused));
         Ok(plan)
+    }
+
+    /// Makes the deployment wait for each unchanged sidecar that it restarts by replacing the tasks of a
+    /// primary. It does not wait for one that has ended, is meant to end, or has no task to join.
+    fn await_sidecars(&mut self, after: &Snapshot) {
+        let is_replaced = |primary: &Service| {
+            let entry = self.services.get(&primary.spec.annotations.name);
+            entry.is_some_and(|(it, _)| it.action != DeployAction::Keep)
+                && !replaced_tasks(after, primary).is_empty()
+        };
+        let mut awaited = Vec::new();
+        for (entry, _) in self.services.values() {
+            let Some(sidecar) = after.service_by_name(&entry.name) else { continue };
+            let primaries = chain(after, &sidecar.spec);
+            if entry.action != DeployAction::Keep
+                || entry.workload == Workload::OneShot
+                || sidecar.spec.mode.is_job()
+                || !primaries.iter().copied().any(is_replaced)
+            {
+                continue;
+            }
+            let desired = Health::of(after, sidecar).desired;
+            let stays_up = |service: &Service| {
+                let health = Health::of(after, service);
+                health.desired >= desired && health.exhausted().next().is_none()
+            };
+            if desired > 0 && stays_up(sidecar) && primaries.iter().copied().all(stays_up) {
+                awaited.push(DeployedService { action: DeployAction::Await, ..entry.clone() });
+            }
+        }
+        let view = self.view;
+        for entry in awaited {
+            let present = view.service_by_name(&entry.name).map(AsRef::as_ref);
+            self.record(entry, present);
+        }
     }
 
     fn deployment(self, header: Header, revision: u64) -> Deployment {

@@ -142,7 +142,16 @@ pub(super) fn after_failure(
                 None => RolloutState::RolledBack,
             };
             (status.failed_tasks, status.counted_until) = (Default::default(), now);
-            release.changes.extend(write(spec, present, &reason, ids, now));
+            // An unchanged sidecar follows its primary. A rollback of its own could pause before that.
+            let follows = present.is_some_and(|it| {
+                it.spec.task.primary().is_some()
+                    && spec.as_ref() == Some(&it.spec)
+                    && !it.is_updating()
+                    && !it.is_paused()
+            });
+            if !follows {
+                release.changes.extend(write(spec, present, &reason, ids, now));
+            }
         }
     }
     Ok(release.check()?.0)

@@ -112,7 +112,8 @@ pub enum Workload {
 pub enum DeployAction {
     /// The object is unchanged. Such a service neither delays nor fails the deployment.
     Keep,
-    /// The service has its spec from an unfinished deployment or update. This deployment waits for it.
+    /// The service has its spec from an unfinished deployment or update, or is a sidecar whose primary
+    /// gets new tasks. This deployment waits for it.
     Await,
     /// The object is new.
     Create,

@@ -186,3 +186,34 @@ fn uploaded_data_is_unused_until_the_deployment_renames_it() {
         assert_eq!((rig.finish(), rig.secrets()), (Completed, vec![data.to_owned()]));
     }
 }
+
+#[test]
+fn release_of_a_primary_waits_for_its_sidecars_and_goes_back_if_one_fails() {
+    let files = |image: &str| {
+        let mut files = stack([service("a", image), service("b", "b:1"), service("c", "c:1")]);
+        container(&mut files.services[1].spec).network_mode = "service:a".to_owned();
+        container(&mut files.services[2].spec).network_mode = "service:b".to_owned();
+        files
+    };
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.deploy(&files("a:1")), Completed);
+    assert_eq!(actions(&mut rig, &files("a:2")), [Update, Await, Await]);
+    assert_eq!(rig.deploy(&files("a:2")), Completed);
+
+    assert_eq!(rig.deploy(&files("a:hostile")), RolledBack);
+
+    assert_eq!(rig.running(), ["a:2", "a:2", "b:1", "b:1", "c:1", "c:1"]);
+}
+
+#[test]
+fn unchanged_stack_warns_of_a_service_that_is_short_of_tasks() {
+    let mut rig = Rig::new(1);
+    let files = stack([service("a", "a:1"), service("b", "b:1")]);
+    rig.deploy(&files);
+    let task = rig.world.wanted_in(rig.service("b").id, 1).id;
+    rig.world.report(task, swarm_types::TaskState::Failed);
+
+    let plan = rig.plan(&files, DeployOptions::default()).unwrap();
+
+    assert_eq!(plan.warnings, ["service b has 1 of 2 healthy tasks; see `swarm service ps b`"]);
+}

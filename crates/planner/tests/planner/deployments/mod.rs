@@ -166,15 +166,17 @@ impl Rig {
     }
 
     /// Takes each task one step. A task with `crash` in its image fails after its start, one with `ends`
-    /// completes, and one with `missing` never gets its image.
+    /// completes, and one with `missing` never gets its image. A sidecar fails in a `hostile` primary.
     fn run_agents(&mut self) {
         let view = self.world.view();
         for task in view.tasks().filter(|task| task.may_run() && !view.is_lost(task)) {
             let has = |word| image(task).contains(word);
+            let primary = task.primary.and_then(|id| view.task(&id));
+            let is_harmed = primary.is_some_and(|it| image(it).contains("hostile"));
             let next = match (task.status.state, task.desired) {
                 _ if !task.wanted() => TaskState::Shutdown,
                 _ if has("missing") => TaskState::Preparing,
-                (TaskState::Running, _) if has("crash") => TaskState::Failed,
+                (TaskState::Running, _) if has("crash") || is_harmed => TaskState::Failed,
                 (TaskState::Running, _) if has("ends") => TaskState::Complete,
                 (_, desired) => desired.min(TaskState::Running),
             };

@@ -73,10 +73,18 @@ pub(super) async fn preview(
     if !jobs.is_empty() {
         out.line(format_args!("migrations and jobs that would run: {jobs}"))?;
     }
-    let awaited = outcome.objects.iter().filter(|it| it.action == DeployAction::Await);
-    let awaited = Vec::from_iter(awaited.map(|it| it.name.as_str())).join(", ");
-    if !awaited.is_empty() {
-        out.line(format_args!("unfinished releases that would be continued: {awaited}"))?;
+    let is_sidecar =
+        |it: &PlannedObject| it.spec.as_ref().is_some_and(|spec| spec.task.primary().is_some());
+    for (of_sidecars, title) in [
+        (false, "unfinished releases that would be continued"),
+        (true, "sidecars that the release would wait for"),
+    ] {
+        let awaited = outcome.objects.iter().filter(|it| it.action == DeployAction::Await);
+        let awaited = awaited.filter(|it| is_sidecar(it) == of_sidecars);
+        let awaited = Vec::from_iter(awaited.map(|it| it.name.as_str())).join(", ");
+        if !awaited.is_empty() {
+            out.line(format_args!("{title}: {awaited}"))?;
+        }
     }
     outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
     let changed = outcome.objects.iter().filter(is_written).filter_map(|it| it.spec.as_ref());
