@@ -108,8 +108,7 @@ fn programs_read_ids_and_json() {
     let line = ["service", "create", "-q", "--name", "web", "--network", "host"];
     let created = node.swarm(&[&line[..], &["busybox:test", "sleep", "100000"]].concat());
     let service = created.ok();
-    // The one line says that the image came from an archive.
-    assert_eq!(created.stderr.lines().count(), 1, "{created}");
+    assert_eq!(created.stderr, "", "{created}");
 
     for (command, id) in [
         (&["service", "ls"][..], Some(service)),
