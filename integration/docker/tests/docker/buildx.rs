@@ -20,6 +20,7 @@ const BUILDKITD: &str = "#!/bin/sh\nexec sleep 100000\n";
 /// A fake `docker`: buildx only parses the arguments, and the image already exists.
 const BAKE: &str = r#"#!/bin/sh
 set -e
+[ "$2" = bake ] || exec env PATH="$REST" docker "$@"
 PATH=$REST docker "$@" --print >plan
 cp "$ARCHIVE" "$(sed -n 's/.*"type=docker,dest=\(.*\)".*/\1/p' plan)"
 "#;
