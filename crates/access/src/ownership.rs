@@ -154,8 +154,8 @@ impl<'a> Ownership<'a> {
         by_id.chain(secrets).chain(configs).try_for_each(|payload| self.check_payload(&payload))
     }
 
-    /// Refuses a spec whose primary or sidecar is not the deployer's. Each of the two reaches the network,
-    /// the processes and through them the files of the other.
+    /// Refuses a spec unless the deployer also owns its primary and its sidecars. Services that share
+    /// namespaces can reach each other's network, processes and files.
     fn check_namespaces(&self, spec: &ServiceSpec) -> Result<(), Denied> {
         let is_joined = |other: &&&ServiceSpec| {
             spec.task.is_sidecar_of(&other.annotations.name)

@@ -60,7 +60,7 @@ pub(crate) fn check_write(
     }
 }
 
-/// Refuses labels by which tools would take a container for one of another stack.
+/// Refuses container labels that claim another stack or one of its names. Tools select containers by them.
 fn check_container_labels(
     own: &Ownership<'_>,
     old: Option<&ServiceSpec>,
@@ -206,7 +206,7 @@ fn check_networks(
     Ok(())
 }
 
-/// The networks of a spec, and those of its primary, of that service's primary, and so on.
+/// The networks that a spec's tasks reach. A sidecar also reaches those of each primary in its chain.
 fn reached_networks<'s>(
     state: &'s Snapshot,
     spec: &'s ServiceSpec,

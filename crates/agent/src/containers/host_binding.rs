@@ -1,4 +1,4 @@
-//! What the local networks of a container say about its published ports.
+//! Applies the options of local networks to a container's published ports.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub(super) fn apply(
     let address =
         options.filter_map(|it| it.parse::<IpAddr>().ok()).find(|it| !it.is_unspecified());
     let Some(address) = address else { return task };
-    // Only the request tells `0.0.0.0` from no address. Its ports are the first ones of the task.
+    // The task does not record whether a port had an explicit `0.0.0.0`, so this reads the request.
+    // The request's ports come first in the task, in the same order.
     let has_address = |index: usize| {
         let port = request.ports.get(index).and_then(|it| PortConfig::try_from(it.clone()).ok());
         port.is_some_and(|it| it.host_ip.is_some())

@@ -17,7 +17,7 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task) {
     for wanted in spec.resources.reservations.generic.iter().map(GenericResource::kind) {
         let own = || units.iter().filter(|(kind, _)| cdi::is_of_kind(wanted, kind));
         config.device_requests.push(DeviceRequest::named(own().map(full_name).collect()));
-        // Docker tells a task its units in this variable.
+        // As in Docker, this variable lists the names of the task's reserved devices.
         let names: Vec<&str> = own().map(|(_, name)| *name).collect();
         config.env.push(format!("DOCKER_RESOURCE_{}={}", wanted.to_uppercase(), names.join(",")));
     }

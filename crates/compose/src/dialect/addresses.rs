@@ -28,7 +28,7 @@ pub(super) fn check(config: &Config) -> Read<()> {
     Ok(())
 }
 
-/// What the network lacks for the address. `None` also if the file does not tell.
+/// The settings that the network needs for this address. `None` if it has them, or is defined outside the file.
 fn missing(network: &Network, address: IpAddr) -> Option<&'static str> {
     // A network with a name of its own may exist already.
     if network.external || (!network.name.is_empty() && network.ipam.config.is_empty()) {

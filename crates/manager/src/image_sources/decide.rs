@@ -94,8 +94,8 @@ fn rank(seed: &str, node: NodeId) -> Vec<u8> {
     digest(&SHA256, format!("{seed} {node}").as_bytes()).as_ref().to_vec()
 }
 
-/// The nodes with the platform of `like` that may be told to copy an image, in that order. With one holder,
-/// at least one of them lacks the image.
+/// The [`COPIES`] nodes that should store an image: up, with the platform of `like`, drained ones last. If only
+/// one node has the image, at least one of these nodes lacks it and can copy it.
 fn keepers(snapshot: &Snapshot, like: NodeId, image: &str) -> Vec<NodeId> {
     let candidates =
         snapshot.nodes().filter(|node| node.is_up() && is_alike(snapshot, like, node.id));

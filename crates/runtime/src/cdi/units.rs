@@ -11,7 +11,7 @@ use swarm_types::cdi::{ALL, CdiDevice};
 
 use super::file::Edits;
 
-/// What tells a device from the others of its kind.
+/// The identity of a device. CDI names with equal footprints are the same device.
 type Footprint = BTreeSet<String>;
 
 /// Describes the devices of a kind. Numbers come first and in their order, so they become the main names.

@@ -47,8 +47,8 @@ struct Plan {
     bases: Vec<ImageRef>,
 }
 
-/// Builds what the node can build, and returns the other builds. Relative paths start from the folder of the
-/// first of `files`.
+/// Builds images on the node. Returns the builds that need `docker buildx` instead. Relative paths start
+/// from the folder of the first compose file.
 pub(super) async fn build(
     files: &[String],
     builds: &[Build],
