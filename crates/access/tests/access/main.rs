@@ -3,6 +3,8 @@
 #![cfg(test)]
 
 mod calls;
+mod data;
+mod host_powers;
 mod messages;
 mod world;
 mod writes;

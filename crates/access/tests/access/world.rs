@@ -5,12 +5,12 @@ use swarm_state::{Snapshot, State};
 use swarm_types::object::node::{NodeDescription, NodeStatus};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::mount::Mount;
+use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::{
     ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec,
 };
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{
@@ -243,5 +243,38 @@ pub(crate) fn assert_verdict<T>(verdict: Result<T, Denied>, expected: &str, case
             let text = denied.to_string();
             assert!(!expected.is_empty() && text.contains(expected), "{case}: {text}");
         }
+    }
+}
+
+pub(crate) type Edit = fn(&mut ServiceSpec);
+
+pub(crate) fn publish(spec: &mut ServiceSpec, published: u16, mode: PublishMode) {
+    spec.endpoint.ports.push(PortConfig { target: 80, published, mode, ..PortConfig::default() });
+}
+
+pub(crate) fn bind(spec: &mut ServiceSpec, source: &str) {
+    let (source, target) = (source.to_owned(), "/host".to_owned());
+    container(spec).mounts.push(Mount {
+        kind: MountKind::Bind,
+        source,
+        target,
+        ..Mount::default()
+    });
+}
+
+/// Checks the edit as part of a new service, and as an update.
+pub(crate) fn assert_spec(
+    world: &World,
+    edit: impl Fn(&mut ServiceSpec),
+    expected: &str,
+    case: &str,
+) {
+    let mut new = spec("shop_new", "shop");
+    edit(&mut new);
+    for change in [create(new), world.update("shop_web", &edit)] {
+        let changes = [change];
+        assert_verdict(world.write(&ann(), &changes), expected, case);
+        assert_verdict(world.write(&user(Role::Viewer, &["*"]), &changes), "--role deployer", case);
+        assert_verdict(world.write(&Caller::local_admin(), &changes), "", case);
     }
 }

@@ -7,14 +7,8 @@ use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
 };
 use swarm_types::object::service::UpdateStatus;
-use swarm_types::object::volume_operation::{
-    Operation, OperationKind, OperationPhase, VolumeActivity,
-};
-use swarm_types::spec::container::{Device, Seccomp, Ulimit};
-use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
-use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
-use swarm_types::spec::{Driver, PREDEFINED_LABEL, VERSION_OF_LABEL};
-use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
+use swarm_types::spec::service::{PublishMode, ServiceMode, ServiceSpec};
+use swarm_types::spec::{PREDEFINED_LABEL, VERSION_OF_LABEL};
 use swarm_types::{
     Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service, TaskState,
     Timestamp,
@@ -22,71 +16,7 @@ use swarm_types::{
 
 use crate::world::*;
 
-type Edit = fn(&mut ServiceSpec);
-
 const RESTORES: &str = "rollback restores an admin's spec";
-
-fn publish(spec: &mut ServiceSpec, published: u16, mode: PublishMode) {
-    spec.endpoint.ports.push(PortConfig { target: 80, published, mode, ..PortConfig::default() });
-}
-
-fn bind(spec: &mut ServiceSpec, source: &str) {
-    let (source, target) = (source.to_owned(), "/host".to_owned());
-    container(spec).mounts.push(Mount {
-        kind: MountKind::Bind,
-        source,
-        target,
-        ..Mount::default()
-    });
-}
-
-const HOST_POWERS: [(&str, Edit); 19] = [
-    ("gpus", |it| container(it).device_requests.extend(swarm_types::text::grammar::gpus("all"))),
-    ("generic_resources gpu", |it| {
-        it.task.resources.reservations.generic.extend(swarm_types::text::grammar::generic("gpu=1"))
-    }),
-    ("privileged", |it| container(it).privileged = true),
-    ("devices", |it| container(it).devices.push(Device::default())),
-    ("pid host", |it| container(it).pid = "host".into()),
-    ("ipc host", |it| container(it).ipc = "host".into()),
-    ("userns_mode host", |it| container(it).userns_mode = "host".into()),
-    ("cap_add SYS_ADMIN", |it| {
-        container(it).capability_add = vec!["kill".into(), "cap_sys_admin".into()]
-    }),
-    ("security_opt seccomp", |it| container(it).privileges.seccomp = Some(Seccomp::Custom(vec![]))),
-    ("security_opt apparmor", |it| container(it).privileges.apparmor_profile = "mine".into()),
-    ("security_opt label", |it| container(it).privileges.selinux = Some(Default::default())),
-    ("oom_score_adj", |it| container(it).oom_score_adj = -1),
-    ("ulimits rtprio", |it| {
-        container(it).ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 })
-    }),
-    ("volumes /etc", |it| bind(it, "/etc")),
-    ("volumes /var/run/docker.sock", |it| bind(it, "/var/run/docker.sock")),
-    ("volumes shop_new", |it| {
-        mount(it, "shop_new");
-        let driver =
-            Driver { options: [("device".into(), "/".into())].into(), ..Driver::default() };
-        let options = VolumeOptions { driver: Some(driver), ..VolumeOptions::default() };
-        container(it).mounts.last_mut().unwrap().volume = Some(options);
-    }),
-    ("network host", |it| it.task.networks.push(Default::default())),
-    ("ports 80 in mode host", |it| publish(it, 8080, PublishMode::Host)),
-    ("logging syslog", |it| {
-        it.task.log_driver = Some(Driver { name: "syslog".into(), ..Driver::default() })
-    }),
-];
-
-/// Checks the edit as part of a new service, and as an update.
-fn assert_spec(world: &World, edit: impl Fn(&mut ServiceSpec), expected: &str, case: &str) {
-    let mut new = spec("shop_new", "shop");
-    edit(&mut new);
-    for change in [create(new), world.update("shop_web", &edit)] {
-        let changes = [change];
-        assert_verdict(world.write(&ann(), &changes), expected, case);
-        assert_verdict(world.write(&user(Role::Viewer, &["*"]), &changes), "--role deployer", case);
-        assert_verdict(world.write(&Caller::local_admin(), &changes), "", case);
-    }
-}
 
 #[test]
 fn deployer_cannot_pass_a_container_off_as_one_of_another_stack() {
@@ -108,123 +38,6 @@ fn deployer_cannot_pass_a_container_off_as_one_of_another_stack() {
     ] {
         assert_spec(&world, |it| label(it, key, value), expected, value);
     }
-}
-
-#[test]
-fn only_an_admin_writes_host_powers() {
-    let world = World::new();
-    for (setting, edit) in HOST_POWERS {
-        assert_spec(&world, edit, &format!("host access ({setting}"), setting);
-    }
-    let harmless: [Edit; 4] = [
-        |it| container(it).capability_add = vec!["CAP_NET_BIND_SERVICE".into()],
-        |it| container(it).privileges.seccomp = Some(Seccomp::Default),
-        |it| container(it).oom_score_adj = 500,
-        |it| it.task.log_driver = Some(Driver { name: "local".into(), ..Driver::default() }),
-    ];
-    harmless.iter().for_each(|edit| assert_spec(&world, edit, "", "harmless"));
-}
-
-#[test]
-fn a_service_with_host_powers_can_only_be_scaled_and_restarted() {
-    for (setting, give) in HOST_POWERS {
-        let mut world = World::new();
-        world.apply(&[world.update("shop_web", give)]);
-        let (service, task) = (world.service("shop_web").id, world.task("shop_web").id);
-        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
-        let refused = "which has host access";
-        for (change, expected) in [
-            (world.update("shop_web", |it| it.mode = ServiceMode::Replicated { replicas: 0 }), ""),
-            (world.update("shop_web", |it| it.task.force_update += 1), ""),
-            (Change::SetDesired { task, desired, reason }, ""),
-            (world.update("shop_web", |it| container(it).image = "evil".into()), refused),
-            (world.update("shop_web", |it| it.task.placement.max_replicas = 1), refused),
-            (world.update("shop_web", |it| *it = spec("shop_web", "shop")), refused),
-            (Change::RollbackService(service, Box::new(UpdateStatus::swapped())), refused),
-            (Change::RemoveService(service), refused),
-        ] {
-            assert_verdict(world.write(&ann(), &[change]), expected, setting);
-        }
-    }
-}
-
-#[test]
-fn a_rollback_does_not_bring_host_powers_back() {
-    let mut world = World::new();
-    world.apply(&[world.update("shop_agent", |it| *it = spec("shop_agent", "shop"))]);
-    world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
-    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
-
-    let status = Box::new(UpdateStatus::swapped());
-    let rollback = Change::RollbackService(world.service("shop_web").id, status);
-    assert_verdict(world.write(&ann(), &[rollback]), "host access (privileged)", "rollback");
-    // After an admin's rollback, the privileged service would run the deployer's files.
-    assert_spec(&world, |it| mount(it, "shop_script"), "a rollback can restore", "volume");
-}
-
-#[test]
-fn a_spec_names_only_the_deployers_own_data() {
-    let mut world = World::new();
-    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
-    for (name, expected) in [
-        ("shop_own", ""),
-        ("shop_script", "service shop_agent"),
-        ("bank_data", "`swarm user update ann --stack-add bank`"),
-        ("shop_loose", "outside of its stacks"),
-    ] {
-        assert_spec(&world, |it| mount(it, name), expected, name);
-        assert_spec(&world, |it| world.add_secret(it, name), expected, name);
-        assert_spec(&world, |it| world.add_config(it, name), expected, name);
-    }
-    for (source, expected) in [
-        ("", ""),
-        ("shop_new", ""),
-        ("shop_cache{{.Task.Slot}}", ""),
-        ("new", "begins with shop_"),
-        ("shopping", "begins with shop_"),
-        ("shop_admin_data", "stack shop_admin"),
-        ("shop_etc", "has options on m1"),
-        ("shop_manual", "belongs to no stack on m1"),
-        ("shop_agent.1.data", "service shop_agent"),
-        ("shop_agent.2.later", "service shop_agent"),
-        ("shop_script.standby-later", "service shop_agent"),
-        ("shop_second", "service shop_sibling"),
-        ("shop_x{{.Node.ID}}", "no other placeholder"),
-        ("shop_scr{{.Service.Labels.rest}}", "service shop_agent"),
-        ("shop_e{{.Service.Labels.rest}}", "no other placeholder"),
-        ("{{.Service.Labels.name}}", "permission denied"),
-    ] {
-        assert_spec(&world, |it| mount(it, source), expected, source);
-    }
-}
-
-#[test]
-fn a_volume_of_a_service_in_another_stack_is_reserved() {
-    let mut world = World::new();
-    world.apply(&[world.update("bank_db", |it| mount(it, "shop_later{{.Task.Slot}}"))]);
-    for source in ["shop_later1", "shop_later{{.Task.Slot}}", "shop_later1{{.Task.Slot}}"] {
-        assert_spec(&world, |it| mount(it, source), "service bank_db", source);
-    }
-}
-
-#[test]
-fn only_an_admin_sets_the_command_before_a_backup() {
-    let mut world = World::new();
-    let hook = |command: &str| [(BACKUP_BEFORE_LABEL.to_owned(), command.to_owned())].into();
-    let set = |spec: &mut ServiceSpec, command| {
-        container(spec).mounts.clear();
-        mount(spec, "shop_own");
-        let options = VolumeOptions { labels: hook(command), ..VolumeOptions::default() };
-        container(spec).mounts[0].volume = Some(options);
-    };
-    let volume = world.0.volume_by_name("shop_own").unwrap().id;
-    let label = |command| Change::SetVolumeLabels(volume, hook(command));
-    world.apply(&[world.update("shop_web", |it| set(it, "dump")), label("dump")]);
-
-    assert_spec(&world, |it| set(it, "evil"), BACKUP_BEFORE_LABEL, "spec");
-    assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
-    let release = world.update("shop_web", |it| container(it).image = "web:2".into());
-    assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
 }
 
 #[test]
@@ -460,89 +273,6 @@ fn shared_names_stay_on_the_networks_that_an_admin_has_chosen() {
 }
 
 #[test]
-fn names_that_an_admin_gave_within_the_stack_stay_usable() {
-    let mut world = World::new();
-    world.apply(&[create_secret(named("key", "shop")), create_volume("pgdata", "shop")]);
-    let mut version = named("key.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "key".into());
-
-    assert_spec(&world, |it| mount(it, "pgdata"), "", "volume");
-    assert_verdict(world.write(&ann(), &[create_secret(version)]), "", "version");
-}
-
-#[test]
-fn an_unused_version_of_a_reserved_secret_can_be_removed() {
-    let mut world = World::new();
-    let mut version = named("shop_script.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
-    world.apply(&[create_secret(version)]);
-
-    let removal = Change::RemoveSecret(world.0.secret_by_name("shop_script.v1").unwrap().id);
-
-    assert_verdict(world.write(&ann(), &[removal]), "", "version");
-}
-
-#[test]
-fn an_import_takes_only_an_upload_for_that_volume() {
-    let world = World::new();
-    let volume = world.0.volume_by_name("shop_own").unwrap().id;
-    for (kind, copy, expected) in [
-        (OperationKind::Import, "shop_own.incoming-1", ""),
-        (OperationKind::Import, "shop_manual", "import shop_manual"),
-        (OperationKind::RestoreAs, "shop_own.incoming-1", "a new volume"),
-    ] {
-        let operation = Operation {
-            id: id(),
-            kind,
-            phase: OperationPhase::Copying,
-            node: world.0.nodes().next().unwrap().id,
-            copy: copy.to_owned(),
-            snapshot: String::new(),
-            new_volume: String::new(),
-            is_scheduled: false,
-            force: false,
-            started_at: Timestamp::default(),
-            stopping_since: None,
-            progress: Default::default(),
-        };
-        let activity = VolumeActivity { operation: Some(operation), ..VolumeActivity::default() };
-
-        let start = Change::SetVolumeActivity(volume, Box::new(activity));
-
-        assert_verdict(world.write(&ann(), &[start]), expected, copy);
-    }
-}
-
-#[test]
-fn a_version_that_a_service_with_host_powers_uses_cannot_be_removed() {
-    let mut world = World::new();
-    let mut version = named("shop_script.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
-    world.apply(&[create_secret(version)]);
-    world.apply(&[world.update("shop_agent", |it| world.add_secret(it, "shop_script.v1"))]);
-    let secret = world.0.secret_by_name("shop_script.v1").unwrap();
-    // The state refuses the removal too, but only while the present spec or a task has the secret.
-    let id = secret.id;
-    world.apply(&[world.update("shop_agent", |it| drop(container(it).secrets.pop()))]);
-
-    let verdict = world.write(&ann(), &[Change::RemoveSecret(id)]);
-
-    assert_verdict(verdict, "has host access", "version");
-}
-
-#[test]
-fn an_older_task_with_a_host_port_cannot_be_entered() {
-    let world = World::new();
-    let mut task = (*world.task("shop_web").template).clone();
-    let port = PortConfig { target: 80, mode: PublishMode::Host, ..PortConfig::default() };
-    task.endpoint.ports.push(port);
-
-    let verdict = swarm_access::authorize(&ann(), swarm_access::Action::Enter(&task, &world.0));
-
-    assert_verdict(verdict, "ports 80 in mode host", "host port");
-}
-
-#[test]
 fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
     type Give = fn(&World, &mut ServiceSpec);
     let cases: [(&str, Give); 5] = [
@@ -605,20 +335,5 @@ fn deployer_joins_only_services_that_it_may_change() {
         let mut new = spec("shop_new", "shop");
         container(&mut new).pid = format!("service:{primary}");
         assert_verdict(world.write(&ann(), &[create(new)]), expected, primary);
-    }
-}
-
-#[test]
-fn host_powers_of_a_sidecar_or_primary_reserve_both() {
-    for (powerful, other) in [("shop_web", "shop_side"), ("shop_side", "shop_web")] {
-        let mut world = World::new();
-        let mut sidecar = spec("shop_side", "shop");
-        container(&mut sidecar).network_mode = "service:shop_web".into();
-        world.apply(&[create(sidecar)]);
-        world.apply(&[world.update(powerful, |it| container(it).privileged = true)]);
-
-        let change = world.update(other, |it| container(it).args = vec!["evil".into()]);
-
-        assert_verdict(world.write(&ann(), &[change]), "shares namespaces with", other);
     }
 }

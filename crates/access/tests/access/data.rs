@@ -1,0 +1,148 @@
+//! Which volumes, secrets and configs a deployer may use.
+
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, VolumeActivity,
+};
+use swarm_types::spec::VERSION_OF_LABEL;
+use swarm_types::spec::mount::VolumeOptions;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
+use swarm_types::{Change, Timestamp};
+
+use crate::world::*;
+
+#[test]
+fn a_spec_names_only_the_deployers_own_data() {
+    let mut world = World::new();
+    world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
+    for (name, expected) in [
+        ("shop_own", ""),
+        ("shop_script", "service shop_agent"),
+        ("bank_data", "`swarm user update ann --stack-add bank`"),
+        ("shop_loose", "outside of its stacks"),
+    ] {
+        assert_spec(&world, |it| mount(it, name), expected, name);
+        assert_spec(&world, |it| world.add_secret(it, name), expected, name);
+        assert_spec(&world, |it| world.add_config(it, name), expected, name);
+    }
+    for (source, expected) in [
+        ("", ""),
+        ("shop_new", ""),
+        ("shop_cache{{.Task.Slot}}", ""),
+        ("new", "begins with shop_"),
+        ("shopping", "begins with shop_"),
+        ("shop_admin_data", "stack shop_admin"),
+        ("shop_etc", "has options on m1"),
+        ("shop_manual", "belongs to no stack on m1"),
+        ("shop_agent.1.data", "service shop_agent"),
+        ("shop_agent.2.later", "service shop_agent"),
+        ("shop_script.standby-later", "service shop_agent"),
+        ("shop_second", "service shop_sibling"),
+        ("shop_x{{.Node.ID}}", "no other placeholder"),
+        ("shop_scr{{.Service.Labels.rest}}", "service shop_agent"),
+        ("shop_e{{.Service.Labels.rest}}", "no other placeholder"),
+        ("{{.Service.Labels.name}}", "permission denied"),
+    ] {
+        assert_spec(&world, |it| mount(it, source), expected, source);
+    }
+}
+
+#[test]
+fn a_volume_of_a_service_in_another_stack_is_reserved() {
+    let mut world = World::new();
+    world.apply(&[world.update("bank_db", |it| mount(it, "shop_later{{.Task.Slot}}"))]);
+    for source in ["shop_later1", "shop_later{{.Task.Slot}}", "shop_later1{{.Task.Slot}}"] {
+        assert_spec(&world, |it| mount(it, source), "service bank_db", source);
+    }
+}
+
+#[test]
+fn only_an_admin_sets_the_command_before_a_backup() {
+    let mut world = World::new();
+    let hook = |command: &str| [(BACKUP_BEFORE_LABEL.to_owned(), command.to_owned())].into();
+    let set = |spec: &mut ServiceSpec, command| {
+        container(spec).mounts.clear();
+        mount(spec, "shop_own");
+        let options = VolumeOptions { labels: hook(command), ..VolumeOptions::default() };
+        container(spec).mounts[0].volume = Some(options);
+    };
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    let label = |command| Change::SetVolumeLabels(volume, hook(command));
+    world.apply(&[world.update("shop_web", |it| set(it, "dump")), label("dump")]);
+
+    assert_spec(&world, |it| set(it, "evil"), BACKUP_BEFORE_LABEL, "spec");
+    assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
+    let release = world.update("shop_web", |it| container(it).image = "web:2".into());
+    assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
+}
+
+#[test]
+fn names_that_an_admin_gave_within_the_stack_stay_usable() {
+    let mut world = World::new();
+    world.apply(&[create_secret(named("key", "shop")), create_volume("pgdata", "shop")]);
+    let mut version = named("key.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "key".into());
+
+    assert_spec(&world, |it| mount(it, "pgdata"), "", "volume");
+    assert_verdict(world.write(&ann(), &[create_secret(version)]), "", "version");
+}
+
+#[test]
+fn an_unused_version_of_a_reserved_secret_can_be_removed() {
+    let mut world = World::new();
+    let mut version = named("shop_script.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    world.apply(&[create_secret(version)]);
+
+    let removal = Change::RemoveSecret(world.0.secret_by_name("shop_script.v1").unwrap().id);
+
+    assert_verdict(world.write(&ann(), &[removal]), "", "version");
+}
+
+#[test]
+fn an_import_takes_only_an_upload_for_that_volume() {
+    let world = World::new();
+    let volume = world.0.volume_by_name("shop_own").unwrap().id;
+    for (kind, copy, expected) in [
+        (OperationKind::Import, "shop_own.incoming-1", ""),
+        (OperationKind::Import, "shop_manual", "import shop_manual"),
+        (OperationKind::RestoreAs, "shop_own.incoming-1", "a new volume"),
+    ] {
+        let operation = Operation {
+            id: id(),
+            kind,
+            phase: OperationPhase::Copying,
+            node: world.0.nodes().next().unwrap().id,
+            copy: copy.to_owned(),
+            snapshot: String::new(),
+            new_volume: String::new(),
+            is_scheduled: false,
+            force: false,
+            started_at: Timestamp::default(),
+            stopping_since: None,
+            progress: Default::default(),
+        };
+        let activity = VolumeActivity { operation: Some(operation), ..VolumeActivity::default() };
+
+        let start = Change::SetVolumeActivity(volume, Box::new(activity));
+
+        assert_verdict(world.write(&ann(), &[start]), expected, copy);
+    }
+}
+
+#[test]
+fn a_version_that_a_service_with_host_powers_uses_cannot_be_removed() {
+    let mut world = World::new();
+    let mut version = named("shop_script.v1", "shop");
+    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    world.apply(&[create_secret(version)]);
+    world.apply(&[world.update("shop_agent", |it| world.add_secret(it, "shop_script.v1"))]);
+    let secret = world.0.secret_by_name("shop_script.v1").unwrap();
+    // The state refuses the removal too, but only while the present spec or a task has the secret.
+    let id = secret.id;
+    world.apply(&[world.update("shop_agent", |it| drop(container(it).secrets.pop()))]);
+
+    let verdict = world.write(&ann(), &[Change::RemoveSecret(id)]);
+
+    assert_verdict(verdict, "has host access", "version");
+}
