@@ -55,6 +55,21 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
     }
 }
 
+/// The state as tables show it.
+#[must_use]
+pub const fn volume_state(state: VolumeState) -> &'static str {
+    match state {
+        VolumeState::Unspecified => "unknown",
+        VolumeState::New => "new",
+        VolumeState::Ready => "ready",
+        VolumeState::Unavailable => "unavailable",
+        VolumeState::Lost => "lost",
+        VolumeState::Conflict => "conflict",
+        VolumeState::Moving => "moving",
+        VolumeState::Restoring => "restoring",
+    }
+}
+
 /// Why the cluster needs a copy that no task uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CopyRole {

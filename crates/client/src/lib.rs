@@ -14,6 +14,7 @@ mod cluster;
 mod cluster_volumes;
 mod container_lookup;
 mod containers;
+pub mod deployment_report;
 mod error;
 mod files;
 #[cfg(test)]
@@ -63,7 +64,9 @@ pub use backup::{Backup, Restoring};
 pub use builds::{BuildStep, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
-pub use cluster_volumes::{ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy};
+pub use cluster_volumes::{
+    ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy, volume_state,
+};
 pub use container_lookup::pick_container;
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,

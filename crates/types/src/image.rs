@@ -248,6 +248,13 @@ fn is_lower_hex(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
+/// Returns the image's short name without its digest, as Docker's tables show it.
+#[must_use]
+pub fn familiar(image: &str) -> String {
+    let bare = image.split_once('@').map_or(image, |(name, _)| name);
+    bare.parse::<ImageRef>().map_or_else(|_| bare.to_owned(), |parsed| parsed.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -329,6 +336,20 @@ mod tests {
             if let Ok(image) = text.parse::<ImageRef>() {
                 prop_assert_eq!(image.canonical().parse::<ImageRef>(), Ok(image));
             }
+        }
+    }
+
+    #[test]
+    fn images_lose_their_digest_and_their_default_registry() {
+        let digest = format!("@sha256:{}", "a".repeat(64));
+        for (image, expected) in [
+            ("web:1", "web:1"),
+            ("docker.io/library/web:1", "web:1"),
+            (&format!("web:1{digest}"), "web:1"),
+            (&format!("docker.io/me/web:1{digest}"), "me/web:1"),
+            ("registry.local:5000/web:1", "registry.local:5000/web:1"),
+        ] {
+            assert_eq!(familiar(image), expected);
         }
     }
 }

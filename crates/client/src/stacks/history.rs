@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_types::object::deployment::DeploymentView;
+use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Object, Origin, Timestamp};
+use swarm_types::{Node, Object, Origin, Timestamp};
 
 use crate::{Answer, Client, ClientError, Consistency, HistoryEntry};
 
@@ -51,6 +53,24 @@ impl Client {
         )
     }
 
+    /// The changes that began a deployment. Empty if it changed no spec, or if the managers have
+    /// forgotten them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::history`].
+    pub fn deployed_changes<'a>(
+        &'a self,
+        deployment: &'a DeploymentView,
+        consistency: Consistency,
+    ) -> BoxFuture<'a, Result<Vec<StackChange>, ClientError>> {
+        Box::pin(async move {
+            let mut entries = self.history(&deployment.stack, consistency).await?.value;
+            entries.retain(|entry| entry.change.index == deployment.index);
+            Ok(grouped(entries))
+        })
+    }
+
     /// The changes that the managers remember since that time, the newest first: of the objects with this name
     /// or start of an id, or of all objects without one.
     ///
@@ -76,7 +96,53 @@ impl Client {
     }
 }
 
+impl StackChange {
+    /// Its changes, without those of the older versions of secrets and configs.
+    pub fn visible(&self) -> impl Iterator<Item = &SpecChange> {
+        let is_present = |object: &Object| object.annotations().version_of().is_none();
+        self.specs.iter().filter(move |it| it.newest().is_some_and(is_present))
+    }
+
+    /// What the command did to an object, such as `created`.
+    #[must_use]
+    pub fn verb(&self, spec: &SpecChange) -> &'static str {
+        let is_down = |node: &Node| node.status.state == NodeState::Down;
+        match (&spec.before, &spec.after) {
+            (None, _) if !self.has_older_version(spec) => "created",
+            (_, None) => "removed",
+            (Some(Object::Node(old)), Some(Object::Node(new))) if is_down(old) != is_down(new) => {
+                if is_down(new) {
+                    "down"
+                } else {
+                    "up again"
+                }
+            }
+            (_, Some(Object::Service(_))) if self.origin.caller.is_empty() => "rolled back",
+            _ => "updated",
+        }
+    }
+
+    /// The object before and after; `None` if it was created or removed, or only has new data.
+    #[must_use]
+    pub fn comparable<'a>(&self, spec: &'a SpecChange) -> Option<(&'a Object, &'a Object)> {
+        spec.before.as_ref().zip(spec.after.as_ref()).filter(|_| !self.has_older_version(spec))
+    }
+
+    /// Whether the command gave this secret or config the name of another version.
+    fn has_older_version(&self, spec: &SpecChange) -> bool {
+        let (kind, name) = spec.title();
+        let mut others = self.specs.iter().filter_map(SpecChange::newest);
+        others.any(|it| it.id().kind() == kind && it.annotations().version_of() == Some(&*name))
+    }
+}
+
 impl SpecChange {
+    /// The kind and the name of the object.
+    #[must_use]
+    pub fn title(&self) -> (&'static str, String) {
+        self.newest().map_or(("", String::new()), |it| (it.id().kind(), it.name()))
+    }
+
     /// The specs of a service before and after. Both are `None` for other kinds.
     #[must_use]
     pub fn services(&self) -> (Option<&ServiceSpec>, Option<&ServiceSpec>) {

@@ -1,5 +1,6 @@
 //! Objects as Docker's API shows them, and the filters of its lists.
 
+pub mod differences;
 pub mod filter;
 #[doc(hidden)]
 pub mod fixture;

@@ -26,6 +26,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         is_first: deployment.is_first,
         is_rollback: deployment.is_rollback,
         target_revision: deployment.target_revision,
+        index: deployment.meta.spec_version,
         created_at: deployment.meta.wall_created_at(),
         state: deployment.status.state,
         failures: deployment.status.failures.clone(),

@@ -74,6 +74,7 @@ mirror!(DeploymentView {
     failures: list,
     services: list,
     drifted_services: same,
+    index: same,
 } as { created_at_ns = created_at: time });
 mirror!(ServiceView {
     name: same,

@@ -3,14 +3,13 @@
 //! Lists who changed what, the newest first, with the old and new values.
 
 use serde_json::{Value, json as value};
-use swarm_client::{Client, SpecChange, StackChange};
-use swarm_types::object::node::NodeState;
-use swarm_types::{Node, Object, Timestamp};
+use swarm_client::{Client, StackChange};
+use swarm_types::{Object, Timestamp};
 
 use crate::output::{Printer, Row};
-use crate::view::differences::{differences, spec as spec_of};
+use crate::view::differences::{differences, spec};
 use crate::view::moment::{self, Moment};
-use crate::view::{ReadArgs, ago, json};
+use crate::view::{ReadArgs, ago, json, user};
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -65,11 +64,10 @@ fn lines(change: &StackChange, now: Timestamp) -> Vec<String> {
         caller => format!("{when}: {command} by {caller}"),
     };
     let mut lines = vec![head];
-    for spec in visible_changes(change) {
-        let is_new_data = has_older_version(change, spec);
-        let (kind, name) = title(spec);
-        lines.push(format!("  {kind} {name}: {}", verb(change, spec, is_new_data)));
-        if let (Some(old), Some(new), false) = (&spec.before, &spec.after, is_new_data) {
+    for it in change.visible() {
+        let (kind, name) = it.title();
+        lines.push(format!("  {kind} {name}: {}", change.verb(it)));
+        if let Some((old, new)) = change.comparable(it) {
             let differences = differences(&spec_of(old), &spec_of(new));
             lines.extend(differences.into_iter().map(|line| format!("    {line}")));
         }
@@ -77,46 +75,14 @@ fn lines(change: &StackChange, now: Timestamp) -> Vec<String> {
     lines
 }
 
-fn verb(change: &StackChange, spec: &SpecChange, is_new_data: bool) -> &'static str {
-    let is_down = |node: &Node| node.status.state == NodeState::Down;
-    match (&spec.before, &spec.after) {
-        (None, _) if !is_new_data => "created",
-        (_, None) => "removed",
-        (Some(Object::Node(old)), Some(Object::Node(new))) if is_down(old) != is_down(new) => {
-            if is_down(new) {
-                "down"
-            } else {
-                "up again"
-            }
-        }
-        (_, Some(Object::Service(_))) if change.origin.caller.is_empty() => "rolled back",
-        _ => "updated",
-    }
-}
-
-/// Without the older versions of secrets and configs.
-fn visible_changes(change: &StackChange) -> impl Iterator<Item = &SpecChange> {
-    let is_version = |it: &&SpecChange| {
-        it.newest().is_none_or(|object| object.annotations().version_of().is_some())
-    };
-    change.specs.iter().filter(move |it| !is_version(it))
-}
-
-/// Whether the command gave this secret or config the name of another version.
-fn has_older_version(change: &StackChange, spec: &SpecChange) -> bool {
-    let (kind, name) = title(spec);
-    let mut others = change.specs.iter().filter_map(SpecChange::newest);
-    others.any(|it| it.id().kind() == kind && it.annotations().version_of() == Some(&*name))
-}
-
-fn title(spec: &SpecChange) -> (&'static str, String) {
-    spec.newest().map_or(("", String::new()), |it| (it.id().kind(), it.name()))
+fn spec_of(object: &Object) -> Value {
+    if let Object::User(it) = object { user::settings(it) } else { spec(object) }
 }
 
 fn row(change: &StackChange) -> Row {
     let object = |object: &Option<Object>| object.as_ref().map_or(Value::Null, spec_of);
-    let specs = visible_changes(change).map(|it| {
-        let ((kind, name), what) = (title(it), verb(change, it, has_older_version(change, it)));
+    let specs = change.visible().map(|it| {
+        let ((kind, name), what) = (it.title(), change.verb(it));
         let (old, new) = (object(&it.before), object(&it.after));
         value!({ "Kind": kind, "Name": name, "Action": what, "Old": old, "New": new })
     });
@@ -127,7 +93,8 @@ fn row(change: &StackChange) -> Row {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::object::node::NodeStatus;
+    use swarm_client::SpecChange;
+    use swarm_types::object::node::{NodeState, NodeStatus};
     use swarm_types::spec::service::ServiceMode;
     use swarm_types::{Origin, Service};
 

@@ -1,7 +1,5 @@
 //! How objects are shown as text and as JSON.
 
-pub(crate) mod deployment;
-pub(crate) mod differences;
 pub(crate) mod drain;
 pub(crate) mod filter;
 #[cfg(test)]
@@ -17,9 +15,9 @@ pub(crate) mod user;
 pub(crate) mod volumes;
 
 use swarm_client::{Answer, Consistency};
-pub(crate) use swarm_docker_json::view::{json, moment, short_name, with_defaults};
+pub(crate) use swarm_docker_json::view::{differences, json, moment, short_name, with_defaults};
 use swarm_types::Timestamp;
-use swarm_types::image::ImageRef;
+pub(crate) use swarm_types::image::familiar;
 use swarm_types::text::human_duration;
 
 use crate::output::Printer;
@@ -62,29 +60,4 @@ pub(crate) fn capitalized(word: &str) -> String {
     letters.next().map_or_else(String::new, |first| {
         first.to_uppercase().chain(letters.flat_map(char::to_lowercase)).collect()
     })
-}
-
-/// Returns the image's short name without its digest, as Docker's tables show it.
-pub(crate) fn familiar(image: &str) -> String {
-    let bare = image.split_once('@').map_or(image, |(name, _)| name);
-    bare.parse::<ImageRef>().map_or_else(|_| bare.to_owned(), |parsed| parsed.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn images_lose_their_digest_and_their_default_registry() {
-        let digest = format!("@sha256:{}", "a".repeat(64));
-        for (image, expected) in [
-            ("web:1", "web:1"),
-            ("docker.io/library/web:1", "web:1"),
-            (&format!("web:1{digest}"), "web:1"),
-            (&format!("docker.io/me/web:1{digest}"), "me/web:1"),
-            ("registry.local:5000/web:1", "registry.local:5000/web:1"),
-        ] {
-            assert_eq!(familiar(image), expected);
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! The volumes of the cluster as a manager knows them, and where they are.
 
-use swarm_client::{Client, ClientError, ClusterVolume, Consistency, LocalState, VolumeState};
+pub(crate) use swarm_client::volume_state as state;
+use swarm_client::{Client, ClientError, ClusterVolume, Consistency, LocalState};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId};
@@ -72,22 +73,9 @@ impl ClusterVolumes {
     }
 }
 
-/// The state as tables show it.
-pub(crate) const fn state(state: VolumeState) -> &'static str {
-    match state {
-        VolumeState::Unspecified => "unknown",
-        VolumeState::New => "new",
-        VolumeState::Ready => "ready",
-        VolumeState::Unavailable => "unavailable",
-        VolumeState::Lost => "lost",
-        VolumeState::Conflict => "conflict",
-        VolumeState::Moving => "moving",
-        VolumeState::Restoring => "restoring",
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
+    use swarm_client::VolumeState;
     use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume};
     use swarm_types::spec::Annotations;
     use swarm_types::{CopyId, Meta, Volume, VolumeId};

@@ -306,6 +306,8 @@ pub struct DeploymentView {
     pub is_rollback: bool,
     /// As in [`Deployment`].
     pub target_revision: u64,
+    /// Index of the log entry that wrote its specs.
+    pub index: u64,
     /// When it began.
     pub created_at: Timestamp,
     /// Its state.

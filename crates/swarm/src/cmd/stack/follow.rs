@@ -3,6 +3,7 @@
 //! The managers judge the deployment. The exit code is 0 only if it has completed.
 
 use swarm_client::Client;
+use swarm_client::deployment_report::{result, table};
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
 
@@ -10,7 +11,6 @@ use super::volumes;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting;
 use crate::output::Printer;
-use crate::view::deployment::{result, table};
 
 /// Waits until the deployment has ended, unless `--detach` is given.
 ///

@@ -4,15 +4,15 @@
 
 use anyhow::Context;
 use swarm_client::Client;
+use swarm_client::deployment_report::{summary, table};
 use swarm_types::Timestamp;
-use swarm_types::object::deployment::{DeployAction, DeploymentView};
+use swarm_types::object::deployment::DeploymentView;
 
 use super::follow::{conclusion, follow};
 use super::name;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::output::{List, ListKind, Printer, Row};
-use crate::view::deployment::table;
 use crate::view::{ReadArgs, ago};
 
 static KIND: ListKind = ListKind {
@@ -91,18 +91,11 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
 }
 
 fn row(deployment: &DeploymentView) -> Row {
-    let changed = deployment.services.iter().filter(|it| it.action != DeployAction::Keep);
-    let changed = Vec::from_iter(changed.map(|it| it.name.as_str())).join(", ");
-    let changes = match (deployment.is_rollback, deployment.target_revision) {
-        (false, _) => changed,
-        (true, 0) => "rollback".to_owned(),
-        (true, revision) => format!("rollback to {revision}"),
-    };
     Row::new([
         ("Revision", deployment.revision.to_string()),
         ("State", deployment.state.as_str().to_owned()),
         ("Created", ago(deployment.created_at, Timestamp::now())),
         ("Caller", deployment.caller.clone()),
-        ("Changes", changes),
+        ("Changes", summary(deployment)),
     ])
 }

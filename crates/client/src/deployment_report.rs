@@ -1,17 +1,17 @@
 //! The table of a deployment, and the sentences about its result.
 
+use swarm_types::image::familiar;
 use swarm_types::object::deployment::{
     DeployAction, DeploymentFailure, DeploymentState, DeploymentView, FailureReason, RolloutState,
     ServiceView,
 };
 use swarm_types::text::short_id;
 
-use super::familiar;
-
 /// A header, and a row for each service that changes. Empty if none does.
 ///
 /// The column of tasks has a fixed width, so that a row only changes with its own service.
-pub(crate) fn table(deployment: &DeploymentView) -> Vec<String> {
+#[must_use]
+pub fn table(deployment: &DeploymentView) -> Vec<String> {
     let rows = deployment.services.iter().map(|service| {
         [service.name.clone(), versions(service), tasks(service), status(deployment, service)]
     });
@@ -25,8 +25,28 @@ pub(crate) fn table(deployment: &DeploymentView) -> Vec<String> {
     rows.iter().filter(|_| !deployment.services.is_empty()).map(line).collect()
 }
 
-/// The failures, what a rollback could not undo, and as the last line the result with the next command.
-pub(crate) fn result(deployment: &DeploymentView) -> Vec<String> {
+/// The names of the services that a deployment changes, or the target of a rollback.
+#[must_use]
+pub fn summary(deployment: &DeploymentView) -> String {
+    let changed = deployment.services.iter().filter(|it| it.action != DeployAction::Keep);
+    match (deployment.is_rollback, deployment.target_revision) {
+        (false, _) => Vec::from_iter(changed.map(|it| it.name.as_str())).join(", "),
+        (true, 0) => "rollback".to_owned(),
+        (true, revision) => format!("rollback to {revision}"),
+    }
+}
+
+/// The [`failures`], and as the last line the result with the next command.
+#[must_use]
+pub fn result(deployment: &DeploymentView) -> Vec<String> {
+    let mut lines = failures(deployment);
+    lines.push(last_line(deployment));
+    lines
+}
+
+/// The failures, and what a rollback could not undo.
+#[must_use]
+pub fn failures(deployment: &DeploymentView) -> Vec<String> {
     let is_listed =
         |it: &&DeploymentFailure| it.reason != FailureReason::Superseded || !it.service.is_empty();
     let mut lines: Vec<String> =
@@ -34,7 +54,6 @@ pub(crate) fn result(deployment: &DeploymentView) -> Vec<String> {
     if deployment.state != DeploymentState::Completed && !deployment.failures.is_empty() {
         lines.extend(deployment.services.iter().filter_map(not_undone));
     }
-    lines.push(last_line(deployment));
     lines
 }
 
@@ -128,7 +147,8 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
 }
 
 /// The old and the new image. Two builds of one tag are told apart by their digests.
-fn versions(service: &ServiceView) -> String {
+#[must_use]
+pub fn versions(service: &ServiceView) -> String {
     let (old, new) = (familiar(&service.old_image), familiar(&service.new_image));
     let digest = |image: &str| {
         image.split_once("@sha256:").map(|(_, it)| format!("@{}", short_id(it))).unwrap_or_default()
@@ -143,14 +163,18 @@ fn versions(service: &ServiceView) -> String {
     }
 }
 
-fn tasks(service: &ServiceView) -> String {
+/// Running and desired tasks, as in `2/3`; `-` for a job and a removed service.
+#[must_use]
+pub fn tasks(service: &ServiceView) -> String {
     match service.is_job || service.action == DeployAction::Remove && service.desired == 0 {
         true => "-".to_owned(),
         false => format!("{}/{}", service.serving, service.desired),
     }
 }
 
-fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
+/// How far a service has come, and what it waits for.
+#[must_use]
+pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
     let (ready, desired) = (service.ready, service.desired);
     let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
     let failure = failure.filter(|it| it.reason != FailureReason::Superseded);
@@ -216,6 +240,7 @@ mod tests {
             is_first: false,
             is_rollback: false,
             target_revision: 0,
+            index: 0,
             created_at: Timestamp::default(),
             state,
             failures: Vec::new(),

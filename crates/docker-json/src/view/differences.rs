@@ -1,23 +1,60 @@
-//! How two specs of an object differ, one line for each value.
+//! How two specs of an object differ, value by value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde_json::Value;
 use swarm_client::Managers;
-use swarm_compose::IMAGE_LABEL;
 use swarm_template::VisibleJson;
 use swarm_types::Object;
+use swarm_types::spec::stack::IMAGE_LABEL;
 use swarm_types::text::ellipsis;
 
 use super::json;
 
 /// Lists whose order and repetitions matter, so that they are one value.
-pub(crate) const ORDERED: [&str; 3] = ["Args", "Command", "Test"];
+pub const ORDERED: [&str; 3] = ["Args", "Command", "Test"];
 /// Longest value that is shown whole.
 const MAX_VALUE_LEN: usize = 100;
 
-/// The spec of an object as `inspect` shows it; null for a task.
-pub(crate) fn spec(object: &Object) -> Value {
+/// A value that differs between two specs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Difference {
+    /// Its place in the spec, such as `ContainerSpec.Env.LEVEL`.
+    pub path: String,
+    /// What happened to it.
+    pub edit: Edit,
+}
+
+/// What happened to a value. Long values are cut.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Edit {
+    /// The old and the new value. A missing one is `none`.
+    Changed(String, String),
+    /// A list has a new entry.
+    Added(String),
+    /// A list has lost an entry.
+    Removed(String),
+    /// The secret or config of this name has other data.
+    NewVersion(String),
+}
+
+/// As in `ContainerSpec.Env.LEVEL: info -> debug`.
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = &self.path;
+        match &self.edit {
+            Edit::Changed(old, new) => write!(f, "{path}: {old} -> {new}"),
+            Edit::Added(entry) => write!(f, "{path}: + {entry}"),
+            Edit::Removed(entry) => write!(f, "{path}: - {entry}"),
+            Edit::NewVersion(name) => write!(f, "{path}: {name} has changed"),
+        }
+    }
+}
+
+/// The spec of an object as `inspect` shows it; null if Docker's format has none.
+#[must_use]
+pub fn spec(object: &Object) -> Value {
     let rendered = match object {
         Object::Service(it) => json::service(it),
         Object::Secret(it) => json::secret(it),
@@ -25,8 +62,7 @@ pub(crate) fn spec(object: &Object) -> Value {
         Object::Node(it) => json::node(it, &Managers::default()),
         Object::Network(it) => Value::from_iter([("Spec", json::network(it))]),
         Object::Cluster(it) => Value::from_iter([("Spec", json::cluster_spec(&it.spec))]),
-        Object::User(it) => return super::user::settings(it),
-        Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return Value::Null,
+        _ => return Value::Null,
     };
     // Only templates need the fields that `inspect` does not show.
     let mut spec = serde_json::to_value(VisibleJson(&rendered["Spec"])).unwrap_or_default();
@@ -40,14 +76,15 @@ pub(crate) fn spec(object: &Object) -> Value {
     spec
 }
 
-/// The values that differ, as in `ContainerSpec.Env.LEVEL: info -> debug`.
-pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
-    let mut lines = Vec::new();
-    collect(&mut Vec::new(), old, new, &mut lines);
-    lines
+/// The values that differ between two results of [`spec`].
+#[must_use]
+pub fn differences(old: &Value, new: &Value) -> Vec<Difference> {
+    let mut found = Vec::new();
+    collect(&mut Vec::new(), old, new, &mut found);
+    found
 }
 
-fn collect(path: &mut Vec<String>, old: &Value, new: &Value, lines: &mut Vec<String>) {
+fn collect(path: &mut Vec<String>, old: &Value, new: &Value, found: &mut Vec<Difference>) {
     let is_ordered = path.last().is_some_and(|key| ORDERED.contains(&key.as_str()));
     // The label repeats the image.
     if old == new || path.last().is_some_and(|key| key == IMAGE_LABEL) {
@@ -63,7 +100,7 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, lines: &mut Vec<Str
         _ => parts(value),
     };
     let (Some(before), Some(after), false) = (both(old), both(new), is_ordered) else {
-        lines.push(format!("{}: {} -> {}", format_path(path), rendered(old), rendered(new)));
+        found.push(difference(path, Edit::Changed(rendered(old), rendered(new))));
         return;
     };
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
@@ -72,11 +109,11 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, lines: &mut Vec<Str
         let (old, new) = (before.get(key), after.get(key));
         // Entries of a list that have no key of their own.
         if is_set {
-            collect_entry(path, (old, &before), (new, &after), lines);
+            collect_entry(path, (old, &before), (new, &after), found);
             continue;
         }
         path.push(key.clone());
-        collect(path, old.unwrap_or(&Value::Null), new.unwrap_or(&Value::Null), lines);
+        collect(path, old.unwrap_or(&Value::Null), new.unwrap_or(&Value::Null), found);
         path.pop();
     }
 }
@@ -89,25 +126,26 @@ fn collect_entry(
     path: &mut Vec<String>,
     (old, before): Entry<'_>,
     (new, after): Entry<'_>,
-    lines: &mut Vec<String>,
+    found: &mut Vec<Difference>,
 ) {
     let is_same = |one: &Value, other: &Value| {
         payload(one).is_some_and(|name| payload(other) == Some(name))
             || one["Target"].is_string() && one["Target"] == other["Target"]
     };
-    let list = format_path(path);
     match (old, new) {
         (Some(old), None) => match (after.values().find(|it| is_same(old, it)), payload(old)) {
-            (None, _) => lines.push(format!("{list}: - {}", rendered(old))),
-            (Some(_), Some(name)) => lines.push(format!("{list}: {name} has changed")),
+            (None, _) => found.push(difference(path, Edit::Removed(rendered(old)))),
+            (Some(_), Some(name)) => {
+                found.push(difference(path, Edit::NewVersion(name.to_owned())))
+            }
             (Some(new), None) => {
                 path.push(rendered(&old["Target"]));
-                collect(path, old, new, lines);
+                collect(path, old, new, found);
                 path.pop();
             }
         },
         (None, Some(new)) if !before.values().any(|it| is_same(new, it)) => {
-            lines.push(format!("{list}: + {}", rendered(new)));
+            found.push(difference(path, Edit::Added(rendered(new))));
         }
         _ => {}
     }
@@ -118,9 +156,9 @@ fn payload(entry: &Value) -> Option<&str> {
     entry["SecretName"].as_str().or(entry["ConfigName"].as_str())
 }
 
-fn format_path(path: &[String]) -> String {
+fn difference(path: &[String], edit: Edit) -> Difference {
     let path = path.join(".");
-    path.strip_prefix("TaskTemplate.").unwrap_or(&path).to_owned()
+    Difference { path: path.strip_prefix("TaskTemplate.").unwrap_or(&path).to_owned(), edit }
 }
 
 fn rendered(value: &Value) -> String {
@@ -134,7 +172,8 @@ fn rendered(value: &Value) -> String {
 
 /// The values of an object, or the entries of a list: those of the form KEY=VALUE by key. `None` for any other
 /// value.
-pub(crate) fn parts(value: &Value) -> Option<BTreeMap<String, Value>> {
+#[must_use]
+pub fn parts(value: &Value) -> Option<BTreeMap<String, Value>> {
     let entry = |item: &Value| match item.as_str() {
         Some(text) => {
             let (key, value) = text.split_once('=').unwrap_or((text, text));
@@ -158,6 +197,10 @@ mod tests {
     use swarm_types::{IdSource, Meta, Service};
 
     use super::*;
+
+    fn differences(old: &Value, new: &Value) -> Vec<String> {
+        super::differences(old, new).iter().map(ToString::to_string).collect()
+    }
 
     #[test]
     fn port_format_matches_inspect() {
