@@ -3,10 +3,12 @@
 //! Lists omit the objects of other stacks, and a request for one such object is denied. A deployer gets
 //! the objects of its stacks unredacted. [`redact`] handles all other visible objects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_proto::records::{decode_object, encode_object};
 use swarm_proto::{field, v1};
+use swarm_types::problem::{ProblemKind, Subject};
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Config, Object, Service};
@@ -148,6 +150,20 @@ pub(crate) fn local_volume(cx: &Context<'_>, it: &mut v1::LocalVolume) -> Checke
 
 pub(crate) fn deployment(cx: &Context<'_>, it: &mut v1::DeploymentView) -> Checked {
     show(cx, &it.stack.clone(), it, redact::deployment)
+}
+
+/// Every caller sees the problems of nodes and of the cluster, except those of the cluster's backups: their
+/// errors name the repository. A cause that the caller does not see is left out.
+pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) {
+    answer.problems.retain_mut(|it| match field::word::<ProblemKind>(it.kind, "kind") {
+        Ok(ProblemKind::ClusterBackup) | Err(_) => false,
+        Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => true,
+        Ok(_) => show(cx, &it.stack.clone(), it, |it| redact::health_output(&mut it.text)).is_ok(),
+    });
+    let visible: BTreeSet<String> = answer.problems.iter().map(|it| it.key.clone()).collect();
+    for problem in &mut answer.problems {
+        problem.cause.take_if(|cause| !visible.contains(cause));
+    }
 }
 
 /// Every caller sees the nodes, because they are part of its tasks' status.

@@ -31,6 +31,7 @@ mod networks;
 mod nodes;
 mod payload;
 mod pin;
+mod problems;
 mod remote;
 mod resolve;
 mod retry;

@@ -27,6 +27,7 @@ pub mod lookup;
 pub mod names;
 pub mod object;
 mod principal;
+pub mod problem;
 mod reason;
 mod record;
 mod rotation;

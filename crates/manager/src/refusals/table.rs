@@ -72,6 +72,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "ListMoves",
             "Watch",
             "ListHistory",
+            "ListProblems",
             "GetCluster",
             "UpdateCluster",
             "GetUnlockKey",

@@ -15,6 +15,7 @@ mod network;
 mod node;
 mod object_id;
 mod principal;
+mod problem;
 mod refusal;
 mod secret;
 mod service;

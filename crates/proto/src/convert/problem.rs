@@ -1,0 +1,27 @@
+//! Problems.
+
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+
+use crate::codec::{mirror, words};
+
+mirror!(Problem {
+    key: same,
+    kind: word,
+    severity: word,
+    object: same,
+    node: maybe_id,
+    stack: same,
+    text: same,
+    advice: same,
+    cause: same,
+} as { since_ns = since: maybe_time });
+
+words! {
+    Severity { Fault, Warning }
+    ProblemKind {
+        NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate,
+        RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, NoBackup,
+        StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,
+        JobOverdue, Certificate,
+    }
+}

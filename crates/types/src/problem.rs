@@ -1,0 +1,146 @@
+//! Something that is wrong in the cluster. `swarm_planner::problems` lists all problems; `swarm doctor`,
+//! the page, metrics and alerts only show that list.
+
+use crate::{NodeId, Timestamp};
+
+/// Something that does not work, or may not work later.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Problem {
+    /// Unique in a list, and the same while the problem lasts, also when its kind or text changes.
+    pub key: String,
+    /// What is wrong. It also determines the [`Subject`].
+    pub kind: ProblemKind,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// Name of the service, stack, volume, host or node; `cluster` for the whole cluster.
+    pub object: String,
+    /// The object's id, if the object is a node.
+    pub node: Option<NodeId>,
+    /// The object's stack; empty without one.
+    pub stack: String,
+    /// When it began, by the wall clock; `None` if the state does not show that.
+    pub since: Option<Timestamp>,
+    /// One line for people, which names the object.
+    pub text: String,
+    /// What to do, with commands in backticks; may be empty.
+    pub advice: String,
+    /// Key of the problem that causes this one, such as a node that is down. That problem has no cause.
+    pub cause: Option<String>,
+}
+
+/// How urgent a problem is. The most urgent comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Severity {
+    /// Something does not work.
+    Fault,
+    /// Something may not work later.
+    Warning,
+}
+
+impl Severity {
+    /// The word in output and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Fault => "fault",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// The type of object that has a problem.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Subject {
+    /// The whole cluster.
+    Cluster,
+    /// A node.
+    Node,
+    /// A service or job.
+    Service,
+    /// A stack.
+    Stack,
+    /// A volume.
+    Volume,
+    /// The host name of a route or of the page.
+    Host,
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident $word:literal $subject:ident,)*) => {
+        /// What is wrong.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum ProblemKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// The word in output and metrics.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $word,)*
+                }
+            }
+
+            /// The type of [`Problem::object`].
+            #[must_use]
+            pub const fn subject(self) -> Subject {
+                match self {
+                    $(Self::$kind => Subject::$subject,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// No manager leads.
+    NoQuorum "no_quorum" Cluster,
+    /// The cluster loses its quorum if one more manager fails.
+    QuorumAtRisk "quorum_at_risk" Cluster,
+    /// A node is down or disconnected.
+    NodeDown "node_down" Node,
+    /// The leader does not reach the manager of a node that is up.
+    ManagerUnreachable "manager_unreachable" Node,
+    /// A node reports an obstacle on its host, or does not apply network changes.
+    Host "host" Node,
+    /// A disk of a node is full, or nearly full.
+    Disk "disk" Node,
+    /// A node has not renewed its certificate.
+    NodeCertificate "node_certificate" Node,
+    /// The root certificate of the nodes expires.
+    RootCertificate "root_certificate" Cluster,
+    /// The cluster's clock is ahead of the wall clock.
+    Clock "clock" Cluster,
+    /// A backup of the cluster has failed, is overdue or is paused.
+    ClusterBackup "cluster_backup" Cluster,
+    /// The tasks that mount a volume cannot use it.
+    VolumeUnavailable "volume_unavailable" Volume,
+    /// A backup of a volume has failed or is overdue.
+    Backup "backup" Volume,
+    /// A standby copy has failed or is overdue.
+    Standby "standby" Volume,
+    /// A volume has neither a backup nor a schedule.
+    NoBackup "no_backup" Volume,
+    /// A node has a copy of a volume that no task uses.
+    StaleCopy "stale_copy" Volume,
+    /// A service has fewer running tasks than it should.
+    ShortOfTasks "short_of_tasks" Service,
+    /// The tasks of a service fail again and again.
+    CrashLoop "crash_loop" Service,
+    /// Tasks keep running while their health check fails.
+    Unhealthy "unhealthy" Service,
+    /// Failures have paused an update or a rollback.
+    UpdatePaused "update_paused" Service,
+    /// The newest deployment of a stack has failed.
+    DeploymentFailed "deployment_failed" Stack,
+    /// The last run of a job has failed.
+    JobFailed "job_failed" Service,
+    /// A run of a job does not start or does not end.
+    JobOverdue "job_overdue" Service,
+    /// A host name has no valid certificate, or its certificate is not renewed.
+    Certificate "certificate" Host,
+}
