@@ -132,6 +132,7 @@ pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
         ca,
         default_log_driver,
         backup,
+        https,
         annotations: _,
         task_history_limit: _,
         raft: _,
@@ -142,6 +143,8 @@ pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
         rebalance: _,
     } = spec;
     *backup = None;
+    // Every user may log in to the web page, so its name stays.
+    *https = https.take().map(|it| v1::HttpsConfig { ui_host: it.ui_host, ..Default::default() });
     default_log_driver.iter_mut().for_each(|it| option_values(&mut it.options));
     ca.iter_mut().for_each(|it| it.external_cas.clear());
 }

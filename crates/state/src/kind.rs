@@ -147,6 +147,7 @@ fn service_holdings(service: &Service) -> Holdings {
     };
     let mut claims = vec![Claim::name(NameOf::Service, &spec.annotations.name)];
     claims.extend(service.endpoint.virtual_ips.iter().map(address));
+    claims.extend(spec.routes().iter().map(Claim::route));
     Holdings {
         claims,
         links: service_references(spec),

@@ -25,6 +25,7 @@ mod kind;
 mod range;
 mod request;
 mod restore;
+mod routes;
 mod snapshot;
 mod state;
 

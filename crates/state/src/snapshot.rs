@@ -78,6 +78,10 @@ impl Snapshot {
         Self(Arc::new(view))
     }
 
+    pub(crate) fn tables(&self) -> &Tables {
+        &self.0.tables
+    }
+
     /// Index of the last entry applied; 0 before the first.
     #[must_use]
     pub fn applied(&self) -> u64 {

@@ -17,8 +17,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::route::HostName;
 use crate::spec::Annotations;
-use crate::spec::cluster::{CaConfig, ClusterSpec, RaftConfig};
+use crate::spec::cluster::{CaConfig, ClusterSpec, HttpsConfig, RaftConfig};
 use crate::spec::container::{ContainerSpec, DnsConfig, Isolation, Privileges, PullOptions};
 use crate::spec::service::{FailureAction, UpdateConfig, UpdateOrder};
 use crate::spec::task::{RestartCondition, RestartPolicy};
@@ -202,7 +203,33 @@ impl Default for ClusterSpec {
             default_log_driver: None,
             autolock: false,
             backup: None,
+            https: HttpsConfig::default(),
         }
+    }
+}
+
+/// The ACME directory of Let's Encrypt.
+pub const ACME_SERVER: &str = "https://acme-v02.api.letsencrypt.org/directory";
+/// The image of the proxy.
+pub const PROXY_IMAGE: &str = "traefik:v3.7";
+
+impl HttpsConfig {
+    /// URL of the ACME directory.
+    #[must_use]
+    pub fn acme_server(&self) -> &str {
+        if self.acme_server.is_empty() { ACME_SERVER } else { &self.acme_server }
+    }
+
+    /// Image of the proxy.
+    #[must_use]
+    pub fn proxy_image(&self) -> &str {
+        if self.proxy_image.is_empty() { PROXY_IMAGE } else { &self.proxy_image }
+    }
+
+    /// Host name of the web page.
+    #[must_use]
+    pub fn ui_host(&self) -> Option<HostName> {
+        self.ui_host.parse().ok()
     }
 }
 

@@ -31,6 +31,7 @@ pub mod problem;
 mod reason;
 mod record;
 mod rotation;
+pub mod route;
 pub mod schedule;
 mod sensitive;
 pub mod signal;

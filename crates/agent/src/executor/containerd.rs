@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
+use swarm_types::route::exposed_tcp_ports;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
@@ -166,7 +167,11 @@ impl Containerd {
         let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
         let image_id = image_id.map_err(|error| read("prepare", error))?;
-        Ok(Prepared { ports: config::bound(task, attached.as_ref()), warnings, image_id })
+        let image = self.runtime.image_config_of(task.id.as_str()).await;
+        let exposed_ports =
+            exposed_tcp_ports(&image.map_err(|error| read("prepare", error))?.exposed);
+        let ports = config::bound(task, attached.as_ref());
+        Ok(Prepared { ports, warnings, image_id, exposed_ports })
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.

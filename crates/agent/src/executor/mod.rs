@@ -89,6 +89,8 @@ pub(crate) struct Prepared {
     pub(crate) warnings: Vec<String>,
     /// Digest of the container's image.
     pub(crate) image_id: String,
+    /// The TCP ports that the image exposes.
+    pub(crate) exposed_ports: Vec<u16>,
 }
 
 /// How a container's first process ended.

@@ -292,8 +292,9 @@ impl<E: Executor> Runner<E> {
         match call {
             Call::Prepare => match self.executor.prepare(task).await {
                 Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
-                    let image_id = prepared.image_id;
-                    status.container = Some(ContainerStatus { image_id, ..self.container(0) });
+                    let (image_id, exposed_ports) = (prepared.image_id, prepared.exposed_ports);
+                    status.container =
+                        Some(ContainerStatus { image_id, exposed_ports, ..self.container(0) });
                     status.ports = prepared.ports;
                     status.warning = prepared.warnings.join("; ");
                 }),
@@ -511,9 +512,10 @@ impl<E: Executor> Runner<E> {
     }
 
     fn container(&self, pid: Pid) -> ContainerStatus {
-        let image_id = self.status.container.as_ref().map(|it| it.image_id.clone());
-        let (id, image_id) = (self.task.to_string(), image_id.unwrap_or_default());
-        ContainerStatus { id, pid, image_id, ..ContainerStatus::default() }
+        let ContainerStatus { image_id, exposed_ports, .. } =
+            self.status.container.clone().unwrap_or_default();
+        let id = self.task.to_string();
+        ContainerStatus { id, pid, image_id, exposed_ports, ..ContainerStatus::default() }
     }
 
     /// Writes exit code and time of the process into `status`, if they are known.

@@ -127,6 +127,7 @@ pub(crate) async fn update(State(api): Shared, query: Query, body: Json) -> Outc
     // Docker's clients do not know these settings.
     spec.raft.election_timeout = cluster.spec.raft.election_timeout;
     spec.node_stop_grace = cluster.spec.node_stop_grace;
+    spec.https.clone_from(&cluster.spec.https);
     spec.network_key_period = cluster.spec.network_key_period;
     spec.rebalance = cluster.spec.rebalance;
     spec.backup.clone_from(&cluster.spec.backup);

@@ -3,13 +3,23 @@
 use swarm_types::object::cluster::{
     Attempt, ClusterBackupStatus, DataPathKey, RemovedNode, RootCa, RootRotation, SavedBackup,
 };
-use swarm_types::spec::cluster::{BackupConfig, CaConfig, ClusterSpec, ExternalCa, RaftConfig};
+use swarm_types::spec::cluster::{
+    BackupConfig, CaConfig, ClusterSpec, ExternalCa, HttpsConfig, RaftConfig,
+};
 use swarm_types::{Cluster, Sensitive};
 
 use crate::codec::{addrs, id, mirror, need, small};
 use crate::v1;
 
 mirror!(BackupConfig { repository: same, secret: same });
+mirror!(HttpsConfig {
+    acme_email: same,
+    acme_server: same,
+    acme_ca: same,
+    proxy_image: same,
+    proxy_constraints: same,
+    ui_host: same,
+});
 mirror!(ClusterSpec {
     annotations: need,
     task_history_limit: same,
@@ -19,6 +29,7 @@ mirror!(ClusterSpec {
     default_log_driver: maybe,
     autolock: same,
     backup: maybe,
+    https: filled,
 } as {
     heartbeat_period_ns = heartbeat_period: span,
     node_stop_grace_ns = node_stop_grace: span,

@@ -51,7 +51,8 @@ mirror!(ContainerStatus {
     pid: same,
     exit_code: same,
     out_of_memory: same,
-    image_id: same
+    image_id: same,
+    exposed_ports: smalls,
 });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
 

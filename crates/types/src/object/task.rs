@@ -353,6 +353,8 @@ pub struct ContainerStatus {
     pub out_of_memory: bool,
     /// Digest of the image that it was made from; empty if unknown.
     pub image_id: String,
+    /// The TCP ports that the image exposes, sorted.
+    pub exposed_ports: Vec<u16>,
 }
 
 /// A task's addresses on a network.

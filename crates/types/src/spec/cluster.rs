@@ -33,6 +33,25 @@ pub struct ClusterSpec {
     pub autolock: bool,
     /// Where backups go; `None` before a user has set that.
     pub backup: Option<BackupConfig>,
+    /// Settings of routes and their certificates.
+    pub https: HttpsConfig,
+}
+
+/// Settings of routes and their certificates.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct HttpsConfig {
+    /// Contact of the ACME account. While it is empty, the cluster orders no certificates.
+    pub acme_email: String,
+    /// URL of the ACME directory; empty for Let's Encrypt. Use [`Self::acme_server`] to read it.
+    pub acme_server: String,
+    /// PEM of the roots that the ACME server's own certificate leads to; empty for the host's roots.
+    pub acme_ca: String,
+    /// Image of the proxy; empty for the default. Use [`Self::proxy_image`] to read it.
+    pub proxy_image: String,
+    /// Placement constraints of the proxy, such as `node.labels.edge==true`; empty for all nodes.
+    pub proxy_constraints: Vec<String>,
+    /// Host name of the web page; empty without one. Use [`Self::ui_host`] to read it.
+    pub ui_host: String,
 }
 
 /// The destination of the backups of volumes and of the cluster.

@@ -1,0 +1,302 @@
+//! Routes: the HTTPS addresses under which the proxy serves a service.
+//!
+//! The labels of a service are the only record of its routes:
+//!
+//! ```text
+//! swarm.https              shop.example.com, example.com/shop
+//! swarm.https.port         8080
+//! swarm.https.certificate  shop_chain
+//! swarm.https.key          shop_key
+//! ```
+
+mod host_name;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use self::host_name::{HostName, InvalidHostName};
+use crate::spec::service::ServiceSpec;
+use crate::{ServiceId, Task, Timestamp};
+
+/// Label of a service: its addresses, each `HOST` or `HOST/PATH`, separated by commas or blanks.
+pub const LABEL: &str = "swarm.https";
+/// Label of a service: the port on which its tasks serve plain HTTP.
+pub const PORT_LABEL: &str = "swarm.https.port";
+/// Label of a service: the name of the secret with its own certificate chain.
+pub const CERTIFICATE_LABEL: &str = "swarm.https.certificate";
+/// Label of a service: the name of the secret with the key, unless the key is beside the chain.
+pub const KEY_LABEL: &str = "swarm.https.key";
+
+/// The TCP ports of a node that the proxy takes.
+pub const PROXY_PORTS: [u16; 2] = [80, 443];
+
+/// Maximum number of addresses of one service.
+const MAX_ADDRESSES: usize = 100;
+/// Maximum number of exposed ports that a task reports. An image can expose thousands.
+const MAX_EXPOSED_PORTS: usize = 8;
+/// Longest path, in bytes.
+const MAX_PATH: usize = 255;
+
+/// One address of a service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Route {
+    /// The host name.
+    pub host: HostName,
+    /// Empty for the whole host, or a path such as `/api`: letters, digits and `/-._~`, without a
+    /// slash at its end. It matches `/api` and `/api/...`, but not `/apis`. The longest path wins,
+    /// and the task gets the path unchanged.
+    pub path: String,
+    /// The port in the label. Use [`Self::port_of`] to get the port of a task.
+    pub port: Option<u16>,
+    /// The user's certificate; `None` if the cluster provides one.
+    pub certificate: Option<OwnCertificate>,
+}
+
+/// The secrets with a user's certificate, by name. So a route follows their rotation, and no task
+/// restarts for it. Both names are equal if one secret has chain and key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OwnCertificate {
+    /// Name of the secret with the chain as PEM.
+    pub chain: String,
+    /// Name of the secret with the private key as PEM.
+    pub key: String,
+}
+
+/// Why the labels of a service describe no routes.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidRoute {
+    /// An address has an invalid host name.
+    #[error(transparent)]
+    Host(#[from] InvalidHostName),
+    /// An address has an invalid path.
+    #[error("invalid path in {0:?}: use letters, digits and -._~ between single slashes")]
+    Path(String),
+    /// An address is listed twice.
+    #[error("{0} twice")]
+    Twice(String),
+    /// The list is empty or too long.
+    #[error("{0} addresses: list 1 to {MAX_ADDRESSES}")]
+    Count(usize),
+    /// The port is no port.
+    #[error("{PORT_LABEL}={0:?}: use a number from 1 to 65535")]
+    Port(String),
+    /// A label has no effect without another one.
+    #[error("{0} without {1}")]
+    Alone(String, &'static str),
+    /// A label is not known.
+    #[error("the unknown label {0}: use {PORT_LABEL}, {CERTIFICATE_LABEL} or {KEY_LABEL}")]
+    Unknown(String),
+}
+
+/// Why the port of a task is not known.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UnknownPort {
+    /// The node has not yet reported the ports of the image.
+    #[error("the task has no container yet")]
+    NotReported,
+    /// The image exposes no TCP port.
+    #[error("the image exposes no port: set the label {PORT_LABEL}")]
+    NoneExposed,
+    /// The image exposes these TCP ports.
+    #[error("the image exposes several ports {0:?}: set the label {PORT_LABEL}")]
+    Several(Vec<u16>),
+}
+
+/// The state of a route, as `swarm route ls` shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RouteStatus {
+    /// `HOST` or `HOST/PATH`.
+    pub address: String,
+    /// The service.
+    pub service: ServiceId,
+    /// Its name.
+    pub service_name: String,
+    /// Its stack; empty without one.
+    pub stack: String,
+    /// The port of its tasks; 0 while that is not known.
+    pub port: u16,
+    /// Where the certificate comes from: `acme`, `internal` or `own`.
+    pub issuer: String,
+    /// The end of the certificate; `None` without a certificate.
+    pub expires_at: Option<Timestamp>,
+    /// What the route still waits for, such as its certificate; empty when the proxy serves it.
+    pub waits_for: String,
+    /// The last error of the certificate, the port or the proxy; empty without one. A route whose
+    /// renewal fails has an error and waits for nothing.
+    pub error: String,
+}
+
+impl Route {
+    /// The routes that the labels of a service describe.
+    ///
+    /// # Errors
+    ///
+    /// The first fault in the labels that begin with `swarm.https`.
+    pub fn parse(labels: &BTreeMap<String, String>) -> Result<Vec<Self>, InvalidRoute> {
+        for key in labels.keys().filter(|key| is_label(key)) {
+            let needed = match key.as_str() {
+                LABEL | PORT_LABEL | CERTIFICATE_LABEL => LABEL,
+                KEY_LABEL => CERTIFICATE_LABEL,
+                _ => return Err(InvalidRoute::Unknown(key.clone())),
+            };
+            if !labels.contains_key(needed) {
+                return Err(InvalidRoute::Alone(key.clone(), needed));
+            }
+        }
+        let Some(list) = labels.get(LABEL) else { return Ok(Vec::new()) };
+        let port = labels.get(PORT_LABEL).map(|text| {
+            text.parse::<u16>()
+                .ok()
+                .filter(|it| *it != 0)
+                .ok_or_else(|| InvalidRoute::Port(text.clone()))
+        });
+        let port = port.transpose()?;
+        let certificate = labels.get(CERTIFICATE_LABEL).map(|chain| OwnCertificate {
+            chain: chain.clone(),
+            key: labels.get(KEY_LABEL).unwrap_or(chain).clone(),
+        });
+        let addresses: Vec<&str> = list.split(',').flat_map(str::split_whitespace).collect();
+        if !(1..=MAX_ADDRESSES).contains(&addresses.len()) {
+            return Err(InvalidRoute::Count(addresses.len()));
+        }
+        let mut routes = Vec::<Self>::new();
+        for address in addresses {
+            let (host, path) = parse_address(address)?;
+            let route = Self { host, path, port, certificate: certificate.clone() };
+            if routes.contains(&route) {
+                return Err(InvalidRoute::Twice(route.address()));
+            }
+            routes.push(route);
+        }
+        Ok(routes)
+    }
+
+    /// `HOST` or `HOST/PATH`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    /// The port to which the proxy sends requests for a task: that of the label, or else the only
+    /// TCP port that the task's image exposes.
+    ///
+    /// # Errors
+    ///
+    /// [`UnknownPort::NotReported`] passes by itself; the others need the label.
+    pub fn port_of(&self, task: &Task) -> Result<u16, UnknownPort> {
+        if let Some(port) = self.port {
+            return Ok(port);
+        }
+        let container = task.status.container.as_ref().filter(|_| task.image_id().is_some());
+        match container.ok_or(UnknownPort::NotReported)?.exposed_ports.as_slice() {
+            [] => Err(UnknownPort::NoneExposed),
+            [port] => Ok(*port),
+            several => Err(UnknownPort::Several(several.to_vec())),
+        }
+    }
+}
+
+impl ServiceSpec {
+    /// True if the service has routes.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.annotations.labels.contains_key(LABEL)
+    }
+
+    /// The routes of a validated spec.
+    #[must_use]
+    pub fn routes(&self) -> Vec<Route> {
+        Route::parse(&self.annotations.labels).unwrap_or_default()
+    }
+
+    /// The names of the secrets with its own certificate. Its tasks do not mount them.
+    pub fn certificate_secrets(&self) -> impl Iterator<Item = &str> {
+        let labels = [CERTIFICATE_LABEL, KEY_LABEL].into_iter();
+        labels.filter_map(|label| self.annotations.labels.get(label)).map(String::as_str)
+    }
+}
+
+/// True for `swarm.https` and the labels below it.
+#[must_use]
+pub fn is_label(key: &str) -> bool {
+    key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// The lowest TCP ports among the `ExposedPorts` of an image, such as `80/tcp` or `80`.
+#[must_use]
+pub fn exposed_tcp_ports(exposed: &[String]) -> Vec<u16> {
+    let numbers = exposed.iter().filter_map(|it| it.trim_end_matches("/tcp").parse().ok());
+    numbers.collect::<BTreeSet<u16>>().into_iter().take(MAX_EXPOSED_PORTS).collect()
+}
+
+fn parse_address(address: &str) -> Result<(HostName, String), InvalidRoute> {
+    let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    // With a scheme, the error names the whole address instead of `https:`.
+    let host = if host.ends_with(':') { address } else { host }.parse::<HostName>()?;
+    let path = path.strip_suffix('/').unwrap_or(path);
+    let is_segment = |segment: &str| {
+        !["", ".", ".."].contains(&segment)
+            && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~".contains(&it))
+    };
+    if path.len() > MAX_PATH || !path.split('/').skip(1).all(is_segment) {
+        return Err(InvalidRoute::Path(address.to_owned()));
+    }
+    Ok((host, path.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(labels: &[(&str, &str)]) -> Result<Vec<Route>, InvalidRoute> {
+        Route::parse(&labels.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect())
+    }
+
+    #[test]
+    fn label_lists_names_and_paths() {
+        let list = "A.example/, b.example/Api/v1/\n c.internal";
+
+        let routes = parse(&[(LABEL, list), (PORT_LABEL, "8080"), ("swarm.httpsx", "")]).unwrap();
+
+        let addresses: Vec<_> = routes.iter().map(Route::address).collect();
+        assert_eq!(addresses, ["a.example", "b.example/Api/v1", "c.internal"]);
+        assert!(routes.iter().all(|it| it.port == Some(8080) && it.certificate.is_none()));
+    }
+
+    #[test]
+    fn key_is_beside_the_chain_unless_a_label_names_its_secret() {
+        let labels = [(LABEL, "a.example"), (CERTIFICATE_LABEL, "chain"), (KEY_LABEL, "key")];
+        for (labels, key) in [(&labels[..2], "chain"), (&labels[..], "key")] {
+            let expected = OwnCertificate { chain: "chain".into(), key: key.into() };
+            assert_eq!(parse(labels).unwrap()[0].certificate, Some(expected));
+        }
+    }
+
+    #[test]
+    fn only_tcp_ports_of_an_image_count() {
+        let exposed = ["8080/tcp", "443/udp", "80", "80/tcp"].map(String::from);
+
+        assert_eq!(exposed_tcp_ports(&exposed), [80, 8080]);
+    }
+
+    #[test]
+    fn invalid_labels_are_named() {
+        let name = (LABEL, "a.example");
+        for (labels, expected) in [
+            (vec![(LABEL, " ")], "0 addresses"),
+            (vec![(LABEL, "https://a.example")], "\"https://a.example\": write only the name"),
+            (vec![(LABEL, "a.example,A.example/")], "a.example twice"),
+            (vec![(LABEL, "a.example//b")], "invalid path"),
+            (vec![(LABEL, "a.example/b/../c")], "invalid path"),
+            (vec![(LABEL, "a.example/b`)")], "invalid path"),
+            (vec![(LABEL, "a.example/*")], "invalid path"),
+            (vec![name, (PORT_LABEL, "0")], "1 to 65535"),
+            (vec![name, (PORT_LABEL, "http")], "1 to 65535"),
+            (vec![name, ("swarm.https.prot", "80")], "unknown label swarm.https.prot"),
+            (vec![name, (KEY_LABEL, "key")], "without swarm.https.certificate"),
+            (vec![(PORT_LABEL, "80")], "swarm.https.port without swarm.https"),
+        ] {
+            let error = parse(&labels).unwrap_err().to_string();
+            assert!(error.contains(expected), "{labels:?}: {error}");
+        }
+    }
+}
