@@ -18,7 +18,8 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 29] = [
+const BOXED: [&str; 30] = [
+    "Change.change.add_page_session",
     "Change.change.assign_task",
     "Change.change.create_cluster",
     "Change.change.create_config",

@@ -7,17 +7,19 @@
 //!   It also accepts users; [`Connection::user`] tells them apart.
 //! - [`serve_with_docker`]: also accepts the `docker` command of users.
 //! - [`serve_peers`]: the same for a node that runs no manager. It accepts only peer connections.
+//! - [`serve_browsers`]: plain TLS for the web page, on a port of its own.
 //! - [`channel`]: connects to managers of the cluster and to no other servers.
 //! - [`channel_to_node`]: opens a peer connection to one node, worker or manager.
 //! - [`peer`]: tells a handler which node calls.
 //!
-//! All kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
+//! All other kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
 //!
 //! An open connection keeps the certificate with which it began. Handlers therefore check
 //! [`Certificate::not_after`] and the Node object at each call.
 //!
 //! [`Certificate::not_after`]: crate::Certificate::not_after
 
+mod browsers;
 mod client;
 mod connection_limits;
 mod credentials;
@@ -25,6 +27,7 @@ mod peer;
 mod server;
 mod verify;
 
+pub use browsers::{BrowserConnection, BrowserIdentity, BrowserPermit, serve_browsers};
 pub use client::{
     InvalidAddress, ManagerStream, Unconnected, channel, channel_to, channel_to_node, connected,
 };

@@ -48,6 +48,7 @@ use swarm_types::{NodeId, Sensitive};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -64,6 +65,7 @@ pub use ca::{Authority, sign as sign_certificate};
 /// A metric for the page of a node.
 pub use cluster_metrics::metric_family;
 use control::Control;
+pub use control::page_session::{PageSessions, PageTokens};
 /// The leader's decisions, for the simulator.
 pub use image_sources::{Holder, pinned_images};
 pub use leader::control_loop::Driver;
@@ -141,6 +143,12 @@ impl ManagerHandle {
     #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.core.raft
+    }
+
+    /// A token that is cancelled when the manager stops.
+    #[must_use]
+    pub fn stopping(&self) -> CancellationToken {
+        self.core.stopping.child_token()
     }
 
     /// The user as this replica has it.

@@ -64,7 +64,7 @@ pub(crate) fn of<T>(
 
 /// The user whose process is connected to the socket. Reads the local users only: a directory service may take
 /// long to answer.
-fn user_of<T>(request: &Request<T>) -> Option<String> {
+pub(crate) fn user_of<T>(request: &Request<T>) -> Option<String> {
     let peer = request.extensions().get::<UdsConnectInfo>()?.peer_cred?;
     let (id, users) = (peer.uid().to_string(), fs::read_to_string("/etc/passwd"));
     let users = users.unwrap_or_default();

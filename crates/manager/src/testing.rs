@@ -180,5 +180,6 @@ pub(crate) fn empty_cluster(id: ClusterId) -> Cluster {
         backup_key: None,
         backup_status: None,
         removed_nodes: Vec::new(),
+        page_sessions: Vec::new(),
     }
 }

@@ -241,6 +241,7 @@ fn first_cluster(
         backup_key: None,
         backup_status: None,
         removed_nodes: Vec::new(),
+        page_sessions: Vec::new(),
     })
 }
 

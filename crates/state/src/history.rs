@@ -166,6 +166,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 backup_key: None,
                 backup_status: None,
                 removed_nodes: Vec::new(),
+                page_sessions: Vec::new(),
                 ..Cluster::clone(it)
             };
             cluster.spec.ca.signing_key = Sensitive::default();

@@ -17,6 +17,7 @@ use crate::object::deployment::{Deployment, DeploymentStatus};
 use crate::object::job::JobStatus;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
+use crate::object::page_session::PageSession;
 use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, Task, TaskStatus};
@@ -330,6 +331,11 @@ pub enum Change {
     SetUser(Box<User>),
     /// An admin removes a user.
     RemoveUser(UserId),
+
+    /// A user asks for a login link of the web page, or a browser begins its session.
+    AddPageSession(Box<PageSession>),
+    /// Ends the session or link with this hash of its token; refused if there is none.
+    RemovePageSession(Vec<u8>),
 }
 
 /// Part of [`Change::OpenSession`].

@@ -62,6 +62,7 @@ pub use object::cluster::Cluster;
 pub use object::deployment::Deployment;
 pub use object::network::Network;
 pub use object::node::{Node, StopNotice};
+pub use object::page_session::PageSession;
 pub use object::secret::{Config, Payload, Secret};
 pub use object::service::Service;
 pub use object::task::{Task, TaskStatus, Template};

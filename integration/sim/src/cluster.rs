@@ -112,6 +112,7 @@ impl Cluster {
             backup_key: None,
             backup_status: None,
             removed_nodes: Vec::new(),
+            page_sessions: Vec::new(),
         }))
     }
 

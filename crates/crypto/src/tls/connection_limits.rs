@@ -117,7 +117,11 @@ impl ConnectionLimiter {
         Self::until(CancellationToken::new(), max, max_per_client)
     }
 
-    fn until(shutdown: CancellationToken, max: usize, max_per_client: usize) -> Arc<Self> {
+    pub(super) fn until(
+        shutdown: CancellationToken,
+        max: usize,
+        max_per_client: usize,
+    ) -> Arc<Self> {
         Arc::new(Self { max, max_per_client, taken: Mutex::default(), shutdown })
     }
 

@@ -372,7 +372,7 @@ fn restrict(client: &mut ClientConfig) {
 }
 
 /// Always passed explicitly, because another library may set a different process-wide default.
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

@@ -111,7 +111,7 @@ pub fn serve_peers(
 
 /// Accepts connections and returns those whose handshake succeeds, until `shutdown` is cancelled or
 /// the stream is dropped. The number of handshakes at once and the time of each are bounded.
-fn handshakes<C, H, F>(
+pub(super) fn handshakes<C, H, F>(
     listener: TcpListener,
     handshake: H,
     shutdown: CancellationToken,

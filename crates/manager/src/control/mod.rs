@@ -16,6 +16,7 @@ mod host_conflicts;
 mod moves;
 mod network;
 mod node;
+pub(crate) mod page_session;
 mod payload;
 mod placeholders;
 mod read;

@@ -387,6 +387,7 @@ impl World {
             backup_key: None,
             backup_status: None,
             removed_nodes: Vec::new(),
+            page_sessions: Vec::new(),
         };
         self.change(Change::CreateCluster(Box::new(cluster)));
     }

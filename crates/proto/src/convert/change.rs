@@ -87,6 +87,7 @@ changes! {
         CreateDeployment "create_deployment",
         CreateUser "create_user",
         SetUser "set_user",
+        AddPageSession "add_page_session",
         Origin "origin",
     }
     ids {
@@ -102,6 +103,7 @@ changes! {
     }
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }
+        RemovePageSession RemovePageSession "remove_page_session" { token_hash: same }
         ExplainTask ExplainTask "explain_task" { task: id, message: same }
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }

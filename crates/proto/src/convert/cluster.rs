@@ -67,6 +67,7 @@ mirror!(Cluster {
     backup_key: maybe,
     backup_status: maybe,
     removed_nodes: list,
+    page_sessions: list,
 });
 mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
 mirror!(SavedBackup {

@@ -24,7 +24,7 @@ impl Txn {
         self.update(cluster, Writer::User)
     }
 
-    /// The list of removed nodes is kept: another node may have been removed since the manager read
+    /// Removed nodes and sessions of the page are kept: they may have changed since the manager read
     /// the object.
     pub(super) fn set_cluster(&mut self, new: &Cluster) -> Result<(), Refusal> {
         let Some(old) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
@@ -38,7 +38,8 @@ impl Txn {
             return invalid("epoch, level and key clock of the cluster only grow");
         }
         let removed_nodes = old.removed_nodes.clone();
-        let cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
+        let page_sessions = old.page_sessions.clone();
+        let cluster = Cluster { meta: old.meta, removed_nodes, page_sessions, ..new.clone() };
         if new.epoch > old.epoch {
             self.await_volume_reports()?;
         }
@@ -46,4 +47,4 @@ impl Txn {
     }
 }
 
-const NO_CLUSTER: &str = "there is no cluster yet";
+pub(super) const NO_CLUSTER: &str = "there is no cluster yet";

@@ -9,6 +9,7 @@ mod hostname;
 mod network;
 mod node;
 mod open;
+mod page_session;
 mod payload;
 mod rotation;
 mod service;
@@ -345,6 +346,8 @@ impl Txn {
             Change::CreateUser(user) => self.create(User::clone(user)),
             Change::SetUser(user) => self.set_user(user),
             Change::RemoveUser(id) => self.remove_user(*id),
+            Change::AddPageSession(session) => self.add_page_session(session),
+            Change::RemovePageSession(token_hash) => self.remove_page_session(token_hash),
             Change::ReportVolumeProgress(id, operation, progress) => {
                 self.report_volume_progress(*id, *operation, *progress)
             }

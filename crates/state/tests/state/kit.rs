@@ -239,6 +239,7 @@ pub(crate) fn cluster(id: ClusterId) -> Cluster {
         backup_key: None,
         backup_status: None,
         removed_nodes: vec![],
+        page_sessions: vec![],
     }
 }
 

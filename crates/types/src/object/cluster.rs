@@ -5,6 +5,7 @@ use std::time::Duration;
 use ipnetwork::{IpNetwork, Ipv4Network};
 
 use super::Meta;
+use super::page_session::PageSession;
 use crate::spec::cluster::ClusterSpec;
 use crate::{ClusterId, NodeId, Sensitive, Timestamp, defaults};
 
@@ -44,6 +45,8 @@ pub struct Cluster {
     pub backup_status: Option<ClusterBackupStatus>,
     /// Certificates of removed nodes, refused until they expire.
     pub removed_nodes: Vec<RemovedNode>,
+    /// Sessions and login links of the web page, the oldest first.
+    pub page_sessions: Vec<PageSession>,
 }
 
 impl Cluster {

@@ -7,6 +7,7 @@ pub mod host_facts;
 pub mod job;
 pub mod network;
 pub mod node;
+pub mod page_session;
 pub mod secret;
 pub mod service;
 pub mod task;

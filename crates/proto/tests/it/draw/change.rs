@@ -143,6 +143,8 @@ cases! {
         |from| Change::CreateUser(from.draw()),
         |from| Change::SetUser(from.draw()),
         |from| Change::RemoveUser(from.draw()),
+        |from| Change::AddPageSession(from.draw()),
+        |from| Change::RemovePageSession(from.draw()),
         |from| Change::ReportVolumeProgress(from.draw(), from.draw(), from.draw()),
     ]
     Record [

@@ -6,6 +6,7 @@ use swarm_types::object::deployment::*;
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::job::*;
 use swarm_types::object::node::*;
+use swarm_types::object::page_session::PageSession;
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
@@ -23,7 +24,8 @@ fields! {
     }
     Cluster {
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
-        vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes
+        vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes,
+        page_sessions
     }
     ClusterBackupStatus { last, attempt, check }
     SavedBackup { snapshot, taken_at, content_hash, keys_hash }
@@ -39,6 +41,7 @@ fields! {
     RemovedNode { node, until }
     User { id, meta, annotations, rights, expires_at, oidc, token, keys }
     OidcIdentity { issuer, subject }
+    PageSession { user, key, account, token_hash, csrf_hash, expires_at }
     UserToken { hash, expires_at }
     UserKey { fingerprint, token, expires_at }
     Node {

@@ -1,0 +1,173 @@
+//! Sessions of the web page: a login link, the session that it begins, and the end of both.
+//!
+//! A session names its user by id and key, and has no rights of its own. So it follows each change of
+//! the user, and a new user of the same name gets no earlier session.
+
+use std::sync::Arc;
+
+use swarm_access::Caller;
+use swarm_crypto::ca::{UserSecret, token_hash};
+use swarm_state::Snapshot;
+use swarm_types::{Change, IdSource, PageSession, Principal, Sensitive, Timestamp};
+use tonic::{Request, Status};
+
+use super::Control;
+use crate::access::Access;
+use crate::{Core, ManagerHandle, origin, users};
+
+/// The secrets of a new session. Only its browser gets them.
+#[derive(Debug)]
+pub struct PageTokens {
+    /// For the cookie.
+    pub session: Sensitive,
+    /// For the header of requests that change something.
+    pub csrf: Sensitive,
+}
+
+/// The sessions of the web page, as one manager has them. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct PageSessions(Arc<Core>);
+
+impl ManagerHandle {
+    /// The sessions of the web page.
+    #[must_use]
+    pub fn page_sessions(&self) -> PageSessions {
+        PageSessions(self.core.clone())
+    }
+}
+
+impl PageSessions {
+    /// The session with this token, and its caller with the present rights. Needs no leader.
+    #[must_use]
+    pub fn find(&self, token_hash: &[u8]) -> Option<(PageSession, Caller)> {
+        let found = find(&self.0.raft.snapshot(), token_hash, Timestamp::now());
+        found.filter(|(session, _)| !session.is_link())
+    }
+
+    /// Returns the token of a new login link for the caller of a request to the node's API.
+    ///
+    /// # Errors
+    ///
+    /// PERMISSION_DENIED for a container and for a CI job. UNAVAILABLE without a leader.
+    pub async fn create_link<T: Sync>(
+        &self,
+        caller: &Caller,
+        request: &Request<T>,
+    ) -> Result<Sensitive, Status> {
+        let (token, now) = (UserSecret::generate().0, Timestamp::now());
+        let mut link = PageSession {
+            user: None,
+            key: Vec::new(),
+            account: String::new(),
+            token_hash: token_hash(token.expose()),
+            csrf_hash: Vec::new(),
+            expires_at: now.after(PageSession::LINK_LIFE),
+        };
+        match caller.principal {
+            Principal::LocalAdmin => link.account = origin::user_of(request).unwrap_or_default(),
+            Principal::User(id) => {
+                let snapshot = self.0.raft.snapshot();
+                let user = users::active(&snapshot, id, now)?;
+                // The key of a CI job lasts minutes, and a session would outlast it.
+                let key = user.keys.iter().find(|key| key.expires_at.is_none());
+                let key = key.filter(|_| user.oidc.is_none()).ok_or_else(|| no_person(caller))?;
+                (link.user, link.key) = (Some(id), key.fingerprint.clone());
+            }
+            Principal::Container(_) => return Err(no_person(caller)),
+        }
+        self.write(vec![Change::AddPageSession(Box::new(link))]).await?;
+        Ok(token)
+    }
+
+    /// Uses up a login link, and begins a session. Of two calls with one link, Raft refuses the second.
+    ///
+    /// # Errors
+    ///
+    /// UNAUTHENTICATED if the link is unknown, used or expired. UNAVAILABLE without a leader.
+    pub async fn begin(&self, link_token: &[u8]) -> Result<PageTokens, Status> {
+        let now = Timestamp::now();
+        let found = find(&self.0.raft.snapshot(), &token_hash(link_token), now);
+        let Some((link, caller)) = found.filter(|(link, _)| link.is_link()) else {
+            return Err(Status::unauthenticated(
+                "this link was used or has expired: run `swarm ui` for a new one",
+            ));
+        };
+        let [session, csrf] = [(); 2].map(|()| UserSecret::generate().0);
+        let used = Change::RemovePageSession(link.token_hash.clone());
+        let begun = PageSession {
+            token_hash: token_hash(session.expose()),
+            csrf_hash: token_hash(csrf.expose()),
+            expires_at: now.after(PageSession::LIFE),
+            ..link
+        };
+        self.write(vec![used, Change::AddPageSession(Box::new(begun))]).await?;
+        tracing::info!(target: "swarm::audit", %caller, "logged in to the web page");
+        Ok(PageTokens { session, csrf })
+    }
+
+    /// Ends one session.
+    ///
+    /// # Errors
+    ///
+    /// UNAVAILABLE without a leader.
+    pub async fn end(&self, token_hash: &[u8]) -> Result<(), Status> {
+        self.write(vec![Change::RemovePageSession(token_hash.to_vec())]).await
+    }
+
+    /// Ends all sessions and links of the caller. Returns the number of the sessions.
+    ///
+    /// # Errors
+    ///
+    /// PERMISSION_DENIED for a container. UNAVAILABLE without a leader.
+    pub async fn end_all(&self, caller: &Caller) -> Result<usize, Status> {
+        let user = match caller.principal {
+            Principal::LocalAdmin => None,
+            Principal::User(id) => Some(id),
+            Principal::Container(_) => return Err(no_person(caller)),
+        };
+        let (snapshot, now) = (self.control().view(false).await?.snapshot, Timestamp::now());
+        let all = snapshot.cluster().into_iter().flat_map(|it| &it.page_sessions);
+        let own: Vec<_> = all.filter(|it| it.user == user && it.expires_at > now).collect();
+        if !own.is_empty() {
+            let ends = own.iter().map(|it| Change::RemovePageSession(it.token_hash.clone()));
+            let ends = ends.collect();
+            self.write(ends).await?;
+        }
+        Ok(own.iter().filter(|it| !it.is_link()).count())
+    }
+
+    async fn write(&self, changes: Vec<Change>) -> Result<(), Status> {
+        let request = IdSource::system().draw();
+        self.control().change_all(request, Vec::new(), changes).await
+    }
+
+    fn control(&self) -> Control {
+        Control::new(self.0.clone(), Access::Local)
+    }
+}
+
+fn no_person(caller: &Caller) -> Status {
+    Status::permission_denied(format!(
+        "{caller} cannot log in to the web page: sessions are only for people; use a user from \
+         `swarm user create` with its token"
+    ))
+}
+
+/// The session or link with this token, unless it has ended. Comparing hashes reveals nothing of a token.
+fn find(snapshot: &Snapshot, token_hash: &[u8], now: Timestamp) -> Option<(PageSession, Caller)> {
+    let mut sessions = snapshot.cluster()?.page_sessions.iter();
+    let session = sessions.find(|it| it.token_hash == token_hash && now < it.expires_at)?;
+    let caller = match session.user {
+        None => Caller { name: session.account.clone(), ..Caller::local_admin() },
+        Some(id) => {
+            let user = users::active(snapshot, id, now).ok()?;
+            user.key(&session.key)?;
+            let (name, rights) = (user.name().to_owned(), user.rights.clone());
+            Caller { principal: Principal::User(id), name, rights }
+        }
+    };
+    Some((session.clone(), caller))
+}
+
+#[cfg(test)]
+mod tests;
