@@ -18,7 +18,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 30] = [
+const BOXED: [&str; 31] = [
     "Change.change.add_page_session",
     "Change.change.assign_task",
     "Change.change.create_cluster",
@@ -34,6 +34,7 @@ const BOXED: [&str; 30] = [
     "Change.change.observe_task",
     "Change.change.open_session",
     "Change.change.origin",
+    "Change.change.set_certificate",
     "Change.change.set_cluster",
     "Change.change.set_user",
     "Change.change.update_cluster",

@@ -22,13 +22,13 @@ mod token;
 mod user;
 mod voucher;
 
-pub(crate) use certificate::MANAGER_NAME;
 pub use certificate::{Certificate, Identity, InvalidCertificate};
+pub(crate) use certificate::{MANAGER_NAME, from_seconds};
 pub use challenge::Challenges;
 pub use error::CaError;
 pub use joining::{forget_joining_key, joining_key};
 pub use node_key::{Fingerprint, NodeKey};
-pub(crate) use root::digest_of_der;
+pub(crate) use root::{ROOT_CA_EXPIRY, digest_of_der, params};
 pub use root::{
     RootCa, digest_of, own_tls_info, requested_key, requested_name, root_expiry, tls_info,
 };

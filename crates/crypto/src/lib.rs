@@ -5,6 +5,7 @@
 //! - [`ca`]: the root of a cluster, the certificates and join tokens that it signs, and the files in
 //!   which a node keeps its own.
 //! - [`tls`]: connections on which both ends have proved who they are.
+//! - [`https`]: certificates of host names, and the internal root that signs some of them.
 //! - [`backup`]: the format of encrypted backups.
 //!
 //! The manager decides what each node may do.
@@ -13,6 +14,7 @@
 pub mod backup;
 pub mod ca;
 mod files;
+pub mod https;
 pub mod key_file;
 pub mod seal;
 #[cfg(test)]

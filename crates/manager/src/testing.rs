@@ -177,6 +177,8 @@ pub(crate) fn empty_cluster(id: ClusterId) -> Cluster {
         data_path_keys: Vec::new(),
         key_clock: 0,
         unlock_key: Sensitive::default(),
+        internal_root: None,
+        acme_account: None,
         backup_key: None,
         backup_status: None,
         removed_nodes: Vec::new(),

@@ -238,6 +238,8 @@ fn first_cluster(
         data_path_keys: Vec::new(),
         key_clock: 0,
         unlock_key,
+        internal_root: None,
+        acme_account: None,
         backup_key: None,
         backup_status: None,
         removed_nodes: Vec::new(),

@@ -163,6 +163,7 @@ pub(crate) fn write_object(object: &Object) -> Wire {
         Object::Volume(it) => Wire::Volume(it.as_ref().into()),
         Object::Deployment(it) => Wire::Deployment(it.as_ref().into()),
         Object::User(it) => Wire::User(it.as_ref().into()),
+        Object::Certificate(it) => Wire::Certificate(it.as_ref().into()),
     }
 }
 
@@ -261,6 +262,7 @@ impl RecordDecoder {
             Wire::Volume(it) => Object::Volume(shared(it, "volume")?),
             Wire::Deployment(it) => Object::Deployment(shared(it, "deployment")?),
             Wire::User(it) => Object::User(shared(it, "user")?),
+            Wire::Certificate(it) => Object::Certificate(shared(it, "certificate")?),
         };
         Ok(Some(Record::Object(object)))
     }

@@ -51,6 +51,7 @@ pub(crate) enum NameOf {
     Config,
     Volume,
     User,
+    Certificate,
 }
 
 impl NameOf {
@@ -63,6 +64,7 @@ impl NameOf {
             Self::Config => "config",
             Self::Volume => "volume",
             Self::User => "user",
+            Self::Certificate => "certificate",
         }
     }
 }

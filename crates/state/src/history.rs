@@ -148,7 +148,10 @@ fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
             | Object::Network(_)
             | Object::Config(_)
             | Object::User(_) => true,
-            Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => false,
+            Object::Task(_)
+            | Object::Volume(_)
+            | Object::Deployment(_)
+            | Object::Certificate(_) => false,
         },
         _ => false,
     }
@@ -163,6 +166,8 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 root_ca: RootCa::default(),
                 data_path_keys: Vec::new(),
                 unlock_key: Sensitive::default(),
+                internal_root: None,
+                acme_account: None,
                 backup_key: None,
                 backup_status: None,
                 removed_nodes: Vec::new(),
@@ -208,7 +213,9 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
         }
         Object::User(it) => Object::User(User { keys: Vec::new(), ..it.redacted() }.into()),
         Object::Network(_) => object.clone(),
-        Object::Task(_) | Object::Volume(_) | Object::Deployment(_) => return None,
+        Object::Task(_) | Object::Volume(_) | Object::Deployment(_) | Object::Certificate(_) => {
+            return None;
+        }
     };
     Some(encode_object(&object))
 }

@@ -14,9 +14,9 @@ use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{Protocol, PublishMode};
 use swarm_types::{
-    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Meta, Network, NetworkId, Node,
-    NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task, TaskId,
-    TaskState, Template, User, UserId, Volume, VolumeId,
+    Certificate, CertificateId, Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId,
+    Meta, Network, NetworkId, Node, NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service,
+    ServiceId, Task, TaskId, TaskState, Template, User, UserId, Volume, VolumeId,
 };
 
 use crate::claims::{Claim, Holdings, PortKey};
@@ -61,6 +61,7 @@ pub(crate) struct Tables {
     pub(crate) volumes: Table<VolumeId, Volume>,
     pub(crate) deployments: Table<DeploymentId, Deployment>,
     pub(crate) users: Table<UserId, User>,
+    pub(crate) certificates: Table<CertificateId, Certificate>,
     /// Templates in use, by service and spec version.
     pub(crate) templates: Map<TemplateKey, SharedTemplate, CHUNK>,
     /// Values that only one object may hold, each with its holder.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::{
-    Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId, Meta, Network, NetworkId, Node,
-    NodeId, Object, ObjectId, Secret, SecretId, Service, ServiceId, Task, TaskId, User, UserId,
-    Volume, VolumeId,
+    Certificate, CertificateId, Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId,
+    Meta, Network, NetworkId, Node, NodeId, Object, ObjectId, Secret, SecretId, Service, ServiceId,
+    Task, TaskId, User, UserId, Volume, VolumeId,
 };
 
 use crate::claims::{Claim, Holdings, NameOf, PortKey};
@@ -103,6 +103,11 @@ stored! {
     User UserId users {
         fn holdings(&self) -> Holdings {
             Holdings::named(NameOf::User, self.name())
+        }
+    }
+    Certificate CertificateId certificates {
+        fn holdings(&self) -> Holdings {
+            Holdings::named(NameOf::Certificate, self.host())
         }
     }
     Config ConfigId configs {

@@ -155,6 +155,7 @@ fn load(tables: &mut Tables, object: Object) -> Result<(), RestoreError> {
         Object::Volume(it) => enter(tables, &it),
         Object::Deployment(it) => enter(tables, &it),
         Object::User(it) => enter(tables, &it),
+        Object::Certificate(it) => enter(tables, &it),
     }
 }
 

@@ -10,10 +10,10 @@ use swarm_proto::records::decode_object;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
-    Change, Cluster, Config, ConfigId, Deployment, DeploymentId, Network, NetworkId, Node, NodeId,
-    Object, ObjectId, Origin, PastChange, Record, Refusal, RememberedRequest, RequestId, Secret,
-    SecretId, Service, ServiceId, SnapshotHeader, Task, TaskId, Template, Timestamp, User, UserId,
-    Volume, VolumeId, known_level,
+    Certificate, CertificateId, Change, Cluster, Config, ConfigId, Deployment, DeploymentId,
+    Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PastChange, Record, Refusal,
+    RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader, Task,
+    TaskId, Template, Timestamp, User, UserId, Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -117,6 +117,7 @@ impl Snapshot {
         volume, volumes, Volume, VolumeId, "volume";
         deployment, deployments, Deployment, DeploymentId, "deployment";
         user, users, User, UserId, "user";
+        certificate, certificates, Certificate, CertificateId, "certificate";
     }
 
     names! {
@@ -125,6 +126,7 @@ impl Snapshot {
         secret_by_name, secret, Secret, "secret";
         config_by_name, config, Config, "config";
         user_by_name, user, User, "user";
+        certificate_by_name, certificate, Certificate, "certificate";
     }
 
     /// The deployments of a stack that are kept, oldest first.
@@ -363,6 +365,7 @@ impl Snapshot {
         let volumes = self.volumes().map(|it| Object::Volume(Arc::clone(it)));
         let deployments = self.deployments().map(|it| Object::Deployment(Arc::clone(it)));
         let users = self.users().map(|it| Object::User(Arc::clone(it)));
+        let few = few.chain(self.certificates().map(|it| Object::Certificate(Arc::clone(it))));
         few.chain(users).chain(volumes).chain(services).chain(deployments).chain(tasks)
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::object::certificate::Certificate;
 use crate::object::cluster::Cluster;
 use crate::object::deployment::{Deployment, DeploymentStatus};
 use crate::object::job::JobStatus;
@@ -32,8 +33,9 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId, Origin, Reason, RequestId,
-    SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId, VolumeId,
+    CertificateId, ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId, Origin,
+    Reason, RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId,
+    VolumeId,
 };
 
 /// One entry of the log.
@@ -325,6 +327,11 @@ pub enum Change {
     /// The managers forget a deployment.
     RemoveDeployment(DeploymentId),
 
+    /// The leader creates or replaces the certificate of a host name.
+    SetCertificate(Box<Certificate>),
+    /// The leader forgets a certificate that no route needs.
+    RemoveCertificate(CertificateId),
+
     /// An admin creates a user.
     CreateUser(Box<User>),
     /// An admin changes a user, or a user registers a key.
@@ -449,6 +456,8 @@ pub enum Object {
     Deployment(Arc<Deployment>),
     /// A user.
     User(Arc<User>),
+    /// The certificate of a host name.
+    Certificate(Arc<Certificate>),
 }
 
 impl Object {
@@ -466,6 +475,7 @@ impl Object {
             Self::Volume(it) => ObjectId::Volume(it.id),
             Self::Deployment(it) => ObjectId::Deployment(it.id),
             Self::User(it) => ObjectId::User(it.id),
+            Self::Certificate(it) => ObjectId::Certificate(it.id),
         }
     }
 
@@ -510,6 +520,7 @@ impl Object {
             Self::Volume(it) => &it.annotations,
             Self::Deployment(it) => &it.annotations,
             Self::User(it) => &it.annotations,
+            Self::Certificate(it) => &it.annotations,
         }
     }
 }

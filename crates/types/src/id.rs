@@ -117,6 +117,8 @@ ids! {
     DeploymentId;
     /// A user.
     UserId;
+    /// The certificate of a host name.
+    CertificateId;
     /// A copy of a volume on a node.
     CopyId;
     /// An operation on volumes, such as a move or a backup.
@@ -249,6 +251,8 @@ pub enum ObjectId {
     Deployment(DeploymentId),
     /// A user.
     User(UserId),
+    /// The certificate of a host name.
+    Certificate(CertificateId),
 }
 
 impl ObjectId {
@@ -270,6 +274,7 @@ impl ObjectId {
             Self::Volume(id) => ("volume", id.bytes()),
             Self::Deployment(id) => ("deployment", id.bytes()),
             Self::User(id) => ("user", id.bytes()),
+            Self::Certificate(id) => ("certificate", id.bytes()),
         }
     }
 }

@@ -53,11 +53,12 @@ pub use change::{
 };
 pub use history::{Origin, PastChange};
 pub use id::{
-    ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId, NetworkId,
-    NodeId, ObjectId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId, UserId,
-    VolumeId,
+    CertificateId, ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId,
+    NetworkId, NodeId, ObjectId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId,
+    UserId, VolumeId,
 };
 pub use object::Meta;
+pub use object::certificate::Certificate;
 pub use object::cluster::Cluster;
 pub use object::deployment::Deployment;
 pub use object::network::Network;

@@ -109,6 +109,8 @@ impl Cluster {
             data_path_keys: Vec::new(),
             key_clock: 0,
             unlock_key: Sensitive::default(),
+            internal_root: None,
+            acme_account: None,
             backup_key: None,
             backup_status: None,
             removed_nodes: Vec::new(),

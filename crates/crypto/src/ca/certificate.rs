@@ -136,6 +136,6 @@ pub(super) fn only<'a, 'b: 'a>(
     values.next().is_none().then(|| value.as_str().ok())?
 }
 
-pub(super) const fn from_seconds(seconds: i64) -> Timestamp {
+pub(crate) const fn from_seconds(seconds: i64) -> Timestamp {
     Timestamp(seconds.saturating_mul(1_000_000_000))
 }

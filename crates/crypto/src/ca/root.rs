@@ -23,7 +23,7 @@ use super::certificate::{ROOT_NAME, from_seconds};
 use super::{CaError, Fingerprint, Identity, NodeKey, from_pem, to_pem};
 
 /// Life of a root: 20 years.
-const ROOT_CA_EXPIRY: Duration = Duration::from_secs(630_720_000);
+pub(crate) const ROOT_CA_EXPIRY: Duration = Duration::from_secs(630_720_000);
 /// A node's certificate asked to live less gets the default life.
 const MIN_CERT_EXPIRY: Duration = Duration::from_secs(3600);
 /// Longest certificate request that is looked at.
@@ -194,7 +194,7 @@ impl RootCa {
     }
 
     /// Settings of a certificate that signs no others. It does not outlive the root.
-    pub(super) fn leaf(
+    pub(crate) fn leaf(
         &self,
         now: Timestamp,
         until: Timestamp,
@@ -210,7 +210,7 @@ impl RootCa {
     }
 
     /// The certificate in PEM.
-    pub(super) fn sign(
+    pub(crate) fn sign(
         &self,
         params: &CertificateParams,
         key: &impl PublicKeyData,
@@ -228,7 +228,7 @@ impl fmt::Debug for RootCa {
 }
 
 /// Settings that all of our certificates share.
-pub(super) fn params(now: Timestamp, not_after: Timestamp) -> Result<CertificateParams, CaError> {
+pub(crate) fn params(now: Timestamp, not_after: Timestamp) -> Result<CertificateParams, CaError> {
     // A host without a battery-backed clock starts in 1970, and many programs cannot read earlier
     // dates.
     let backdated = Timestamp(now.0.saturating_sub(nanos(Cluster::CERT_BACKDATE)).max(0));

@@ -218,7 +218,7 @@ fn identity(object: &Object) -> Option<(v1::ObjectKind, Vec<u8>, String)> {
             (Kind::Network, field::put_id(it.id), it.spec.annotations.name.clone())
         }
         Object::Secret(it) if it.internal => return None,
-        Object::Volume(_) | Object::Deployment(_) => return None,
+        Object::Volume(_) | Object::Deployment(_) | Object::Certificate(_) => return None,
         Object::Secret(it) => {
             (Kind::Secret, field::put_id(it.id), it.spec.annotations.name.clone())
         }

@@ -88,6 +88,7 @@ changes! {
         CreateUser "create_user",
         SetUser "set_user",
         AddPageSession "add_page_session",
+        SetCertificate "set_certificate",
         Origin "origin",
     }
     ids {
@@ -100,6 +101,7 @@ changes! {
         RemoveVolume "remove_volume",
         RemoveDeployment "remove_deployment",
         RemoveUser "remove_user",
+        RemoveCertificate "remove_certificate",
     }
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }

@@ -55,6 +55,8 @@ mirror!(Cluster {
     meta: need,
     spec: need,
     root_ca: need,
+    internal_root: maybe,
+    acme_account: maybe,
     epoch: same,
     level: same,
     address_pools: addrs,

@@ -4,6 +4,7 @@
 //! replaces them by a default. Whether a value is allowed is checked by the validation in
 //! `swarm-types`.
 
+mod certificate;
 mod change;
 mod cluster;
 mod common;

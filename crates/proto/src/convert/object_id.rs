@@ -20,6 +20,7 @@ impl From<&ObjectId> for v1::ObjectId {
             ObjectId::Volume(it) => Object::Volume(id::enc(it)),
             ObjectId::Deployment(it) => Object::Deployment(id::enc(it)),
             ObjectId::User(it) => Object::User(id::enc(it)),
+            ObjectId::Certificate(it) => Object::Certificate(id::enc(it)),
         };
         Self { object: Some(object) }
     }
@@ -39,6 +40,7 @@ impl TryFrom<v1::ObjectId> for ObjectId {
             Object::Volume(it) => Self::Volume(id::dec(it, "volume")?),
             Object::Deployment(it) => Self::Deployment(id::dec(it, "deployment")?),
             Object::User(it) => Self::User(id::dec(it, "user")?),
+            Object::Certificate(it) => Self::Certificate(id::dec(it, "certificate")?),
         })
     }
 }

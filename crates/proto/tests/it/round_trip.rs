@@ -60,6 +60,7 @@ round_trips! {
     a_network: Network,
     a_secret: Secret,
     a_config: Config,
+    a_certificate: Certificate,
     an_expectation: Expect,
     a_refusal: Refusal,
     a_remembered_request: RememberedRequest,

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use prost::Message;
 use swarm_proto::v1;
+use swarm_types::object::certificate::{AcmeAccount, KeyPair};
 use swarm_types::object::cluster::{DataPathKey, RootRotation};
 use swarm_types::spec::container::{ContainerSpec, PullOptions};
 use swarm_types::spec::secret::SecretSpec;
@@ -24,6 +25,8 @@ fn cluster() -> Cluster {
     cluster.unlock_key = secret();
     cluster.backup_key = Some(secret());
     cluster.root_ca.key = secret();
+    cluster.internal_root = Some(KeyPair { key: secret(), ..least() });
+    cluster.acme_account = Some(AcmeAccount { key: secret(), ..least() });
     cluster.root_ca.worker_token = secret();
     cluster.root_ca.manager_token = secret();
     cluster.root_ca.rotation = Some(RootRotation { key: secret(), ..RootRotation::default() });

@@ -3,6 +3,7 @@
 //! A change checks everything before its first write. [`Writer`] decides which versions of the
 //! object increase. [`crate::State`] handles whole groups, retries and panics.
 
+mod certificate;
 mod cluster;
 mod deployment;
 mod hostname;
@@ -25,8 +26,8 @@ use std::sync::Arc;
 
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{
-    Change, Cluster, Config, Deployment, Expect, Expected, Group, Meta, Network, Node, ObjectId,
-    Refusal, Secret, Service, Task, Timestamp, User, Volume,
+    Certificate, Change, Cluster, Config, Deployment, Expect, Expected, Group, Meta, Network, Node,
+    ObjectId, Refusal, Secret, Service, Task, Timestamp, User, Volume,
 };
 
 use crate::event::Event;
@@ -115,6 +116,7 @@ fn meta<'a>(tables: &'a Tables, object: &ObjectId) -> Option<&'a Meta> {
         ObjectId::Volume(id) => Volume::find(tables, *id).map(|it| &it.meta),
         ObjectId::Deployment(id) => Deployment::find(tables, *id).map(|it| &it.meta),
         ObjectId::User(id) => User::find(tables, *id).map(|it| &it.meta),
+        ObjectId::Certificate(id) => Certificate::find(tables, *id).map(|it| &it.meta),
     }
 }
 
@@ -343,6 +345,8 @@ impl Txn {
             Change::CreateDeployment(deployment) => self.create_deployment(deployment),
             Change::SetDeploymentStatus(id, status) => self.set_deployment_status(*id, status),
             Change::RemoveDeployment(id) => self.remove_deployment(*id),
+            Change::SetCertificate(certificate) => self.set_certificate(certificate),
+            Change::RemoveCertificate(id) => self.remove_certificate(*id),
             Change::CreateUser(user) => self.create(User::clone(user)),
             Change::SetUser(user) => self.set_user(user),
             Change::RemoveUser(id) => self.remove_user(*id),

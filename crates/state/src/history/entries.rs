@@ -48,6 +48,9 @@ fn present(tables: &Tables, object: ObjectId) -> Option<Vec<u8>> {
         ObjectId::Secret(id) => find::<Secret>(tables, id),
         ObjectId::Config(id) => find::<Config>(tables, id),
         ObjectId::User(id) => find::<User>(tables, id),
-        ObjectId::Task(_) | ObjectId::Volume(_) | ObjectId::Deployment(_) => None,
+        ObjectId::Task(_)
+        | ObjectId::Volume(_)
+        | ObjectId::Deployment(_)
+        | ObjectId::Certificate(_) => None,
     }?)
 }

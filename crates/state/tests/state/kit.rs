@@ -236,6 +236,8 @@ pub(crate) fn cluster(id: ClusterId) -> Cluster {
         data_path_keys: vec![],
         key_clock: 1,
         unlock_key: Sensitive::default(),
+        internal_root: None,
+        acme_account: None,
         backup_key: None,
         backup_status: None,
         removed_nodes: vec![],

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ipnetwork::{IpNetwork, Ipv4Network};
 
 use super::Meta;
+use super::certificate::{AcmeAccount, KeyPair};
 use super::page_session::PageSession;
 use crate::spec::cluster::ClusterSpec;
 use crate::{ClusterId, NodeId, Sensitive, Timestamp, defaults};
@@ -20,6 +21,10 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// The certificate authority.
     pub root_ca: RootCa,
+    /// The root for names under `.internal` and `.localhost`. The first leader makes it.
+    pub internal_root: Option<KeyPair>,
+    /// The key for ACME servers; `None` until a user sets an email address for them.
+    pub acme_account: Option<AcmeAccount>,
     /// Grows with every forced new cluster; requests of another epoch are refused.
     pub epoch: u64,
     /// Level at which changes are written; every member supports it.

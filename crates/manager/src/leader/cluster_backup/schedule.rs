@@ -62,6 +62,8 @@ fn content_hash(state: &Snapshot) -> u64 {
     state.networks().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.secrets().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.configs().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
+    let issued = state.certificates().filter_map(|it| Some((it.id, it.issued.as_ref()?.not_after)));
+    issued.for_each(|it| it.hash(hasher));
     state.users().for_each(|it| (it.id, it.meta.spec_version, it.token.is_some()).hash(hasher));
     for it in state.volumes() {
         (it.id, it.node, it.generation, it.copy.has_data()).hash(hasher);

@@ -58,6 +58,7 @@ cases! {
         |from| ObjectId::Volume(from.draw()),
         |from| ObjectId::Deployment(from.draw()),
         |from| ObjectId::User(from.draw()),
+        |from| ObjectId::Certificate(from.draw()),
     ]
     NewTemplate [
         |from| NewTemplate::Service { service: from.draw(), spec_version: from.draw() },
@@ -140,6 +141,8 @@ cases! {
         |from| Change::CreateDeployment(from.draw()),
         |from| Change::SetDeploymentStatus(from.draw(), from.draw()),
         |from| Change::RemoveDeployment(from.draw()),
+        |from| Change::SetCertificate(from.draw()),
+        |from| Change::RemoveCertificate(from.draw()),
         |from| Change::CreateUser(from.draw()),
         |from| Change::SetUser(from.draw()),
         |from| Change::RemoveUser(from.draw()),

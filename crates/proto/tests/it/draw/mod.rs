@@ -219,4 +219,5 @@ macro_rules! ids {
 
 ids! {
     ClusterId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId RequestId VolumeId CopyId OperationId DeploymentId UserId
+    CertificateId
 }

@@ -1,6 +1,7 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
+use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
 use swarm_types::object::host_facts::HostFacts;
@@ -23,10 +24,16 @@ fields! {
         updated_ahead_secs
     }
     Cluster {
+        internal_root, acme_account,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes,
         page_sessions
     }
+    Certificate { id, meta, annotations, issued, attempts, unused_since }
+    Issued { pair, names, not_before, not_after, source, source_id }
+    Attempts { inputs_hash, checks, orders, last_at, retry_at, error }
+    KeyPair { chain, key }
+    AcmeAccount { key, thumbprint, root_digest }
     ClusterBackupStatus { last, attempt, check }
     SavedBackup { snapshot, taken_at, content_hash, keys_hash }
     Attempt { ended_at, error, keys_hash }
@@ -160,6 +167,10 @@ cases! {
         |from| Object::Volume(from.draw()),
         |from| Object::Deployment(from.draw()),
         |from| Object::User(from.draw()),
+        |from| Object::Certificate(from.draw()),
+    ]
+    CertificateSource [
+        |_| CertificateSource::Acme, |_| CertificateSource::Internal, |_| CertificateSource::Secret,
     ]
     Workload [|_| Workload::Unknown, |_| Workload::Server, |_| Workload::OneShot]
     Principal [

@@ -1,0 +1,260 @@
+//! Certificates for HTTPS: the internal root, requests for ACME, and checks of key pairs.
+//!
+//! The internal root is not the root of the nodes. Users add it to their browsers, so its name
+//! constraints allow only `.internal`, `.localhost` and IP addresses.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints,
+};
+use rustls::client::verify_server_name;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use swarm_types::object::certificate::{CertificateSource, Issued, KeyPair};
+use swarm_types::{ClusterId, Sensitive, Timestamp};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::FromDer;
+
+use crate::ca::{CaError, NodeKey, ROOT_CA_EXPIRY, RootCa, from_seconds, params, to_pem};
+
+/// The domains that the internal root may sign for.
+const INTERNAL_DOMAINS: [&str; 2] = ["internal", "localhost"];
+/// Lifetime of a certificate of the internal root.
+const INTERNAL_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Why a chain and a key cannot serve a host name.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidKeyPair {
+    /// The chain is empty or damaged.
+    #[error("the chain has no valid X.509 certificate in PEM")]
+    Chain,
+    /// The key is missing, encrypted or of an unsupported kind.
+    #[error("the key is not an unencrypted PEM key (RSA of 2048 to 4096 bits, P-256 or P-384)")]
+    Key,
+    /// The key is that of another certificate.
+    #[error("the key does not belong to the first certificate of the chain")]
+    Mismatch,
+    /// The certificate is for other names.
+    #[error("the certificate is not for {host}: its alternative names are [{}]", .names.join(", "))]
+    OtherNames {
+        /// The host name.
+        host: String,
+        /// The DNS names in the certificate.
+        names: Vec<String>,
+    },
+}
+
+/// Makes the internal root of a cluster, valid for 20 years.
+///
+/// # Errors
+///
+/// [`CaError::Sign`] when the system has no randomness or `now` is out of range.
+pub fn generate_internal_root(cluster: ClusterId, now: Timestamp) -> Result<KeyPair, CaError> {
+    let key = NodeKey::generate()?;
+    let mut params = params(now, now.after(ROOT_CA_EXPIRY))?;
+    // A browser may trust the roots of several clusters, so their subjects must differ.
+    params.distinguished_name.push(DnType::CommonName, format!("Swarm internal root {cluster}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let permitted = INTERNAL_DOMAINS.map(|domain| GeneralSubtree::DnsName(domain.to_owned()));
+    params.name_constraints = Some(NameConstraints {
+        permitted_subtrees: permitted.into(),
+        excluded_subtrees: Vec::new(),
+    });
+    let root = params.self_signed(key.pair()).map_err(CaError::Sign)?;
+    Ok(KeyPair { chain: to_pem(root.der()), key: key.to_pem() })
+}
+
+/// Makes a key, and signs a server certificate for it with the internal root. It is valid for 90 days.
+///
+/// # Errors
+///
+/// [`CaError::BadRequest`] without names, or with one that is neither an IP address nor under
+/// `.internal` or `.localhost`. Other errors when the root cannot sign.
+pub fn issue_internal(root: &KeyPair, names: &[String], now: Timestamp) -> Result<Issued, CaError> {
+    let is_permitted = |name: &String| {
+        let domain = name.rsplit('.').next().unwrap_or_default();
+        name.parse::<IpAddr>().is_ok() || INTERNAL_DOMAINS.contains(&domain)
+    };
+    let first = names.first().filter(|_| names.iter().all(is_permitted)).ok_or(
+        CaError::BadRequest("the internal root signs only .internal, .localhost and IP addresses"),
+    )?;
+    let (root, key) = (RootCa::from_pem(&root.chain, &root.key)?, NodeKey::generate()?);
+    let mut params = root.leaf(now, now.after(INTERNAL_LIFETIME))?;
+    // No common name: some clients apply the name constraints to it.
+    params.distinguished_name.push(DnType::OrganizationName, "Swarm");
+    params.subject_alt_names =
+        CertificateParams::new(names).map_err(CaError::Sign)?.subject_alt_names;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let chain = root.sign(&params, key.pair())?;
+    check(first, chain.as_bytes(), &key.to_pem(), CertificateSource::Internal, String::new())
+        .map_err(|_| CaError::BadRequest("a name is not valid in a certificate"))
+}
+
+/// Makes a key, and a certificate request in DER for one host name. The key is in PEM.
+///
+/// # Errors
+///
+/// [`CaError::Sign`] when the system has no randomness or the name is not ASCII.
+pub fn request(host: &str) -> Result<(Vec<u8>, Sensitive), CaError> {
+    let key = NodeKey::generate()?;
+    let mut params = CertificateParams::new([host.to_owned()]).map_err(CaError::Sign)?;
+    params.distinguished_name = DistinguishedName::new();
+    let request = params.serialize_request(key.pair()).map_err(CaError::Sign)?;
+    Ok((request.der().to_vec(), key.to_pem()))
+}
+
+/// Checks that a chain and a key in PEM belong together and serve `host`. Dates and issuer are not
+/// checked.
+///
+/// Both texts may contain other PEM sections. The chain of the result has only certificates.
+///
+/// # Errors
+///
+/// [`InvalidKeyPair`].
+pub fn check(
+    host: &str,
+    chain: &[u8],
+    key: &Sensitive,
+    source: CertificateSource,
+    source_id: String,
+) -> Result<Issued, InvalidKeyPair> {
+    let certified = parse(chain, key)?;
+    let leaf = certified.cert.first().ok_or(InvalidKeyPair::Chain)?;
+    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| InvalidKeyPair::Chain)?;
+    let names = dns_names(&parsed);
+    let verified = ParsedCertificate::try_from(leaf).map_err(|_| InvalidKeyPair::Chain)?;
+    if !ServerName::try_from(host).is_ok_and(|name| verify_server_name(&verified, &name).is_ok()) {
+        return Err(InvalidKeyPair::OtherNames { host: host.to_owned(), names });
+    }
+    let chain = certified.cert.iter().map(|certificate| to_pem(certificate)).collect();
+    Ok(Issued {
+        pair: KeyPair { chain, key: key.clone() },
+        names,
+        not_before: from_seconds(parsed.validity().not_before.timestamp()),
+        not_after: from_seconds(parsed.validity().not_after.timestamp()),
+        source,
+        source_id,
+    })
+}
+
+/// The key pair for a TLS server.
+///
+/// # Errors
+///
+/// [`InvalidKeyPair`] when a part cannot be read, or the key is that of another certificate.
+pub fn certified_key(pair: &KeyPair) -> Result<CertifiedKey, InvalidKeyPair> {
+    parse(pair.chain.as_bytes(), &pair.key)
+}
+
+fn parse(chain: &[u8], key: &Sensitive) -> Result<CertifiedKey, InvalidKeyPair> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
+    let chain = chain.ok().filter(|it| !it.is_empty()).ok_or(InvalidKeyPair::Chain)?;
+    let key = PrivateKeyDer::from_pem_slice(key.expose()).map_err(|_| InvalidKeyPair::Key)?;
+    let key =
+        rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| InvalidKeyPair::Key)?;
+    let certified = CertifiedKey::new(chain, key);
+    match certified.keys_match() {
+        Ok(()) => Ok(certified),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(InvalidKeyPair::Mismatch),
+        Err(_) => Err(InvalidKeyPair::Chain),
+    }
+}
+
+fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let names = names.value.general_names.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    names.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rustls::RootCertStore;
+    use rustls::client::WebPkiServerVerifier;
+    use rustls::client::danger::ServerCertVerifier;
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    fn internal_root() -> KeyPair {
+        generate_internal_root(ClusterId::MIN, Timestamp::now()).unwrap()
+    }
+
+    fn is_trusted(root: &KeyPair, chain: &str, name: &str) -> bool {
+        let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(der(&root.chain)).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        let (verifier, name) = (verifier.build().unwrap(), ServerName::try_from(name).unwrap());
+        verifier.verify_server_cert(&der(chain), &[], &name, &[], UnixTime::now()).is_ok()
+    }
+
+    #[test]
+    fn internal_root_signs_internal_names_and_addresses() {
+        let root = internal_root();
+        let names = ["shop.internal", "a.b.localhost", "localhost", "192.0.2.1", "2001:db8::1"];
+
+        let issued = issue_internal(&root, &names.map(str::to_owned), Timestamp::now()).unwrap();
+
+        for name in names {
+            assert!(is_trusted(&root, &issued.pair.chain, name), "{name}");
+        }
+        assert!(!is_trusted(&internal_root(), &issued.pair.chain, "shop.internal"));
+    }
+
+    #[test]
+    fn key_of_the_internal_root_cannot_forge_a_public_name() {
+        let (root, now, names) = (internal_root(), Timestamp::now(), ["bank.example".to_owned()]);
+        let signer = RootCa::from_pem(&root.chain, &root.key).unwrap();
+        let mut params = signer.leaf(now, now.after(INTERNAL_LIFETIME)).unwrap();
+        params.distinguished_name.push(DnType::OrganizationName, "Swarm");
+        params.subject_alt_names = CertificateParams::new(names.clone()).unwrap().subject_alt_names;
+
+        let forged = signer.sign(&params, NodeKey::generate().unwrap().pair()).unwrap();
+
+        assert!(!is_trusted(&root, &forged, "bank.example"));
+        assert!(issue_internal(&root, &names, now).is_err());
+    }
+
+    #[test]
+    fn check_needs_the_matching_key_and_a_covered_name() {
+        let own = rcgen::generate_simple_self_signed(["*.example.com".to_owned()]).unwrap();
+        let (chain, key) = (own.cert.pem(), own.signing_key.serialize_pem());
+        let other = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let (both, junk) = (format!("{key}{chain}"), "junk".to_owned());
+        let uncovered = |host: &str| {
+            let names = vec!["*.example.com".to_owned()];
+            Some(InvalidKeyPair::OtherNames { host: host.to_owned(), names })
+        };
+
+        for (host, chain, key, error) in [
+            ("shop.example.com", &chain, &key, None),
+            ("shop.example.com", &both, &both, None),
+            ("example.com", &chain, &key, uncovered("example.com")),
+            ("a.b.example.com", &chain, &key, uncovered("a.b.example.com")),
+            ("shop.example.com", &chain, &other, Some(InvalidKeyPair::Mismatch)),
+            ("shop.example.com", &junk, &key, Some(InvalidKeyPair::Chain)),
+            ("shop.example.com", &key, &chain, Some(InvalidKeyPair::Chain)),
+            ("shop.example.com", &chain, &chain, Some(InvalidKeyPair::Key)),
+        ] {
+            let (key, source) = (Sensitive::new(key.clone().into()), CertificateSource::Secret);
+            let checked = check(host, chain.as_bytes(), &key, source, String::new());
+
+            assert!(checked.iter().all(|it| !it.pair.chain.contains("PRIVATE")));
+            assert_eq!(checked.err(), error, "{host}");
+        }
+    }
+}
