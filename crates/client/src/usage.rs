@@ -14,8 +14,10 @@ pub struct Usage {
     pub task: Option<TaskId>,
     /// The node; `None` for the asked one.
     pub node: Option<NodeId>,
-    /// Oldest first. Periods without a running task are left out.
+    /// Oldest first. Periods in which nothing was measured are left out.
     pub points: Vec<UsagePoint>,
+    /// The load of the whole host, with all its processes. Empty for a task.
+    pub host: Vec<UsagePoint>,
 }
 
 /// Usage in one period.
@@ -55,16 +57,15 @@ impl Client {
 }
 
 fn read(usage: v1::Usage) -> Result<Usage, DecodeError> {
-    let values = usage.periods.iter().zip(&usage.cpu_millis).zip(&usage.memory_kib);
-    let point = |((period, cpu), memory): ((&u32, &u32), &u32)| UsagePoint {
-        period: *period,
-        cpu_millis: *cpu,
-        memory_kib: *memory,
+    let points = |cpu: &[u32], memory: &[u32]| -> Vec<UsagePoint> {
+        let values = usage.periods.iter().zip(cpu).zip(memory);
+        values.map(|((&period, &cpu_millis), &memory_kib)| UsagePoint { period, cpu_millis, memory_kib }).collect()
     };
     Ok(Usage {
         task: some(&usage.task).map(|id| field::id(id, "task")).transpose()?,
         node: some(&usage.node).map(|id| field::id(id, "node")).transpose()?,
-        points: values.map(point).collect(),
+        points: points(&usage.cpu_millis, &usage.memory_kib),
+        host: points(&usage.host_cpu_millis, &usage.host_memory_kib),
     })
 }
 

@@ -87,5 +87,5 @@ pub use reference::full_name;
 pub use registry::{Auth, RegistryError};
 pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
-pub use stats::{BlockCounter, Counters, InterfaceCounters, Stats, Traffic};
+pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traffic};
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

@@ -1,4 +1,4 @@
-//! CPU and memory of this node's tasks over the last hour.
+//! CPU and memory of this node's tasks, and of its host, over the last hour.
 //!
 //! The figures stay on the node that measured them. They survive a change of the leader, and managers
 //! read them only when a user asks.
@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
 use swarm_proto::{field, v1};
+use swarm_runtime::HostLoad;
 use swarm_types::{NodeId, TaskId};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -23,9 +24,9 @@ const PERIOD: Duration = Duration::from_secs(30);
 /// Points of an hour.
 const POINTS: u32 = 120;
 
-/// CPU and memory of each task, by period. Cheap to clone.
+/// CPU and memory of each task, by period. The key `None` is the whole host. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct UsageHistory(Arc<Mutex<BTreeMap<TaskId, Series>>>);
+pub struct UsageHistory(Arc<Mutex<BTreeMap<Option<TaskId>, Series>>>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Series {
@@ -42,9 +43,9 @@ struct Point {
     memory_kib: u32,
 }
 
-/// The counters of a task at one time.
+/// The counters of a task or the host at one time.
 struct Counts {
-    task: TaskId,
+    task: Option<TaskId>,
     cpu_ns: u64,
     memory_bytes: u64,
 }
@@ -52,21 +53,32 @@ struct Counts {
 /// Measures until the daemon stops.
 pub(crate) async fn record(local: LocalNode) {
     loop {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut counts = task_counts(&local).await;
+        match HostLoad::read() {
+            Ok(HostLoad { cpu_ns, memory_bytes }) => {
+                counts.push(Counts { task: None, cpu_ns, memory_bytes });
+            }
+            Err(error) => tracing::warn!(%error, "the load of this host cannot be read"),
+        }
+        let now = SystemTime::now();
+        local.usage.add(counts.into_iter(), now);
+        let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let begun = Duration::from_secs(since.as_secs() / PERIOD.as_secs() * PERIOD.as_secs());
         sleep((begun + PERIOD).saturating_sub(since)).await;
-        let Ok(Some(member)) = local.member().await else { continue };
-        match local.runtime.stats_of(member.running()).await {
-            Ok(stats) => {
-                let counts = stats.into_iter().filter_map(|(id, stats)| {
-                    let task = id.parse().ok()?;
-                    Some(Counts { task, cpu_ns: stats.cpu_ns, memory_bytes: stats.memory_bytes })
-                });
-                local.usage.add(counts, SystemTime::now());
-            }
-            Err(error) => tracing::warn!(%error, "the usage of this node's tasks cannot be read"),
-        }
     }
+}
+
+async fn task_counts(local: &LocalNode) -> Vec<Counts> {
+    let Ok(Some(member)) = local.member().await else { return Vec::new() };
+    let stats = local.runtime.stats_of(member.running()).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "the usage of this node's tasks cannot be read");
+        Vec::new()
+    });
+    let counts = stats.into_iter().filter_map(|(id, stats)| {
+        let task = Some(id.parse().ok()?);
+        Some(Counts { task, cpu_ns: stats.cpu_ns, memory_bytes: stats.memory_bytes })
+    });
+    counts.collect()
 }
 
 /// The usage of these tasks. Tasks on nodes that do not answer are left out.
@@ -111,7 +123,8 @@ async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1
     usage.truncate(tasks.len().max(1));
     for it in &mut usage {
         it.node = field::put_id(node);
-        for values in [&mut it.periods, &mut it.cpu_millis, &mut it.memory_kib] {
+        let of_tasks = [&mut it.periods, &mut it.cpu_millis, &mut it.memory_kib];
+        for values in of_tasks.into_iter().chain([&mut it.host_cpu_millis, &mut it.host_memory_kib]) {
             values.truncate(POINTS as usize);
         }
     }
@@ -119,7 +132,7 @@ async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1
 }
 
 impl UsageHistory {
-    /// Adds a point for each running task, and drops points older than an hour.
+    /// Adds a point for each of the counts, and drops points older than an hour.
     fn add(&self, counts: impl Iterator<Item = Counts>, now: SystemTime) {
         let mut series = self.lock();
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -149,23 +162,34 @@ impl UsageHistory {
     /// The usage of the given tasks, if they ran on this node within the last hour.
     fn of(&self, tasks: &[TaskId]) -> Vec<v1::Usage> {
         let series = self.lock();
-        let known = tasks.iter().filter_map(|task| Some((*task, series.get(task)?)));
+        let known = tasks.iter().filter_map(|task| Some((*task, series.get(&Some(*task))?)));
         known.map(|(task, series)| to_proto(field::put_id(task), series.points.iter())).collect()
     }
 
-    /// The sum of all tasks.
+    /// The sum of all tasks, and the load of the host.
     pub(super) fn total(&self) -> v1::Usage {
-        let mut sums = BTreeMap::<u32, Point>::new();
-        for point in self.lock().values().flat_map(|series| &series.points) {
-            let sum = sums.entry(point.period).or_default();
-            sum.period = point.period;
-            sum.cpu_millis = sum.cpu_millis.saturating_add(point.cpu_millis);
-            sum.memory_kib = sum.memory_kib.saturating_add(point.memory_kib);
+        let (mut sums, mut host) = (BTreeMap::<u32, Point>::new(), BTreeMap::<u32, Point>::new());
+        for (task, series) in self.lock().iter() {
+            for point in &series.points {
+                let sum = sums.entry(point.period).or_default();
+                sum.period = point.period;
+                if task.is_some() {
+                    sum.cpu_millis = sum.cpu_millis.saturating_add(point.cpu_millis);
+                    sum.memory_kib = sum.memory_kib.saturating_add(point.memory_kib);
+                } else {
+                    host.insert(point.period, *point);
+                }
+            }
         }
-        to_proto(Vec::new(), sums.values())
+        let host = sums.keys().map(|period| host.get(period).copied().unwrap_or_default());
+        v1::Usage {
+            host_cpu_millis: host.clone().map(|point| point.cpu_millis).collect(),
+            host_memory_kib: host.map(|point| point.memory_kib).collect(),
+            ..to_proto(Vec::new(), sums.values())
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, Series>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Option<TaskId>, Series>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -173,10 +197,10 @@ impl UsageHistory {
 fn to_proto<'a>(task: Vec<u8>, points: impl Iterator<Item = &'a Point> + Clone) -> v1::Usage {
     v1::Usage {
         task,
-        node: Vec::new(),
         periods: points.clone().map(|point| point.period).collect(),
         cpu_millis: points.clone().map(|point| point.cpu_millis).collect(),
         memory_kib: points.map(|point| point.memory_kib).collect(),
+        ..v1::Usage::default()
     }
 }
 
@@ -198,7 +222,7 @@ mod tests {
             memory_bytes: 1 << 20,
         };
         for period in 1000..1200 {
-            let tasks = if period < 1100 { vec![a, b] } else { vec![b] };
+            let tasks = if period < 1100 { vec![None, Some(a), Some(b)] } else { vec![None, Some(b)] };
             history.add(tasks.into_iter().map(|task| counts(task, period)), at(period));
         }
 
@@ -208,6 +232,7 @@ mod tests {
         assert_eq!((of_b[0].cpu_millis[7], of_b[0].memory_kib[7]), (500, 1024));
         let total = history.total();
         assert_eq!([total.cpu_millis[0], total.cpu_millis[119]], [1000, 500]);
+        assert_eq!((total.host_cpu_millis, total.host_memory_kib), (vec![500; 120], vec![1024; 120]));
 
         history.add(std::iter::empty(), at(1400));
         assert_eq!(history.of(&[a, b]), []);

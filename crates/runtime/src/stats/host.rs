@@ -9,6 +9,42 @@ use super::counters::{InterfaceCounters, Traffic};
 /// Ticks of `/proc/stat` in a second, the same on every processor we run on.
 pub(super) const TICKS: u64 = 100;
 
+/// What all processes of the host use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HostLoad {
+    /// CPU time since the boot in nanoseconds, without idle time and waiting for disks.
+    pub cpu_ns: u64,
+    /// Memory that is not available to new programs, as `free` counts it.
+    pub memory_bytes: u64,
+}
+
+impl HostLoad {
+    /// Reads the present counters.
+    ///
+    /// # Errors
+    ///
+    /// When `/proc` cannot be read.
+    pub fn read() -> io::Result<Self> {
+        let stat = std::fs::read_to_string("/proc/stat")?;
+        Ok(Self::parse(&stat, &std::fs::read_to_string("/proc/meminfo")?))
+    }
+
+    fn parse(stat: &str, meminfo: &str) -> Self {
+        let all = stat.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
+        let ticks = |column: usize| all.split_whitespace().nth(column).map_or(0, number);
+        // user, nice, system, irq and softirq: see proc_stat(5).
+        let busy: u64 = [0, 1, 2, 5, 6].into_iter().map(ticks).sum();
+        let kib = |name: &str| {
+            let rest = meminfo.lines().find_map(|line| line.strip_prefix(name));
+            rest.and_then(|rest| rest.split_whitespace().next()).map_or(0, number)
+        };
+        Self {
+            cpu_ns: busy.saturating_mul(1_000_000_000 / TICKS),
+            memory_bytes: kib("MemTotal:").saturating_sub(kib("MemAvailable:")) * 1024,
+        }
+    }
+}
+
 /// CPU time of all processors in nanoseconds, and how many there are, from `/proc/stat`.
 pub(super) fn processors(stat: &str) -> (u64, u32) {
     let all = stat.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
@@ -62,6 +98,16 @@ Inter-|   Receive                                                |  Transmit
         let sent: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.sent.bytes)).collect();
         assert_eq!(sent, [("eth0", 746), ("eth1", 7)]);
         assert_eq!(found[0].received, Traffic { bytes: 1116, packets: 14, errors: 2, dropped: 3 });
+    }
+
+    #[test]
+    fn load_excludes_idle_time_and_caches() {
+        let stat = "cpu  100 10 50 800 20 5 35 9 9 9\ncpu0 1 1 1 1 1 1 1 0 0 0\n";
+        let meminfo = "MemTotal:  8000 kB\nMemFree:  1000 kB\nMemAvailable:  5000 kB\n";
+
+        let load = HostLoad::parse(stat, meminfo);
+
+        assert_eq!(load, HostLoad { cpu_ns: 2_000_000_000, memory_bytes: 3000 * 1024 });
     }
 
     #[test]

@@ -17,6 +17,7 @@ use cgroup::{Hierarchies, Usage};
 use futures::future::BoxFuture;
 
 pub use counters::{BlockCounter, Counters, InterfaceCounters, Traffic};
+pub use host::HostLoad;
 
 /// Use of one container's cgroup and interfaces. Counters grow from the container's start.
 #[derive(Clone, PartialEq, Eq, Debug)]
