@@ -1,6 +1,8 @@
 //! Calls that concern tasks: read their output, run a command in them, measure their
 //! resource usage.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use swarm_proto::v1::tasks_client::TasksClient;
 use swarm_proto::{field, v1};
@@ -62,6 +64,7 @@ pub enum LogPart {
 pub struct Logs {
     stream: Streaming<v1::LogsResponse>,
     target: String,
+    place: Vec<u8>,
 }
 
 /// A terminal's size in characters.
@@ -178,7 +181,21 @@ impl Client {
     ///
     /// [`ClientError::Refused`] from a worker for a task on another node.
     pub fn logs<'a>(&'a self, query: &'a LogQuery) -> BoxFuture<'a, Result<Logs, ClientError>> {
+        self.logs_after(query, BTreeMap::new())
+    }
+
+    /// As [`Self::logs`], but a task in `places` continues at that [`Logs::place`], whatever the tail.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::logs`], and for a malformed place.
+    pub fn logs_after<'a>(
+        &'a self,
+        query: &'a LogQuery,
+        places: BTreeMap<TaskId, Vec<u8>>,
+    ) -> BoxFuture<'a, Result<Logs, ClientError>> {
         Box::pin(async move {
+            let after = places.into_iter().map(|(task, place)| v1::LogPlace { task: field::put_id(task), place });
             let request = v1::LogsRequest {
                 tasks: query.tasks.iter().map(|id| field::put_id(*id)).collect(),
                 stdout: true,
@@ -187,11 +204,11 @@ impl Client {
                 tail: query.tail,
                 since_ns: query.since.map(|at| at.0),
                 until_ns: query.until.map(|at| at.0),
-                after: Vec::new(),
+                after: after.collect(),
             };
             let mut service = self.task_service();
             let stream = self.call_once(service.logs(request), CALL_DEADLINE).await?;
-            Ok(Logs { stream, target: self.target.clone() })
+            Ok(Logs { stream, target: self.target.clone(), place: Vec::new() })
         })
     }
 
@@ -352,7 +369,13 @@ pub enum Often {
 }
 
 impl Logs {
-    /// The next parts; `None` at the end.
+    /// The position in a task's log behind the lines that [`Self::next`] returned last.
+    #[must_use]
+    pub fn place(&self) -> &[u8] {
+        &self.place
+    }
+
+    /// The next parts, all of one task; `None` at the end.
     ///
     /// # Errors
     ///
@@ -371,6 +394,7 @@ impl Logs {
             }
             Some(What::Lines(lines)) => {
                 let task = field::id(&lines.task, "task").map_err(unreadable)?;
+                self.place = lines.place;
                 lines.lines.into_iter().map(|line| log_line(task, line)).collect()
             }
         }))
