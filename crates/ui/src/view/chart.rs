@@ -1,196 +1,324 @@
-//! CPU and memory over the last hour, as lines.
+//! Graphs of CPU and memory over the last hour.
+//!
+//! The lines are an SVG that stretches to its card. The labels of the axes are text beside it, so
+//! they keep their size on a phone.
 
-use swarm_client::{Usage, UsagePoint};
-use swarm_types::{Node, Timestamp};
+use std::collections::BTreeMap;
 
-use crate::html::{Html, html};
+use maud::{Markup, html};
+use swarm_client::{Client, Usage, UsagePoint};
+use swarm_types::{Node, TaskId, Timestamp};
 
-/// Periods of an hour.
+/// Periods of an hour, and the width of the SVG.
 const PERIODS: u32 = 120;
 /// Age in periods of a point that still counts as the present usage. Nodes record every period, and
-/// the page reads them every two.
+/// the page reads at the same rate.
 const PRESENT: u32 = 4;
+/// Intervals of the vertical axis.
+const STEPS: u64 = 4;
+/// Most tasks in one request for usage.
+const TASKS_PER_CALL: usize = 1000;
 
-/// The values at the top of the charts' vertical axes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Limits {
-    /// Thousandths of a CPU; 0 if unknown.
-    pub(crate) cpu_millis: u32,
-    /// 0 if unknown.
-    pub(crate) memory_kib: u32,
+/// What to read the usage of.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject<'a> {
+    Tasks(&'a [TaskId]),
+    /// All nodes.
+    Nodes,
 }
 
-/// Resolution of a chart.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Detail {
-    /// A point for two minutes.
-    Low,
-    /// Every point.
-    High,
-}
+/// The recorded usage. The default was not read yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Graphs(Option<Vec<Usage>>);
 
-impl Limits {
-    pub(crate) fn of_node(node: &Node) -> Self {
-        let amount = |amount: i64| u32::try_from(amount).unwrap_or_default();
-        Self {
-            cpu_millis: amount(node.description.nano_cpus / 1_000_000),
-            memory_kib: amount(node.description.memory_bytes / 1024),
-        }
-    }
-}
-
-/// Adds up the points of several tasks.
-pub(crate) fn sum(usage: &[Usage]) -> Vec<UsagePoint> {
-    let mut sums: Vec<UsagePoint> = Vec::new();
-    let mut points: Vec<UsagePoint> = usage.iter().flat_map(|it| it.points.clone()).collect();
-    points.sort_by_key(|point| point.period);
-    for point in points {
-        match sums.last_mut().filter(|sum| sum.period == point.period) {
-            Some(sum) => {
-                sum.cpu_millis = sum.cpu_millis.saturating_add(point.cpu_millis);
-                sum.memory_kib = sum.memory_kib.saturating_add(point.memory_kib);
+impl Graphs {
+    /// Reads the usage. What cannot be read is left out.
+    pub(crate) async fn read(client: &Client, subject: Subject<'_>) -> Self {
+        let mut usage = Vec::new();
+        match subject {
+            Subject::Nodes => usage = client.usage(&[]).await.unwrap_or_default(),
+            Subject::Tasks(tasks) => {
+                for tasks in tasks.chunks(TASKS_PER_CALL) {
+                    usage.extend(client.usage(tasks).await.unwrap_or_default());
+                }
             }
-            None => sums.push(point),
+        }
+        Self(Some(usage))
+    }
+
+    /// Graphs of the sum of the tasks. A limit of 0 means none.
+    pub(crate) fn of_tasks(&self, memory_limit_bytes: u64, now: Timestamp) -> Markup {
+        let points = sum(self.0.as_deref().unwrap_or_default());
+        let lines = [Line { name: "Tasks", points: &points }];
+        html! {
+            div class="charts" {
+                (self.graph(Axis::Cpu { cores: 0 }, &lines, now))
+                (self.graph(Axis::Memory { limit_kib: memory_limit_bytes / 1024 }, &lines, now))
+            }
         }
     }
-    sums
-}
 
-/// The present CPU usage, such as `14%` of the node or `0.42 CPUs`.
-pub(crate) fn cpu_now(points: &[UsagePoint], limits: Limits, now: Timestamp) -> String {
-    let now = present(points, now).map_or(0, |point| point.cpu_millis);
-    match limits.cpu_millis {
-        0 if now < 100 => format!("0.{now:03} CPUs"),
-        0 => format!("{}.{:02} CPUs", now / 1000, now % 1000 / 10),
-        all => format!("{}%", u64::from(now) * 100 / u64::from(all)),
+    /// Graphs of the whole host, and of the node's tasks within it.
+    pub(crate) fn of_node(&self, node: &Node, now: Timestamp) -> Markup {
+        let lines = self.lines_of(node);
+        html! {
+            div class="charts" {
+                @for axis in Axis::of_node(node) { (self.graph(axis, &lines, now)) }
+            }
+        }
     }
-}
 
-/// The present memory usage, such as `2.3 of 8 GiB` or `512 MiB`.
-pub(crate) fn memory_now(points: &[UsagePoint], limits: Limits, now: Timestamp) -> String {
-    let now = present(points, now).map_or(0, |point| point.memory_kib);
-    match limits.memory_kib {
-        0 => size(now),
-        all => {
-            let (now, all) = (size(now), size(all));
-            let unit = &all[all.len() - 4..];
-            format!("{} of {all}", now.strip_suffix(unit).unwrap_or(&now))
+    /// Bars of the host's present load.
+    pub(crate) fn meters(&self, node: &Node, now: Timestamp) -> Markup {
+        let [host, _] = self.lines_of(node);
+        html! {
+            div class="meters" {
+                @for axis in Axis::of_node(node) {
+                    @let value = host.present(axis, now);
+                    @let percent = value.unwrap_or_default() * 100 / axis.limit().max(1);
+                    div {
+                        span { (axis.title()) }
+                        meter aria-label=(axis.title()) max="100" low="80" high="92" optimum="0" value=(percent) {}
+                        span { @if value.is_some() { (percent) "%" } @else { "–" } }
+                    }
+                }
+            }
+        }
+    }
+
+    fn lines_of(&self, node: &Node) -> [Line<'_>; 2] {
+        let usage = self.0.iter().flatten().find(|usage| usage.node == Some(node.id));
+        [
+            Line { name: "Host", points: usage.map(|it| it.host.as_slice()).unwrap_or_default() },
+            Line { name: "Tasks", points: usage.map(|it| it.points.as_slice()).unwrap_or_default() },
+        ]
+    }
+
+    fn graph(&self, axis: Axis, lines: &[Line<'_>], now: Timestamp) -> Markup {
+        let highest = lines.iter().flat_map(|line| line.corners(axis, now)).map(|(_, it)| it).max();
+        let top = axis.top(highest.unwrap_or_default());
+        html! {
+            figure class="card chart" {
+                figcaption {
+                    b { (axis.title()) }
+                    span class="dim" { (axis.scale()) }
+                    @for (index, line) in lines.iter().enumerate() {
+                        @if let Some(value) = line.present(axis, now) {
+                            span class={ "key series-" (index) } {
+                                @if lines.len() > 1 { (line.name) " " }
+                                b { (axis.label(value)) }
+                            }
+                        }
+                    }
+                }
+                div class="y-axis" aria-hidden="true" {
+                    @for step in (0..=STEPS).rev() { span { (axis.label(top * step / STEPS)) } }
+                }
+                div class="plot" {
+                    svg viewBox="0 0 120 100" preserveAspectRatio="none" aria-hidden="true" {
+                        path class="rules" d="M0,0H120M0,25H120M0,50H120M0,75H120M0,100H120" {}
+                        @for (index, line) in lines.iter().enumerate() {
+                            @let (stroke, area) = paths(&line.corners(axis, now), top);
+                            g class={ "series-" (index) } {
+                                path class="area" d=(area) {}
+                                path class="stroke" d=(stroke) {}
+                            }
+                        }
+                    }
+                    @if highest.is_none() && self.0.is_some() {
+                        p { "No measurements in the last hour" }
+                    }
+                }
+                div class="x-axis" aria-hidden="true" {
+                    @for label in ["−60 min", "−45", "−30", "−15", "now"] { span { (label) } }
+                }
+            }
         }
     }
 }
 
-/// The last point; `None` if it is outdated because no task has run since.
-fn present(points: &[UsagePoint], now: Timestamp) -> Option<&UsagePoint> {
-    points.last().filter(|point| period(now) < point.period.saturating_add(PRESENT))
+/// A vertical axis. Its values are thousandths of a core, or KiB.
+#[derive(Clone, Copy, Debug)]
+enum Axis {
+    /// In percent of all `cores`. With 0, in percent of one core and without a limit.
+    Cpu { cores: u64 },
+    /// A limit of 0 means none.
+    Memory { limit_kib: u64 },
+}
+
+impl Axis {
+    fn of_node(node: &Node) -> [Self; 2] {
+        let amount = |amount: i64| u64::try_from(amount).unwrap_or_default();
+        [
+            Self::Cpu { cores: amount(node.description.nano_cpus / 1_000_000_000) },
+            Self::Memory { limit_kib: amount(node.description.memory_bytes / 1024) },
+        ]
+    }
+
+    const fn title(self) -> &'static str {
+        match self {
+            Self::Cpu { .. } => "CPU",
+            Self::Memory { .. } => "Memory",
+        }
+    }
+
+    /// What the values are a part of.
+    fn scale(self) -> String {
+        match self {
+            Self::Cpu { cores: 0 | 1 } => "of one core".to_owned(),
+            Self::Cpu { cores } => format!("of {cores} cores"),
+            Self::Memory { limit_kib: 0 } => String::new(),
+            Self::Memory { limit_kib } => format!("of {}", self.label(limit_kib)),
+        }
+    }
+
+    const fn limit(self) -> u64 {
+        match self {
+            Self::Cpu { cores } => cores * 1000,
+            Self::Memory { limit_kib } => limit_kib,
+        }
+    }
+
+    fn value(self, point: &UsagePoint) -> u64 {
+        u64::from(match self {
+            Self::Cpu { .. } => point.cpu_millis,
+            Self::Memory { .. } => point.memory_kib,
+        })
+    }
+
+    /// The value at the top: the limit, or else the first with round steps that has room for `highest`.
+    fn top(self, highest: u64) -> u64 {
+        let (mut step, factors): (u64, &[u64]) = match self {
+            Self::Cpu { cores: 1.. } => return self.limit(),
+            Self::Memory { limit_kib } if limit_kib >= highest.max(1) => return limit_kib,
+            Self::Cpu { .. } => (10, &[1, 2, 5, 10][..]),
+            Self::Memory { .. } => (256, &[1, 2][..]),
+        };
+        loop {
+            let mut tops = factors.iter().map(|factor| step * factor * STEPS);
+            if let Some(top) = tops.find(|top| *top >= highest) {
+                return top;
+            }
+            step *= factors[factors.len() - 1];
+        }
+    }
+
+    /// A value with its unit, such as `2.5%` or `212 MiB`.
+    fn label(self, value: u64) -> String {
+        let (tenths, unit) = match self {
+            Self::Cpu { cores } => (value / cores.max(1), "%"),
+            Self::Memory { .. } => match value {
+                0 => (0, ""),
+                1..1024 => (value * 10, " KiB"),
+                1024..1_048_576 => ((value * 10 + 512) >> 10, " MiB"),
+                _ => ((value * 10 + (1 << 19)) >> 20, " GiB"),
+            },
+        };
+        match (tenths / 10, tenths % 10) {
+            (whole, 0) | (whole @ 100.., _) => format!("{whole}{unit}"),
+            (whole, tenth) => format!("{whole}.{tenth}{unit}"),
+        }
+    }
+}
+
+/// One line of a graph.
+#[derive(Debug)]
+struct Line<'a> {
+    name: &'static str,
+    points: &'a [UsagePoint],
+}
+
+impl Line<'_> {
+    /// The last value; `None` if it is outdated.
+    fn present(&self, axis: Axis, now: Timestamp) -> Option<u64> {
+        let last = self.points.last().filter(|it| period(now) < it.period.saturating_add(PRESENT));
+        last.map(|point| axis.value(point))
+    }
+
+    /// The column and the value of each point of the last hour.
+    fn corners(&self, axis: Axis, now: Timestamp) -> Vec<(u32, u64)> {
+        let corner = |point: &UsagePoint| {
+            let age = period(now).checked_sub(point.period).filter(|age| *age < PERIODS)?;
+            Some((PERIODS - age, axis.value(point)))
+        };
+        self.points.iter().filter_map(corner).collect()
+    }
 }
 
 fn period(at: Timestamp) -> u32 {
     u32::try_from(at.0 / UsagePoint::PERIOD_NS).unwrap_or_default()
 }
 
-/// With two digits that matter, such as `212 MiB` or `2.3 GiB`.
-fn size(kib: u32) -> String {
-    match kib {
-        0..1024 => format!("{kib} KiB"),
-        1024..1_048_576 => format!("{} MiB", kib / 1024),
-        _ => match ((kib & 0xf_ffff) * 10) >> 20 {
-            0 => format!("{} GiB", kib >> 20),
-            tenths => format!("{}.{tenths} GiB", kib >> 20),
-        },
+/// The SVG paths of a line and of the area below it. Periods without a point are gaps.
+fn paths(corners: &[(u32, u64)], top: u64) -> (String, String) {
+    let (mut stroke, mut area) = (String::new(), String::new());
+    let corner = |column: u32, value: u64| format!("{column},{}", 100 - (value * 100 / top).min(100));
+    for run in corners.chunk_by(|before, after| before.0 + 1 == after.0) {
+        let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
+        // A point covers the period before its time, so the line starts one column earlier.
+        let start = first.0 - 1;
+        let mut line = vec![corner(start, first.1)];
+        line.extend(run.iter().map(|(column, value)| corner(*column, *value)));
+        let line = line.join(" ");
+        stroke.push_str(&format!("M{line}"));
+        area.push_str(&format!("M{start},100 {line} {},100Z", last.0));
     }
+    (stroke, area)
 }
 
-pub(crate) fn cpu(points: &[UsagePoint], limits: Limits, detail: Detail, now: Timestamp) -> Html {
-    line(points, |point| point.cpu_millis, limits.cpu_millis, detail, now)
-}
-
-pub(crate) fn memory(
-    points: &[UsagePoint],
-    limits: Limits,
-    detail: Detail,
-    now: Timestamp,
-) -> Html {
-    line(points, |point| point.memory_kib, limits.memory_kib, detail, now)
-}
-
-/// The line reaches the top at `top`, or at its highest point if that is unknown.
-fn line(
-    points: &[UsagePoint],
-    value: impl Fn(&UsagePoint) -> u32,
-    top: u32,
-    detail: Detail,
-    now: Timestamp,
-) -> Html {
-    let mut html = Html::default();
-    let newest = period(now);
-    let highest = points.iter().map(&value).max().unwrap_or_default();
-    let top = u64::from(if top == 0 { highest.max(1) } else { top });
-    let step = if detail == Detail::Low { 4 } else { 1 };
-    let mut corners: Vec<(u32, u64)> = Vec::new();
-    for point in points {
-        let Some(age) = newest.checked_sub(point.period).filter(|age| *age < PERIODS) else {
-            continue;
-        };
-        let column = (PERIODS - age) / step * step;
-        let row = 100 - (u64::from(value(point)) * 100 / top).min(100);
-        match corners.last_mut().filter(|last| last.0 == column) {
-            // The peak of several points counts.
-            Some(last) => last.1 = last.1.min(row),
-            None => corners.push((column, row)),
-        }
+/// Adds up the points of several tasks.
+fn sum(usage: &[Usage]) -> Vec<UsagePoint> {
+    let mut sums = BTreeMap::<u32, UsagePoint>::new();
+    for point in usage.iter().flat_map(|it| &it.points) {
+        let zero = UsagePoint { period: point.period, cpu_millis: 0, memory_kib: 0 };
+        let sum = sums.entry(point.period).or_insert(zero);
+        sum.cpu_millis = sum.cpu_millis.saturating_add(point.cpu_millis);
+        sum.memory_kib = sum.memory_kib.saturating_add(point.memory_kib);
     }
-    let (Some(first), Some(last)) = (corners.first(), corners.last()) else { return html };
-    // A point covers the period before its time, so the line starts one step earlier.
-    let first = (first.0.saturating_sub(step), first.1);
-    let corner = |(column, row): &(u32, u64)| format!("{column},{row}");
-    let path = std::iter::once(&first).chain(&corners).map(corner).collect::<Vec<_>>().join(" ");
-    html!(
-        html,
-        "<svg class=line viewBox=\"0 0 120 100\" preserveAspectRatio=none aria-hidden=true>\
-         <polygon points=\"" {first.0} ",100 " {path} " " {last.0} ",100\"/><polyline points=\""
-        {path} "\"/></svg>"
-    );
-    html
+    sums.into_values().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn point(period: u32, cpu_millis: u32) -> UsagePoint {
-        UsagePoint { period, cpu_millis, memory_kib: 1536 << 10 }
+    fn usage(points: &[(u32, u32)]) -> Usage {
+        let point = |&(period, cpu_millis): &(u32, u32)| UsagePoint { period, cpu_millis, memory_kib: 1536 << 10 };
+        Usage { task: None, node: None, points: points.iter().map(point).collect(), host: Vec::new() }
     }
 
     #[test]
-    fn a_line_has_the_points_of_the_last_hour() {
+    fn graph_shows_the_sum_of_the_last_hour_with_gaps() {
         let now = Timestamp(1000 * UsagePoint::PERIOD_NS + 5);
-        let points = [point(7, 9000), point(990, 500), point(991, 1500), point(1000, 1000)];
-        let limits = Limits { cpu_millis: 2000, memory_kib: 0 };
+        let tasks = vec![usage(&[(7, 9000), (990, 500), (991, 1000)]), usage(&[(991, 500), (1000, 1000)])];
 
-        let svg = |detail| cpu(&points, limits, detail, now).as_str().to_owned();
+        let html = Graphs(Some(tasks)).of_tasks(0, now).into_string();
 
-        assert!(svg(Detail::High).contains("<polyline points=\"109,75 110,75 111,25 120,50\"/>"));
-        assert!(svg(Detail::Low).contains("<polyline points=\"104,25 108,25 120,50\"/>"));
-        assert_eq!(cpu(&[], limits, Detail::Low, now), Html::default());
-        let of_8 = Limits { memory_kib: 8 << 20, ..limits };
-        assert_eq!(memory_now(&points, of_8, now), "1.5 of 8 GiB");
-        assert_eq!(
-            (cpu_now(&points, limits, now), memory_now(&points, limits, now)),
-            ("50%".into(), "1.5 GiB".into())
-        );
-        assert_eq!(cpu_now(&points[..3], limits, now), "0%", "nothing has run since");
+        assert!(html.contains("d=\"M109,75 110,75 111,25M119,50 120,50\""), "{html}");
+        assert!(html.contains("<span>200%</span><span>150%</span>"), "{html}");
+        assert!(html.contains("<b>100%</b>") && html.contains("<b>1.5 GiB</b>"), "{html}");
     }
 
     #[test]
-    fn tasks_add_up_by_time() {
-        let usage = |points: &[(u32, u32)]| {
-            let points = points.iter().map(|(period, cpu)| point(*period, *cpu)).collect();
-            Usage { task: None, node: None, points }
-        };
+    fn only_a_graph_that_was_read_says_that_it_is_empty() {
+        let says = |graphs: Graphs| graphs.of_tasks(0, Timestamp(0)).into_string().contains("No meas");
 
-        let sums = sum(&[usage(&[(1, 10), (2, 20)]), usage(&[(2, 5), (3, 7)])]);
+        assert!(says(Graphs(Some(Vec::new()))));
+        assert!(!says(Graphs::default()));
+    }
 
-        let cpu: Vec<_> = sums.iter().map(|it| (it.period, it.cpu_millis)).collect();
-        assert_eq!(cpu, [(1, 10), (2, 25), (3, 7)]);
+    #[test]
+    fn axes_end_at_the_limit_or_at_a_round_value() {
+        for (axis, highest, top) in [
+            (Axis::Cpu { cores: 0 }, 0, "4%"),
+            (Axis::Cpu { cores: 0 }, 410, "80%"),
+            (Axis::Cpu { cores: 8 }, 410, "100%"),
+            (Axis::Memory { limit_kib: 0 }, 0, "1 MiB"),
+            (Axis::Memory { limit_kib: 0 }, 300 << 10, "512 MiB"),
+            (Axis::Memory { limit_kib: 1536 << 10 }, 300 << 10, "1.5 GiB"),
+            (Axis::Memory { limit_kib: 100 << 10 }, 300 << 10, "512 MiB"),
+        ] {
+            assert_eq!(axis.label(axis.top(highest)), top, "{axis:?} {highest}");
+        }
     }
 }
