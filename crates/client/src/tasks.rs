@@ -195,7 +195,9 @@ impl Client {
         places: BTreeMap<TaskId, Vec<u8>>,
     ) -> BoxFuture<'a, Result<Logs, ClientError>> {
         Box::pin(async move {
-            let after = places.into_iter().map(|(task, place)| v1::LogPlace { task: field::put_id(task), place });
+            let after = places
+                .into_iter()
+                .map(|(task, place)| v1::LogPlace { task: field::put_id(task), place });
             let request = v1::LogsRequest {
                 tasks: query.tasks.iter().map(|id| field::put_id(*id)).collect(),
                 stdout: true,

@@ -59,7 +59,13 @@ impl Client {
 fn read(usage: v1::Usage) -> Result<Usage, DecodeError> {
     let points = |cpu: &[u32], memory: &[u32]| -> Vec<UsagePoint> {
         let values = usage.periods.iter().zip(cpu).zip(memory);
-        values.map(|((&period, &cpu_millis), &memory_kib)| UsagePoint { period, cpu_millis, memory_kib }).collect()
+        values
+            .map(|((&period, &cpu_millis), &memory_kib)| UsagePoint {
+                period,
+                cpu_millis,
+                memory_kib,
+            })
+            .collect()
     };
     Ok(Usage {
         task: some(&usage.task).map(|id| field::id(id, "task")).transpose()?,

@@ -124,7 +124,8 @@ async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1
     for it in &mut usage {
         it.node = field::put_id(node);
         let of_tasks = [&mut it.periods, &mut it.cpu_millis, &mut it.memory_kib];
-        for values in of_tasks.into_iter().chain([&mut it.host_cpu_millis, &mut it.host_memory_kib]) {
+        for values in of_tasks.into_iter().chain([&mut it.host_cpu_millis, &mut it.host_memory_kib])
+        {
             values.truncate(POINTS as usize);
         }
     }
@@ -222,7 +223,8 @@ mod tests {
             memory_bytes: 1 << 20,
         };
         for period in 1000..1200 {
-            let tasks = if period < 1100 { vec![None, Some(a), Some(b)] } else { vec![None, Some(b)] };
+            let tasks =
+                if period < 1100 { vec![None, Some(a), Some(b)] } else { vec![None, Some(b)] };
             history.add(tasks.into_iter().map(|task| counts(task, period)), at(period));
         }
 
@@ -232,7 +234,10 @@ mod tests {
         assert_eq!((of_b[0].cpu_millis[7], of_b[0].memory_kib[7]), (500, 1024));
         let total = history.total();
         assert_eq!([total.cpu_millis[0], total.cpu_millis[119]], [1000, 500]);
-        assert_eq!((total.host_cpu_millis, total.host_memory_kib), (vec![500; 120], vec![1024; 120]));
+        assert_eq!(
+            (total.host_cpu_millis, total.host_memory_kib),
+            (vec![500; 120], vec![1024; 120])
+        );
 
         history.add(std::iter::empty(), at(1400));
         assert_eq!(history.of(&[a, b]), []);

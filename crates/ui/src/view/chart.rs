@@ -90,7 +90,10 @@ impl Graphs {
         let usage = self.0.iter().flatten().find(|usage| usage.node == Some(node.id));
         [
             Line { name: "Host", points: usage.map(|it| it.host.as_slice()).unwrap_or_default() },
-            Line { name: "Tasks", points: usage.map(|it| it.points.as_slice()).unwrap_or_default() },
+            Line {
+                name: "Tasks",
+                points: usage.map(|it| it.points.as_slice()).unwrap_or_default(),
+            },
         ]
     }
 
@@ -252,7 +255,8 @@ fn period(at: Timestamp) -> u32 {
 /// The SVG paths of a line and of the area below it. Periods without a point are gaps.
 fn paths(corners: &[(u32, u64)], top: u64) -> (String, String) {
     let (mut stroke, mut area) = (String::new(), String::new());
-    let corner = |column: u32, value: u64| format!("{column},{}", 100 - (value * 100 / top).min(100));
+    let corner =
+        |column: u32, value: u64| format!("{column},{}", 100 - (value * 100 / top).min(100));
     for run in corners.chunk_by(|before, after| before.0 + 1 == after.0) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
         // A point covers the period before its time, so the line starts one column earlier.
@@ -283,14 +287,24 @@ mod tests {
     use super::*;
 
     fn usage(points: &[(u32, u32)]) -> Usage {
-        let point = |&(period, cpu_millis): &(u32, u32)| UsagePoint { period, cpu_millis, memory_kib: 1536 << 10 };
-        Usage { task: None, node: None, points: points.iter().map(point).collect(), host: Vec::new() }
+        let point = |&(period, cpu_millis): &(u32, u32)| UsagePoint {
+            period,
+            cpu_millis,
+            memory_kib: 1536 << 10,
+        };
+        Usage {
+            task: None,
+            node: None,
+            points: points.iter().map(point).collect(),
+            host: Vec::new(),
+        }
     }
 
     #[test]
     fn graph_shows_the_sum_of_the_last_hour_with_gaps() {
         let now = Timestamp(1000 * UsagePoint::PERIOD_NS + 5);
-        let tasks = vec![usage(&[(7, 9000), (990, 500), (991, 1000)]), usage(&[(991, 500), (1000, 1000)])];
+        let tasks =
+            vec![usage(&[(7, 9000), (990, 500), (991, 1000)]), usage(&[(991, 500), (1000, 1000)])];
 
         let html = Graphs(Some(tasks)).of_tasks(0, now).into_string();
 
@@ -301,7 +315,8 @@ mod tests {
 
     #[test]
     fn only_a_graph_that_was_read_says_that_it_is_empty() {
-        let says = |graphs: Graphs| graphs.of_tasks(0, Timestamp(0)).into_string().contains("No meas");
+        let says =
+            |graphs: Graphs| graphs.of_tasks(0, Timestamp(0)).into_string().contains("No meas");
 
         assert!(says(Graphs(Some(Vec::new()))));
         assert!(!says(Graphs::default()));
