@@ -18,6 +18,7 @@ mod control;
 mod core;
 mod dispatcher;
 mod errors;
+mod http_client;
 mod image_sources;
 mod leader;
 mod leader_contact;

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use reqwest::Url;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use swarm_types::text::with_causes;
 use tonic::Status;
+
+use crate::http_client;
 
 /// How long keys are used. A key that the issuer has withdrawn works at most this long.
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -110,36 +111,18 @@ async fn fetch(issuer: &str) -> Result<Vec<Jwk>, String> {
 
 /// A client that trusts the host's authorities and follows no redirect.
 async fn client(url: &Url) -> Result<reqwest::Client, String> {
-    let native = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(native.map_err(|error| error.to_string())?.certs);
-    let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let client = reqwest::Client::builder()
-        .user_agent(concat!("swarm/", env!("CARGO_PKG_VERSION")))
-        .timeout(DEADLINE)
-        .redirect(reqwest::redirect::Policy::none())
-        .tls_backend_preconfigured(tls);
+    let client = http_client::builder(http_client::host_roots().await?, DEADLINE)?;
     let client = if is_loopback(url) { client.no_proxy() } else { client };
     client.build().map_err(|error| with_causes(&error))
 }
 
 async fn document(client: &reqwest::Client, url: Url) -> Result<Value, String> {
     let failed = |error: reqwest::Error| with_causes(&error);
-    let mut response = client.get(url.clone()).send().await.map_err(failed)?;
+    let response = client.get(url.clone()).send().await.map_err(failed)?;
     if !response.status().is_success() {
         return Err(format!("{url} answers {}", response.status()));
     }
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(failed)? {
-        body.extend_from_slice(&chunk);
-        if body.len() > MAX_DOCUMENT {
-            return Err(format!("{url} sends more than 1 MiB"));
-        }
-    }
+    let body = http_client::body(response, MAX_DOCUMENT).await?;
     serde_json::from_slice(&body).map_err(|_| format!("{url} sends no JSON"))
 }
 
