@@ -1,88 +1,117 @@
-//! The page as markup: one file for each part of it.
+//! The pages as markup: one file for each kind of object, and [`parts`] for what they share.
+//!
+//! A page is a pure function of a [`Scene`]. It judges nothing: the managers list the problems, and
+//! the API has removed what the user may not see. `maud` escapes every value.
 
 pub(crate) mod chart;
-pub(crate) mod detail;
-pub(crate) mod events;
+mod deployments;
+mod events;
+mod failures;
+mod history;
+mod jobs;
+mod layout;
 mod nodes;
+mod overview;
+pub(crate) mod parts;
+mod problems;
+mod routes;
 mod services;
-mod summary;
+mod stacks;
+mod tasks;
+mod volumes;
 
-use swarm_client::Usage;
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use swarm_client::ClientError;
 use swarm_types::Timestamp;
 
-use crate::changes::{Page, Part};
+use self::layout::Page;
+pub(crate) use self::layout::notice;
+use crate::Visitor;
+use crate::address::{Address, Source};
 use crate::cluster::Cluster;
-use crate::html::{Html, html};
-use events::Feed;
+use crate::feed::Feed;
+use crate::live::Readings;
 
-/// Everything that the page shows.
-#[derive(Debug)]
-pub(crate) struct Overview<'a> {
+/// Everything that a page shows.
+#[derive(Clone, Copy)]
+pub(crate) struct Scene<'a> {
+    pub(crate) visitor: &'a Visitor,
     pub(crate) cluster: &'a Cluster,
-    pub(crate) feed: &'a Feed,
-    /// CPU and memory of each node.
-    pub(crate) usage: &'a [Usage],
-    /// The error of the last read of the cluster, if it failed.
-    pub(crate) failure: Option<&'a str>,
+    /// `None` until the events are read.
+    pub(crate) feed: Option<&'a Feed>,
+    pub(crate) readings: &'a Readings,
     pub(crate) now: Timestamp,
 }
 
-impl Overview<'_> {
-    /// The parts of the page that change, in the order in which [`document`] has them.
-    pub(crate) fn parts(&self) -> Vec<Part> {
-        vec![
-            summary::part(self),
-            summary::attention(self.cluster),
-            services::part(self.cluster),
-            nodes::part(self),
-            self.feed.part(),
-        ]
+/// The whole document for an address; `None` stands for a path that is no address.
+pub(crate) async fn page(address: Option<&Address>, visitor: &Visitor) -> (StatusCode, Markup) {
+    let Some(address) = address else {
+        let page = missing("No page has this address.");
+        return (StatusCode::NOT_FOUND, layout::document(None, visitor, &[], &page));
+    };
+    let (cluster, feed) = match read(address, visitor).await {
+        Ok(read) => read,
+        Err(error) => {
+            // The stream of the page replaces this text when the manager answers again.
+            let body = parts::empty("The manager does not answer", html! { (error) });
+            let page = Page::new("No answer", body);
+            let document = layout::document(Some(address), visitor, &[], &page);
+            return (StatusCode::SERVICE_UNAVAILABLE, document);
+        }
+    };
+    let (readings, feed, now) = (&Readings::default(), feed.as_ref(), Timestamp::now());
+    let (status, page) =
+        render(address, &Scene { visitor, cluster: &cluster, feed, readings, now });
+    (status, layout::document(Some(address), visitor, &cluster.problems, &page))
+}
+
+async fn read(
+    address: &Address,
+    visitor: &Visitor,
+) -> Result<(Cluster, Option<Feed>), ClientError> {
+    // The overview does not wait for the history. Its stream brings the events.
+    let feed = match address {
+        Address::Events => Some(Feed::open(&visitor.client).await?.0),
+        _ => None,
+    };
+    Ok((Cluster::read(&visitor.client, address).await?, feed))
+}
+
+/// The parts of the document that change while the page is open.
+pub(crate) fn update(address: &Address, scene: &Scene<'_>) -> Markup {
+    html! {
+        (layout::navigation(Some(address), &scene.cluster.problems))
+        (layout::content(Some(address), &scene.cluster.problems, &render(address, scene).1))
     }
 }
 
-/// The whole page.
-pub(crate) fn document(page: &Page) -> Html {
-    let [summary, attention, services, nodes, events] = [0, 1, 2, 3, 4].map(|it| page.part(it));
-    let mut html = Html::default();
-    html!(
-        html,
-        "<!doctype html><html lang=en><meta charset=utf-8>\
-         <meta name=viewport content=\"width=device-width,initial-scale=1\"><title>Swarm</title>\
-         <link rel=icon href=icon.svg><link rel=stylesheet href=style.css>\
-         <script src=script.js defer></script><body data-version=" {page.version} "><header>"
-    );
-    html.add(&summary);
-    html.markup(
-        "<span id=link role=status>live</span>\
-         <input id=find type=search placeholder=\"Filter  /\" aria-label=\"Filter services and nodes\">\
-         </header><nav aria-label=Parts><a href=#services>Services</a><a href=#nodes>Nodes</a>\
-         <a href=#events>Events</a></nav><main>",
-    );
-    html.add(&attention);
-    html.markup("<section class=side aria-labelledby=h-s><h2 id=h-s>Services</h2>");
-    html.add(&services);
-    html.markup("</section><section aria-labelledby=h-n><h2 id=h-n>Nodes</h2>");
-    html.add(&nodes);
-    html.markup(
-        "</section><div id=right><section id=feed class=side aria-labelledby=h-e>\
-         <h2 id=h-e>Events</h2>",
-    );
-    html.add(&events);
-    html.markup("</section><aside id=detail aria-label=Details></aside></div></main>");
-    html
+fn render(address: &Address, scene: &Scene<'_>) -> (StatusCode, Page) {
+    let page = match address {
+        Address::Overview => Some(overview::page(scene)),
+        Address::Stacks => Some(stacks::list(scene)),
+        Address::Stack(name) => stacks::page(scene, name),
+        Address::Deployment(stack, revision) => deployments::page(scene, stack, *revision),
+        Address::Service(name) => services::page(scene, name),
+        Address::Task(id) => tasks::page(scene, *id),
+        Address::Nodes => Some(nodes::list(scene)),
+        Address::Node(id) => nodes::page(scene, *id),
+        Address::Volumes => Some(volumes::list(scene)),
+        Address::Volume(name) => volumes::page(scene, name),
+        Address::Jobs => Some(jobs::list(scene)),
+        Address::Routes => Some(routes::list(scene)),
+        Address::Events => Some(events::list(scene)),
+        Address::Logs(Source::Stack(name)) => stacks::logs(scene, name),
+        Address::Logs(Source::Service(name)) => services::logs(scene, name),
+        Address::Logs(Source::Task(id)) => tasks::logs(scene, *id),
+    };
+    let text = "It was removed, or it belongs to a stack that you may not see.";
+    page.map_or_else(|| (StatusCode::NOT_FOUND, missing(text)), |page| (StatusCode::OK, page))
 }
 
-/// A page with one sentence, for a browser that may not see the cluster.
-pub(crate) fn notice(title: &'static str, text: &str) -> Html {
-    let mut html = Html::default();
-    html!(
-        html,
-        "<!doctype html><html lang=en><meta charset=utf-8>\
-         <meta name=viewport content=\"width=device-width,initial-scale=1\"><title>Swarm</title>\
-         <link rel=icon href=/icon.svg><link rel=stylesheet href=/style.css>\
-         <body class=notice><main><h1>" {title} "</h1><p>" {text} "</p></main>"
-    );
-    html
+fn missing(text: &str) -> Page {
+    let advice = html! { (text) " " a href=(Address::Overview) { "Go to the overview" } };
+    Page::new("Not found", html! { div.card { (parts::empty("Nothing is here", advice)) } })
 }
 
 #[cfg(test)]

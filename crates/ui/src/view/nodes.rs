@@ -1,121 +1,144 @@
-//! The nodes with their tasks, each task as a small box with the number of its slot.
+//! The nodes with their tasks, and the page of one.
 
-use std::collections::HashMap;
-
-use swarm_client::{Standing, Usage};
+use maud::{Markup, html};
+use swarm_client::{ClusterVolume, Standing};
+use swarm_types::object::node::NodeState;
+use swarm_types::problem::Problem;
 use swarm_types::spec::node::Availability;
-use swarm_types::{Node, ServiceId, Task};
+use swarm_types::text::binary_size;
+use swarm_types::{Node, NodeId, Task};
 
-use super::{Overview, chart};
-use crate::changes::{Item, Part};
-use crate::cluster::{Cluster, Look, host, name, name_in_stack, service_name};
-use crate::html::{Html, html};
+use super::layout::Page;
+use super::parts::{Tone, badge, card, counted, fact, service_link, time};
+use super::{Scene, failures, problems, tasks, volumes};
+use crate::actions::{self, Target};
+use crate::address::Address;
+use crate::cluster::{Cluster, host};
 
-pub(super) fn part(overview: &Overview<'_>) -> Part {
-    let (cluster, labels) = (overview.cluster, labels(overview.cluster));
-    let mut items = Vec::new();
-    if cluster.tasks_on(None).next().is_some() {
-        let mut html = Html::default();
-        html.markup("<li id=waiting class=\"panel down\"><h3>Waiting for a node</h3>");
-        tasks(cluster.tasks_on(None), &labels, &mut html);
-        html.markup("</li>");
-        items.push(Item { id: "waiting".to_owned(), html });
-    }
-    items.extend(cluster.nodes.iter().map(|node| card(overview, node, &labels)));
-    Part { begin: "<ol id=nodes>", end: "</ol>", items }
-}
+/// Maximum number of squares for one service on one node.
+const MAX_SQUARES: usize = 60;
 
-/// The service name to show on each task. The stack's prefix is left out, unless two stacks have a
-/// service of that name.
-fn labels(cluster: &Cluster) -> HashMap<ServiceId, &str> {
-    let mut uses = HashMap::<&str, usize>::new();
-    for row in &cluster.services {
-        *uses.entry(name_in_stack(row)).or_default() += 1;
-    }
-    let label = |row| match name_in_stack(row) {
-        short if uses.get(short) == Some(&1) => short,
-        _ => name(row),
+pub(super) fn list(scene: &Scene<'_>) -> Page {
+    let cluster = scene.cluster;
+    let mut current = tasks::current(cluster);
+    current.retain(|task| !task.status.state.is_terminal() || task.has_failed());
+    current.sort_by(|a, b| tasks::service_name(a).cmp(tasks::service_name(b)));
+    let on = |node: Option<NodeId>| -> Vec<&Task> {
+        current.iter().copied().filter(|task| task.node == node).collect()
     };
-    cluster.services.iter().map(|row| (row.service.id, label(row))).collect()
-}
-
-fn card(overview: &Overview<'_>, node: &Node, labels: &HashMap<ServiceId, &str>) -> Item {
-    let (cluster, trouble) = (overview.cluster, overview.cluster.trouble(node));
-    let (id, mut html) = (format!("n{}", node.id), Html::default());
-    let class = if trouble.is_empty() { "panel" } else { "panel down" };
-    html!(html, "<li id=" {id} " class=\"" {class} "\" data-name=\"" {host(node)} "\"><h3>");
-    html!(html, "<a href=#node/" {node.id} ">" {host(node)} "</a>");
-    let standing = match cluster.managers.standing(node) {
-        Some(Standing::Leader) => "leader",
-        Some(_) => "manager",
-        None => "",
-    };
-    let availability = match node.spec.availability {
-        Availability::Active => "",
-        other => other.as_str(),
-    };
-    for word in [standing, availability].into_iter().filter(|word| !word.is_empty()) {
-        html!(html, " <small>" {word} "</small>");
-    }
-    html.markup("</h3>");
-    if trouble.is_empty() {
-        let usage = overview.usage.iter().find(|it| it.task.is_none() && it.node == Some(node.id));
-        if let Some(usage) = usage.filter(|usage| !usage.points.is_empty()) {
-            load(usage, node, overview, &mut html);
-        }
-    } else {
-        html!(html, "<p class=bad-text>" {trouble} "</p>");
-    }
-    match cluster.tasks_on(Some(node.id)).next() {
-        Some(_) => tasks(cluster.tasks_on(Some(node.id)), labels, &mut html),
-        None => html.markup("<p class=dim>No tasks</p>"),
-    }
-    html.markup("</li>");
-    Item { id, html }
-}
-
-/// CPU and memory of the containers, in small.
-fn load(usage: &Usage, node: &Node, overview: &Overview<'_>, html: &mut Html) {
-    let (points, limits, now) = (&usage.points, chart::Limits::of_node(node), overview.now);
-    html!(html, "<div class=use><span>CPU " {chart::cpu_now(points, limits, now)});
-    html.add(&chart::cpu(points, limits, chart::Detail::Low, now));
-    html!(html, "</span><span>" {chart::memory_now(points, limits, now)});
-    html.add(&chart::memory(points, limits, chart::Detail::Low, now));
-    html.markup("</span></div>");
-}
-
-/// The tasks in a row for each service.
-fn tasks<'a>(
-    tasks: impl Iterator<Item = (&'a Task, Look)>,
-    labels: &HashMap<ServiceId, &str>,
-    html: &mut Html,
-) {
-    let mut row = None;
-    for (task, look) in tasks {
-        let Some(service) = task.service() else { continue };
-        if row != Some(service) {
-            if row.is_some() {
-                html.markup("</span></div>");
+    let pending = on(None);
+    let body = html! {
+        (problems::list(&cluster.problems_where(|it| it.node.is_some())))
+        @if !pending.is_empty() { (card("pending", "Waiting for a node", squares(&pending))) }
+        div.grid id="nodes" {
+            @for node in &cluster.nodes {
+                section.card id={ "node-" (node.id.as_str()) } data-name=(host(node)) {
+                    div.body { (summary(scene, node)) }
+                    (squares(&on(Some(node.id))))
+                }
             }
-            row = Some(service);
-            let name = service_name(task);
-            let label = labels.get(&service).copied().unwrap_or(name);
-            html!(html, "<div class=g data-name=\"" {name} "\"><a href=#service/" {service} ">");
-            html!(html, {label} "</a><span>");
         }
-        box_of(task, look, "t", html);
-    }
-    if row.is_some() {
-        html.markup("</span></div>");
+    };
+    Page::list("Nodes", body)
+}
+
+/// A line for each service, with a square for each task. The node's page lists them for keyboards and
+/// screen readers.
+fn squares(tasks: &[&Task]) -> Markup {
+    html! {
+        ul.squares {
+            @for group in tasks.chunk_by(|a, b| a.service() == b.service()) {
+                li {
+                    (service_link(group.first().map_or("", |task| tasks::service_name(task))))
+                    span.sr { (counted(group.len(), "task")) }
+                    span aria-hidden="true" {
+                        @for task in group.iter().take(MAX_SQUARES) {
+                            @let (tone, word) = tasks::state(task);
+                            a class=(tone.class()) href=(Address::Task(task.id)) tabindex="-1"
+                                title={ (tasks::name(task)) " " (word) } {}
+                        }
+                        @if group.len() > MAX_SQUARES { small { "+" (group.len() - MAX_SQUARES) } }
+                    }
+                }
+            }
+            @if tasks.is_empty() { li.dim { "No tasks" } }
+        }
     }
 }
 
-/// The box of a task. `kind` keeps the ids of several boxes of a task apart; `t` opens its details.
-pub(super) fn box_of(task: &Task, look: Look, kind: &'static str, html: &mut Html) {
-    html!(html, "<i id=" {kind} {task.id} " class=\"t " {look.class()} "\">");
-    match task.slot {
-        0 => html.markup("•"),
-        slot => html.text(&slot),
+/// Name, role, state and load.
+pub(super) fn summary(scene: &Scene<'_>, node: &Node) -> Markup {
+    html! {
+        p.node {
+            a href=(Address::Node(node.id)) { (host(node)) }
+            span.dim { (role(scene.cluster, node)) }
+            (state(scene.cluster, node))
+        }
+        @if node.status.state == NodeState::Ready { (scene.readings.graphs.meters(node, scene.now)) }
     }
-    html.markup("</i>");
+}
+
+fn role(cluster: &Cluster, node: &Node) -> &'static str {
+    match cluster.managers.standing(node) {
+        Some(Standing::Leader) => "leader",
+        _ => node.role.as_str(),
+    }
+}
+
+fn problems_of<'a>(cluster: &'a Cluster, node: &Node) -> Vec<&'a Problem> {
+    cluster.problems_where(|it| it.node == Some(node.id))
+}
+
+fn state(cluster: &Cluster, node: &Node) -> Markup {
+    let tone = problems::tone(&problems_of(cluster, node));
+    match (node.status.state, node.spec.availability) {
+        (NodeState::Ready, Availability::Active) => badge(tone.unwrap_or(Tone::Good), "ready"),
+        (NodeState::Ready, Availability::Pause) => badge(tone.unwrap_or(Tone::Neutral), "paused"),
+        (NodeState::Ready, Availability::Drain) => badge(tone.unwrap_or(Tone::Neutral), "drained"),
+        (state, _) => badge(tone.unwrap_or(Tone::Neutral), state.as_str()),
+    }
+}
+
+pub(super) fn page(scene: &Scene<'_>, id: NodeId) -> Option<Page> {
+    let cluster = scene.cluster;
+    let node = cluster.node(id)?;
+    let all: Vec<&Task> = cluster.tasks.iter().filter(|task| task.node == Some(id)).collect();
+    let mut current = tasks::current(cluster);
+    current.retain(|task| task.node == Some(id));
+    let volumes: Vec<&ClusterVolume> =
+        cluster.volumes.iter().filter(|it| it.copies.contains(&id)).collect();
+    let body = html! {
+        (problems::list(&problems_of(cluster, node)))
+        (facts(cluster, node))
+        div id="graphs" { (scene.readings.graphs.of_node(node, scene.now)) }
+        (card("tasks", "Tasks", tasks::table(cluster, &current)))
+        (failures::list(cluster, &all))
+        @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
+    };
+    Some(Page {
+        parents: vec![("Nodes".to_owned(), Address::Nodes)],
+        badge: state(cluster, node),
+        controls: actions::buttons(scene.visitor, Target::Node(node)),
+        ..Page::new(host(node), body)
+    })
+}
+
+fn facts(cluster: &Cluster, node: &Node) -> Markup {
+    let it = &node.description;
+    let memory = binary_size(u64::try_from(it.memory_bytes).unwrap_or_default());
+    let cpus = usize::try_from(it.nano_cpus / 1_000_000_000).unwrap_or_default();
+    let labels = html! {
+        @for (key, value) in &node.spec.annotations.labels { p.mono { (key) "=" (value) } }
+    };
+    html! {
+        dl.card.facts id="facts" {
+            (fact("Role", role(cluster, node)))
+            (fact("Address", &node.status.addr))
+            (fact("Resources", format!("{}, {memory}", counted(cpus, "CPU"))))
+            (fact("Platform", format!("{}/{}", it.platform.os, it.platform.architecture)))
+            (fact("Version", &it.engine_version))
+            (fact("Joined", time(node.meta.wall_created_at())))
+            (fact("Labels", labels))
+        }
+    }
 }

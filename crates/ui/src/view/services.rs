@@ -1,83 +1,191 @@
-//! The services by stack, with the progress of updates.
+//! Services as rows of a table, and the page of one.
 
-use swarm_client::ServiceRow;
-use swarm_docker_json::view::short_name;
+use maud::{Markup, html};
+use swarm_client::{ClusterVolume, ServiceRow};
+use swarm_docker_json::view::published;
+use swarm_types::image::familiar;
+use swarm_types::object::service::UpdateState;
+use swarm_types::problem::Subject;
+use swarm_types::route::RouteStatus;
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::service::PortConfig;
+use swarm_types::text::binary_size;
+use swarm_types::{Role, Service, Task};
 
-use crate::changes::{Item, Part};
-use crate::cluster::{Cluster, Health, UpdateProgress, name, name_in_stack, stack};
-use crate::html::{Html, html};
+use super::layout::Page;
+use super::parts::{self, Tone, badge, card, fact, image, message, time};
+use super::{Scene, failures, history, jobs, problems, routes, stacks, tasks, volumes};
+use crate::actions::{self, Target};
+use crate::address::{Address, Source};
+use crate::cluster::{Cluster, name, name_in_stack, stack};
+use crate::logs::viewer;
 
-pub(super) fn part(cluster: &Cluster) -> Part {
-    let stacks = cluster.services.chunk_by(|a, b| stack(a) == stack(b));
-    let mut items: Vec<Item> = stacks.map(|rows| of_stack(cluster, rows)).collect();
-    if items.is_empty() {
-        let mut html = Html::default();
-        html.markup(
-            "<li id=k- class=none>Deploy the first one from a folder with a compose file:\
-             <code>swarm up</code></li>",
-        );
-        items.push(Item { id: "k-".to_owned(), html });
-    }
-    Part { begin: "<ul id=services class=panel>", end: "</ul>", items }
-}
-
-fn of_stack(cluster: &Cluster, rows: &[ServiceRow]) -> Item {
-    let stack = rows.first().map_or("", stack);
-    let (id, mut html) = (format!("k-{stack}"), Html::default());
-    html!(html, "<li id=\"" {id} "\" data-name=\"" {stack} "\"><h3>");
-    match stack {
-        "" => html.markup("Without a stack"),
-        stack => html.text(&stack),
-    }
-    html.markup("</h3><ul>");
-    rows.iter().for_each(|row| service(cluster, row, &mut html));
-    html.markup("</ul></li>");
-    Item { id, html }
-}
-
-fn service(cluster: &Cluster, row: &ServiceRow, html: &mut Html) {
-    let (id, own) = (row.service.id, name_in_stack(row));
-    html!(html, "<li id=s" {id} " data-name=\"" {name(row)} "\"><a href=#service/" {id} ">");
-    shape(cluster.health(row).0, row, html);
-    html!(html, "<b>" {own} "</b><small>" {version(row)} "</small><span>" {replicas(row)} "</span>");
-    if let Some(update) = cluster.update(row) {
-        progress(update, html);
-    }
-    html.markup("</a></li>");
-}
-
-/// The state as a shape, and for screen readers as a word.
-pub(super) fn shape(health: Health, row: &ServiceRow, html: &mut Html) {
-    let (class, word) = match health {
-        Health::Bad => ("bad", "needs attention"),
-        Health::Changing => ("half", "changing"),
-        Health::Good if row.desired == 0 => ("none", "stopped"),
-        Health::Good => ("good", "runs"),
+pub(super) fn table(cluster: &Cluster, rows: &[ServiceRow]) -> Markup {
+    let rows = html! {
+        @for row in rows {
+            tr data-name=(name(row)) {
+                td { a href=(Address::Service(name(row).to_owned())) { (name_in_stack(row)) } }
+                td { (state(cluster, row)) }
+                td { (replicas(row)) }
+                td.mono.text { (familiar(row.service.spec.image())) }
+                td.text {
+                    @for route in routes_of(cluster, row) { (routes::link(route)) " " }
+                    span.dim { (ports(&row.service)) }
+                }
+            }
+        }
     };
-    html!(html, "<i class=\"s " {class} "\" role=img aria-label=\"" {word} "\"></i>");
+    html! { div.services { (parts::table(&["Service", "State", "Tasks", "Image", "Address"], rows)) } }
 }
 
-pub(super) fn progress(update: UpdateProgress, html: &mut Html) {
-    let UpdateProgress { replaced, all, goes_back } = update;
-    let what = if goes_back { "Rolling back" } else { "Updating" };
-    html!(html, "<p>" {what} ": " {replaced} " of " {all} " tasks replaced");
-    html!(html, "<progress value=" {replaced} " max=" {all.max(1)} "></progress></p>");
+fn routes_of<'a>(cluster: &'a Cluster, row: &ServiceRow) -> Vec<&'a RouteStatus> {
+    cluster.routes.iter().filter(|it| it.service == row.service.id).collect()
 }
 
-/// `2/3`; for a job the completed tasks.
-pub(super) fn replicas(row: &ServiceRow) -> String {
-    match row.job {
-        Some(job) => format!("{}/{} done", job.completed, row.desired),
-        None => format!("{}/{}", row.running, row.desired),
+/// The most urgent problem of a service, or else what the service does.
+pub(super) fn state(cluster: &Cluster, row: &ServiceRow) -> Markup {
+    let service = &row.service;
+    problems::worst(&cluster.problems_of(Subject::Service, name(row))).unwrap_or_else(|| {
+        match service.update_status.as_ref().map(|update| update.state) {
+            _ if service.spec.mode.is_job() => jobs::state(service),
+            Some(UpdateState::Updating) => badge(Tone::Busy, "updating"),
+            Some(UpdateState::RollbackStarted) => badge(Tone::Busy, "rolling back"),
+            _ if row.desired == 0 => badge(Tone::Neutral, "stopped"),
+            _ if row.running == 0 => badge(Tone::Neutral, "not running"),
+            _ if row.running < row.desired => badge(Tone::Busy, "starting"),
+            _ => badge(Tone::Good, "running"),
+        }
+    })
+}
+
+/// `2 of 3`; for a job, the completed tasks.
+fn replicas(row: &ServiceRow) -> Markup {
+    html! {
+        @if let Some(job) = row.job {
+            (job.completed) span.dim { " of " (row.desired) " done" }
+        } @else {
+            (row.running) span.dim { " of " (row.desired) }
+        }
     }
 }
 
-/// The image without registry, digest, and what repeats the name of the service: `2.4` of
-/// `registry.example/shop/web:2.4` for the service `web`.
-pub(super) fn version(row: &ServiceRow) -> String {
-    let image = row.service.spec.task.container().map_or("", |it| it.image.as_str());
-    let short = short_name(image.split_once('@').map_or(image, |(name, _)| name));
-    let last = short.rsplit('/').next().unwrap_or_default();
-    let own = last.strip_prefix(name_in_stack(row)).and_then(|tag| tag.strip_prefix(':'));
-    own.unwrap_or(last).to_owned()
+/// Published ports, each with that of the container.
+fn ports(service: &Service) -> String {
+    let port =
+        |it: &PortConfig| format!(":{}→{}/{}", it.published, it.target, it.protocol.as_str());
+    published(service).iter().map(port).collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
+    let cluster = scene.cluster;
+    let row = cluster.service(name)?;
+    let (service, routes) = (&row.service, routes_of(cluster, row));
+    let all: Vec<&Task> = cluster.tasks.iter().collect();
+    let is_mounted = |it: &&ClusterVolume| it.services.iter().any(|service| service == name);
+    let volumes: Vec<&ClusterVolume> = cluster.volumes.iter().filter(is_mounted).collect();
+    let body = html! {
+        (problems::list(&cluster.problems_of(Subject::Service, name)))
+        (progress(row))
+        (facts(scene, row))
+        @if service.spec.mode.is_job() {
+            (card("runs", "Runs", jobs::runs(scene, service)))
+        } @else {
+            (card("tasks", "Tasks", tasks::table(cluster, &tasks::current(cluster))))
+        }
+        (failures::list(cluster, &all))
+        (tasks::graphs(scene, None))
+        @if !routes.is_empty() { (card("routes", "Routes", routes::table(&routes))) }
+        @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
+        @if let Some(container) = service.spec.task.container() {
+            (settings(service, container, scene.visitor.rights.role))
+        }
+        @if !cluster.changes.is_empty() {
+            (card("history", "History", history::list(&cluster.changes, name)))
+        }
+    };
+    Some(frame(scene, row, body))
+}
+
+pub(super) fn logs(scene: &Scene<'_>, name: &str) -> Option<Page> {
+    let row = scene.cluster.service(name)?;
+    Some(frame(scene, row, viewer(&Source::Service(name.to_owned()))))
+}
+
+fn frame(scene: &Scene<'_>, row: &ServiceRow, body: Markup) -> Page {
+    Page {
+        parents: stacks::parents(stack(row)),
+        badge: state(scene.cluster, row),
+        controls: actions::buttons(scene.visitor, Target::Service(row)),
+        source: Some(Source::Service(name(row).to_owned())),
+        ..Page::new(name(row), body)
+    }
+}
+
+/// How far the running update is; nothing without one.
+fn progress(row: &ServiceRow) -> Markup {
+    let replaced = row.running.saturating_sub(row.outdated.values().sum()).min(row.desired);
+    html! {
+        @if row.service.is_updating() {
+            label.note id="progress" {
+                b { (replaced) " of " (row.desired) " tasks replaced" }
+                progress value=(replaced) max=(row.desired.max(1)) {}
+            }
+        }
+    }
+}
+
+fn facts(scene: &Scene<'_>, row: &ServiceRow) -> Markup {
+    let service = &row.service;
+    html! {
+        dl.card.facts id="facts" {
+            (fact("Tasks", replicas(row)))
+            (fact("Mode", service.spec.mode.as_str()))
+            (fact("Image", image(service.spec.image())))
+            (fact("Ports", ports(service)))
+            (jobs::facts(service, scene.now))
+            (fact("Created", time(service.meta.wall_created_at())))
+            @if let Some(update) = &service.update_status {
+                (fact("Last update", message(&update.message)))
+            }
+        }
+    }
+}
+
+/// The settings that explain most failures. `swarm service inspect` has the rest.
+fn settings(service: &Service, container: &ContainerSpec, role: Role) -> Markup {
+    let (task, limits) = (&service.spec.task, &service.spec.task.resources.limits);
+    let command = [container.command.as_slice(), container.args.as_slice()].concat().join(" ");
+    let mounts = container.mounts.iter().map(|it| match it.source.as_str() {
+        "" => it.target.clone(),
+        source => format!("{source} → {}", it.target),
+    });
+    let cpus = (limits.nano_cpus > 0).then(|| format!("{} CPUs", limits.nano_cpus as f64 / 1e9));
+    let memory = u64::try_from(limits.memory_bytes).ok().filter(|it| *it > 0).map(binary_size);
+    let facts = html! {
+        (fact("Command", lines([command].into_iter().filter(|it| !it.is_empty()))))
+        (fact("Environment", environment(&container.env, role)))
+        (fact("Mounts", lines(mounts)))
+        (fact("Secrets", lines(container.secrets.iter().map(|it| it.name.clone()))))
+        (fact("Configs", lines(container.configs.iter().map(|it| it.name.clone()))))
+        (fact("Constraints", lines(task.placement.constraints.iter().cloned())))
+        (fact("Limits", lines(cpus.into_iter().chain(memory))))
+    };
+    html! { @if !facts.0.is_empty() { (card("settings", "Settings", html! { dl.settings { (facts) } })) } }
+}
+
+fn lines(lines: impl Iterator<Item = String>) -> Markup {
+    html! { @for line in lines { p.mono { (line) } } }
+}
+
+/// Folded, because values are often passwords and screens are often shared. A viewer gets no values.
+fn environment(variables: &[String], role: Role) -> Markup {
+    html! {
+        @if !variables.is_empty() {
+            details {
+                summary { (parts::counted(variables.len(), "variable")) }
+                (lines(variables.iter().cloned()))
+                @if role == Role::Viewer { p.dim { "A viewer does not see the values." } }
+            }
+        }
+    }
 }

@@ -1,0 +1,164 @@
+//! Keeps an open page up to date, by server-sent events.
+//!
+//! A stream reads the cluster as its user and renders the page again. It sends the result if that
+//! differs from the last one, and `assets/script.js` changes the elements that differ. Answers that
+//! need other nodes come later, in [`Readings`], so a silent node delays no page.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_client::{Client, ClientError, VolumeSnapshot};
+use swarm_http::stream::Sender;
+use swarm_types::{NodeId, Role, TaskId, Timestamp};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::Visitor;
+use crate::address::Address;
+use crate::cluster::Cluster;
+use crate::feed::Feed;
+use crate::stream::event;
+use crate::view::chart::{Graphs, Subject};
+use crate::view::{self, Scene};
+
+/// Shortest time between two reads.
+const MIN_PAUSE: Duration = Duration::from_millis(150);
+/// Longest time between two reads. Problems, deployments, volumes and certificates have no events.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// A pause lasts this many times as long as the read before it, so that a busy cluster costs little CPU.
+const PAUSE_FACTOR: u32 = 10;
+/// Nodes record their usage at this interval.
+const USAGE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The answers of other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Readings {
+    /// Of the page's tasks, or of each node.
+    pub(crate) graphs: Graphs,
+    /// The backups of the page's volume, or the error; `None` until the node answers.
+    pub(crate) snapshots: Option<Result<Vec<VolumeSnapshot>, String>>,
+}
+
+type Clusters = watch::Receiver<Arc<Cluster>>;
+
+/// Sends the page after each change. Ends after an error, and the browser connects again.
+pub(crate) async fn follow(address: &Address, visitor: &Visitor, sender: &Sender) {
+    let (latest, clusters) = watch::channel(Arc::new(Cluster::default()));
+    let readings = watch::Sender::new(Readings::default());
+    let sent = tokio::select! {
+        sent = send_pages(address, visitor, sender, &latest, readings.subscribe()) => sent,
+        () = read_usage(address, &visitor.client, clusters.clone(), &readings) => Ok(()),
+        () = read_snapshots(address, visitor, clusters.clone(), &readings) => Ok(()),
+    };
+    if let Err(error) = sent {
+        sender.send(event(Some("failure"), &error.to_string())).await;
+    }
+}
+
+async fn send_pages(
+    address: &Address,
+    visitor: &Visitor,
+    sender: &Sender,
+    latest: &watch::Sender<Arc<Cluster>>,
+    mut readings: watch::Receiver<Readings>,
+) -> Result<(), ClientError> {
+    let client = &visitor.client;
+    let (mut feed, mut events) = match address {
+        Address::Overview | Address::Events => Feed::open(client).await?,
+        _ => (Feed::default(), client.events(&[]).await?),
+    };
+    let mut sent = String::new();
+    loop {
+        let began = Instant::now();
+        let cluster = Arc::new(Cluster::read(client, address).await?);
+        let page = {
+            let (readings, now) = (readings.borrow_and_update(), Timestamp::now());
+            let feed = Some(&feed);
+            view::update(
+                address,
+                &Scene { visitor, cluster: &cluster, feed, readings: &readings, now },
+            )
+        };
+        latest.send_replace(cluster);
+        let earliest =
+            Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        if page.0 != sent {
+            if !sender.send(event(None, &page.0)).await {
+                return Ok(());
+            }
+            sent = page.0;
+        }
+        let mut next = Instant::now() + MAX_PAUSE;
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(next) => break,
+                batch = events.next() => match batch? {
+                    Some(batch) => batch.iter().for_each(|event| feed.add(event)),
+                    None => return Ok(()),
+                },
+                Ok(()) = readings.changed() => {}
+            }
+            next = earliest;
+        }
+    }
+}
+
+/// Reads CPU and memory for the graphs. Never returns.
+async fn read_usage(
+    address: &Address,
+    client: &Client,
+    mut clusters: Clusters,
+    readings: &watch::Sender<Readings>,
+) {
+    // The first value is a placeholder. The sender outlives this future.
+    let _ = clusters.changed().await;
+    loop {
+        let cluster = clusters.borrow().clone();
+        let graphs = match address {
+            Address::Overview | Address::Nodes | Address::Node(_) => {
+                Graphs::read(client, Subject::Nodes).await
+            }
+            Address::Task(id) => Graphs::read(client, Subject::Tasks(&[*id])).await,
+            Address::Stack(_) | Address::Service(_) => {
+                Graphs::read(client, Subject::Tasks(&started_tasks(&cluster))).await
+            }
+            _ => return pending().await,
+        };
+        readings.send_modify(|it| it.graphs = graphs);
+        sleep(USAGE_INTERVAL).await;
+    }
+}
+
+fn started_tasks(cluster: &Cluster) -> Vec<TaskId> {
+    let started = cluster.tasks.iter().filter(|task| task.ran_at != Timestamp::default());
+    started.map(|task| task.id).collect()
+}
+
+/// Lists the backups of the page's volume, and again after each new backup. Never returns.
+async fn read_snapshots(
+    address: &Address,
+    visitor: &Visitor,
+    mut clusters: Clusters,
+    readings: &watch::Sender<Readings>,
+) {
+    let Address::Volume(name) = address else { return pending().await };
+    let mut listed = None;
+    while visitor.rights.role > Role::Viewer && clusters.changed().await.is_ok() {
+        let cluster = clusters.borrow().clone();
+        let Some((node, snapshot)) = last_backup(&cluster, name) else { continue };
+        if listed.as_ref() != Some(&snapshot) {
+            let found = visitor.client.volume_snapshots(node, name, None).await;
+            readings.send_modify(|it| it.snapshots = Some(found.map_err(|it| it.to_string())));
+            listed = Some(snapshot);
+        }
+    }
+    pending().await
+}
+
+/// The node of a volume, and the id of its newest snapshot.
+fn last_backup(cluster: &Cluster, name: &str) -> Option<(NodeId, String)> {
+    let listed = cluster.volume(name)?;
+    Some((listed.node?, listed.volume.activity.last_backup.as_ref()?.snapshot.clone()))
+}

@@ -1,0 +1,105 @@
+//! The deployments of a stack, and the page of one with its differences.
+
+use maud::{Markup, html};
+use swarm_client::deployment_report::{failures, status, summary, versions};
+use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
+
+use super::layout::Page;
+use super::parts::{self, Tone, badge, card, empty, fact, message, service_link, time};
+use super::{Scene, history, stacks};
+use crate::actions::{self, Target};
+use crate::address::{Address, Source};
+
+pub(super) fn table(deployments: &[DeploymentView]) -> Markup {
+    let rows = html! {
+        @for it in deployments {
+            tr {
+                td { a href=(Address::Deployment(it.stack.clone(), it.revision)) { "Revision " (it.revision) } }
+                td { (state(it)) }
+                td.text { (summary(it)) }
+                td.dim.text data-label="by" { (it.caller) }
+                td { (time(it.created_at)) }
+            }
+        }
+    };
+    parts::table(&["Deployment", "State", "Changes", "By", "Started"], rows)
+}
+
+fn state(deployment: &DeploymentView) -> Markup {
+    let tone = match deployment.state {
+        DeploymentState::Completed => Tone::Good,
+        DeploymentState::Running | DeploymentState::RollingBack => Tone::Busy,
+        DeploymentState::RolledBack => Tone::Warning,
+        DeploymentState::Failed => Tone::Bad,
+        DeploymentState::Superseded => Tone::Neutral,
+    };
+    badge(tone, deployment.state.as_str())
+}
+
+pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page> {
+    let cluster = scene.cluster;
+    let deployment = cluster.deployments.iter().find(|it| it.revision == revision)?;
+    let failed_task = deployment.failures.iter().find_map(|it| it.task);
+    let failures = failures(deployment);
+    let differences = html! {
+        @for change in &cluster.changes { div.body { (history::objects(change, None)) } }
+        @if cluster.changes.is_empty() {
+            (empty("No differences", html! { "It changed no spec, or the history no longer has it." }))
+        }
+    };
+    let body = html! {
+        @if !failures.is_empty() {
+            div.note.bad id="failures" {
+                @for failure in &failures { p { (message(failure)) } }
+                @if let Some(task) = failed_task {
+                    a href=(Address::Logs(Source::Task(task))) { "Logs of the failed task" }
+                }
+            }
+        }
+        dl.card.facts id="facts" {
+            (fact("Started", time(deployment.created_at)))
+            (fact("By", &deployment.caller))
+            (fact("Changes", summary(deployment)))
+            (fact("Changed since, without a deployment", deployment.drifted_services.join(", ")))
+        }
+        @if !deployment.services.is_empty() { (card("services", "Rollout", rollout(deployment))) }
+        (card("differences", "Differences", differences))
+    };
+    let is_newest = cluster.deployments.first().is_some_and(|it| it.revision == revision);
+    let is_target = !is_newest && deployment.state == DeploymentState::Completed;
+    let buttons = actions::buttons(scene.visitor, Target::Deployment(stack, revision));
+    Some(Page {
+        parents: stacks::parents(stack),
+        badge: state(deployment),
+        controls: if is_target { buttons } else { Markup::default() },
+        ..Page::new(&format!("Revision {revision}"), body)
+    })
+}
+
+fn rollout(deployment: &DeploymentView) -> Markup {
+    let rows = html! {
+        @for service in &deployment.services {
+            @let status = status(deployment, service);
+            @let (word, cause) = status.split_once(": ").unwrap_or((status.as_str(), ""));
+            tr {
+                td { (service_link(&service.name)) }
+                td.text {
+                    (badge(tone(service.state), word))
+                    @if !cause.is_empty() { p.dim { (message(cause)) } }
+                }
+                td.mono.text { (versions(service).replace("->", "→")) }
+            }
+        }
+    };
+    parts::table(&["Service", "State", "Image"], rows)
+}
+
+const fn tone(state: RolloutState) -> Tone {
+    match state {
+        RolloutState::Healthy => Tone::Good,
+        RolloutState::InProgress | RolloutState::RollingBack => Tone::Busy,
+        RolloutState::RolledBack | RolloutState::Retained => Tone::Warning,
+        RolloutState::Failed => Tone::Bad,
+        RolloutState::Unchanged | RolloutState::Cancelled => Tone::Neutral,
+    }
+}

@@ -1,0 +1,62 @@
+//! The HTTPS addresses of services, with their certificates.
+
+use maud::{Markup, html};
+use swarm_types::problem::Subject;
+use swarm_types::route::{LABEL, RouteStatus};
+
+use super::layout::Page;
+use super::parts::{self, Tone, badge, empty, message, service_link, time};
+use super::{Scene, problems};
+
+pub(super) fn list(scene: &Scene<'_>) -> Page {
+    let cluster = scene.cluster;
+    let routes: Vec<&RouteStatus> = cluster.routes.iter().collect();
+    let body = html! {
+        (problems::list(&cluster.problems_where(|it| it.kind.subject() == Subject::Host)))
+        div.card id="routes" {
+            @if routes.is_empty() {
+                @let advice = html! {
+                    "The label " code { (LABEL) ": shop.example.com" } " gives a service an HTTPS address."
+                };
+                (empty("No routes", advice))
+            } @else {
+                (table(&routes))
+            }
+        }
+    };
+    Page::list("Routes", body)
+}
+
+pub(super) fn table(routes: &[&RouteStatus]) -> Markup {
+    let rows = html! {
+        @for route in routes {
+            tr data-name={ (route.address) " " (route.service_name) } {
+                td.text { (link(route)) }
+                td.text {
+                    @match (route.waits_for.is_empty(), route.error.is_empty()) {
+                        (true, true) => { (badge(Tone::Good, "served")) }
+                        (true, false) => { (badge(Tone::Warning, "served")) }
+                        (false, true) => { (badge(Tone::Busy, "waiting")) }
+                        (false, false) => { (badge(Tone::Bad, "waiting")) }
+                    }
+                    @if !route.waits_for.is_empty() { p.dim { "for " (message(&route.waits_for)) } }
+                    @if !route.error.is_empty() { p.dim.clamp { (message(&route.error)) } }
+                }
+                td data-label="to" {
+                    (service_link(&route.service_name))
+                    @if route.port > 0 { span.dim { ":" (route.port) } }
+                }
+                td data-label="certificate" { (route.issuer) }
+                td data-label="expires" { @if let Some(end) = route.expires_at { (time(end)) } }
+            }
+        }
+    };
+    parts::table(&["Address", "State", "Service", "Certificate", "Expires"], rows)
+}
+
+/// A link to the application.
+pub(super) fn link(route: &RouteStatus) -> Markup {
+    html! {
+        a.external href={ "https://" (route.address) } target="_blank" rel="noreferrer" { (route.address) }
+    }
+}

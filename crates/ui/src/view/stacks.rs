@@ -1,0 +1,103 @@
+//! The list of stacks, and the page of one.
+
+use maud::{Markup, html};
+use swarm_client::{ClusterVolume, ServiceRow};
+use swarm_types::object::deployment::DeploymentView;
+use swarm_types::route::RouteStatus;
+
+use super::layout::Page;
+use super::parts::{Tone, badge, card, counted, empty, more, time};
+use super::{Scene, deployments, problems, routes, services, tasks, volumes};
+use crate::actions::{self, Target};
+use crate::address::{Address, Source};
+use crate::logs::viewer;
+
+pub(super) fn list(scene: &Scene<'_>) -> Page {
+    Page::list("Stacks", cards(scene, usize::MAX, usize::MAX))
+}
+
+/// A card for each stack, with its services.
+pub(super) fn cards(scene: &Scene<'_>, max_stacks: usize, max_services: usize) -> Markup {
+    let cluster = scene.cluster;
+    html! {
+        @for (name, rows) in cluster.stacks().take(max_stacks) {
+            section.card id={ "stack-" (name) } data-group=(name) {
+                header {
+                    @if name.is_empty() {
+                        h2 { "Services without a stack" }
+                    } @else {
+                        h2 { a href=(Address::Stack(name.to_owned())) { (name) } }
+                    }
+                    @if let Some(it) = newest(scene, name) {
+                        a.dim href=(Address::Deployment(name.to_owned(), it.revision)) {
+                            "revision " (it.revision) ", " (it.state.as_str()) ", " (time(it.created_at))
+                        }
+                    }
+                }
+                (services::table(cluster, rows.get(..max_services).unwrap_or(rows)))
+                (more(rows.len(), max_services, Some(&Address::Stacks)))
+            }
+        }
+        @if cluster.services.is_empty() {
+            @let advice = html! { "Run " code { "swarm up" } " in a folder with a compose file." };
+            div.card { (empty("No services yet", advice)) }
+        }
+    }
+}
+
+fn newest<'a>(scene: &Scene<'a>, name: &str) -> Option<&'a DeploymentView> {
+    scene.cluster.deployments.iter().find(|it| it.stack == name)
+}
+
+fn services_of<'a>(scene: &Scene<'a>, name: &str) -> &'a [ServiceRow] {
+    scene.cluster.stacks().find(|(it, _)| *it == name).map(|(_, rows)| rows).unwrap_or_default()
+}
+
+pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
+    let cluster = scene.cluster;
+    let routes: Vec<&RouteStatus> = cluster.routes.iter().filter(|it| it.stack == name).collect();
+    let volumes: Vec<&ClusterVolume> =
+        cluster.volumes.iter().filter(|it| it.volume.stack == name).collect();
+    let body = html! {
+        (problems::list(&cluster.problems_where(|it| it.stack == name)))
+        (card("services", "Services", services::table(cluster, services_of(scene, name))))
+        @if !routes.is_empty() { (card("routes", "Routes", routes::table(&routes))) }
+        @if !cluster.deployments.is_empty() {
+            (card("deployments", "Deployments", deployments::table(&cluster.deployments)))
+        }
+        (tasks::graphs(scene, None))
+        @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
+    };
+    frame(scene, name, body)
+}
+
+pub(super) fn logs(scene: &Scene<'_>, name: &str) -> Option<Page> {
+    frame(scene, name, viewer(&Source::Stack(name.to_owned())))
+}
+
+/// `None` for a stack with neither services nor deployments.
+fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
+    let (rows, newest) = (services_of(scene, name), newest(scene, name));
+    if rows.is_empty() && newest.is_none() {
+        return None;
+    }
+    let problems = scene.cluster.problems_where(|it| it.stack == name);
+    let badge = match (newest.filter(|it| it.state.is_active()), problems::tone(&problems)) {
+        (Some(_), _) => badge(Tone::Busy, "deploying"),
+        (None, Some(tone)) => badge(tone, &counted(problems.len(), "problem")),
+        (None, None) => badge(Tone::Good, "no problems"),
+    };
+    Some(Page {
+        parents: parents(""),
+        badge,
+        controls: actions::buttons(scene.visitor, Target::Stack(name)),
+        source: Some(Source::Stack(name.to_owned())),
+        ..Page::new(name, body)
+    })
+}
+
+/// The pages above an object of that stack.
+pub(super) fn parents(stack: &str) -> Vec<(String, Address)> {
+    let own = (!stack.is_empty()).then(|| (stack.to_owned(), Address::Stack(stack.to_owned())));
+    [("Stacks".to_owned(), Address::Stacks)].into_iter().chain(own).collect()
+}

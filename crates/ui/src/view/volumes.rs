@@ -1,0 +1,186 @@
+//! The volumes with their backups, and the page of one.
+
+use maud::{Markup, html};
+use swarm_client::{ClusterVolume, VolumeSnapshot, VolumeState, volume_state};
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume_operation::OperationOutcome;
+use swarm_types::problem::Subject;
+use swarm_types::text::{decimal_size, short_id};
+use swarm_types::volume_policy::{BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, VolumePolicy};
+use swarm_types::{Role, Timestamp, Volume};
+
+use super::layout::Page;
+use super::parts::{self, Tone, badge, card, empty, fact, message, node_link, service_link, time};
+use super::{Scene, problems};
+use crate::actions::{self, Target};
+use crate::address::Address;
+use crate::cluster::Cluster;
+
+/// Maximum number of listed backups.
+const MAX_SNAPSHOTS: usize = 100;
+
+pub(super) fn list(scene: &Scene<'_>) -> Page {
+    let cluster = scene.cluster;
+    let volumes: Vec<&ClusterVolume> = cluster.volumes.iter().collect();
+    let body = html! {
+        (problems::list(&cluster.problems_where(|it| it.kind.subject() == Subject::Volume)))
+        div.card id="volumes" {
+            @if volumes.is_empty() {
+                (empty("No volumes", html! { "A volume appears here when a service mounts it." }))
+            } @else {
+                (table(scene, &volumes))
+            }
+        }
+    };
+    Page::list("Volumes", body)
+}
+
+pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Markup {
+    let rows = html! {
+        @for listed in volumes {
+            @let volume = &listed.volume;
+            tr data-name=(volume.name()) {
+                td.text { a href=(Address::Volume(volume.name().to_owned())) { (parts::short_digests(volume.name())) } }
+                td { (state(scene.cluster, listed)) }
+                td data-label="on" { (place(scene.cluster, listed)) }
+                td.text data-label="used by" { (services(listed)) }
+                td data-label="last backup" { (last_backup(volume)) }
+                td data-label="next backup" { (next_backup(volume, scene.now)) }
+                td.end { (actions::buttons(scene.visitor, Target::Volume(listed))) }
+            }
+        }
+    };
+    parts::table(&["Volume", "State", "Node", "Services", "Last backup", "Next backup", ""], rows)
+}
+
+fn state(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
+    if let Some(operation) = listed.volume.operation() {
+        return badge(Tone::Busy, &format!("{} runs", operation.kind.as_str()));
+    }
+    let tone = if listed.state == VolumeState::Ready { Tone::Good } else { Tone::Neutral };
+    problems::worst(&cluster.problems_of(Subject::Volume, listed.volume.name()))
+        .unwrap_or_else(|| badge(tone, volume_state(listed.state)))
+}
+
+fn place(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
+    match listed.node {
+        _ if listed.volume.scope == VolumeScope::PerNode => html! { "each node" },
+        Some(id) if cluster.node(id).is_some() => node_link(cluster, Some(id)),
+        _ => html! { (listed.hostname) },
+    }
+}
+
+fn services(listed: &ClusterVolume) -> Markup {
+    html! { @for name in &listed.services { (service_link(name)) " " } }
+}
+
+fn last_backup(volume: &Volume) -> Markup {
+    match &volume.activity.last_backup {
+        Some(backup) => time(backup.taken_at),
+        None => html! { span.dim { "never" } },
+    }
+}
+
+fn next_backup(volume: &Volume, now: Timestamp) -> Markup {
+    let schedule = VolumePolicy::of(&volume.annotations.labels).ok().and_then(|it| it.schedule);
+    schedule
+        .and_then(|it| it.next(now))
+        .map_or_else(|| html! { span.dim { "not scheduled" } }, time)
+}
+
+pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
+    let cluster = scene.cluster;
+    let listed = cluster.volume(name)?;
+    let (volume, activity) = (&listed.volume, &listed.volume.activity);
+    let label = |key: &str| volume.annotations.labels.get(key).cloned().unwrap_or_default();
+    let body = html! {
+        (problems::list(&cluster.problems_of(Subject::Volume, name)))
+        (progress(volume))
+        dl.card.facts id="facts" {
+            (fact("Node", place(cluster, listed)))
+            (fact("Scope", volume.scope.as_str()))
+            (fact("Services", services(listed)))
+            (fact("Last backup", last_backup(volume)))
+            (fact("Next backup", next_backup(volume, scene.now)))
+            (fact("Schedule", label(BACKUP_SCHEDULE_LABEL)))
+            (fact("Retention", label(BACKUP_KEEP_LABEL)))
+            @if let Some(it) = &activity.standby {
+                @let copy = html! { (node_link(cluster, Some(it.node))) ", " (time(it.wall_taken_at())) };
+                (fact("Standby copy", copy))
+            }
+        }
+        (card("backups", "Backups", backups(scene, listed)))
+        @if !activity.outcomes.is_empty() {
+            (card("operations", "Last operations", outcomes(volume, &activity.outcomes)))
+        }
+    };
+    Some(Page {
+        parents: vec![("Volumes".to_owned(), Address::Volumes)],
+        badge: state(cluster, listed),
+        controls: actions::buttons(scene.visitor, Target::Volume(listed)),
+        ..Page::new(name, body)
+    })
+}
+
+/// How far the running operation is; nothing without one.
+fn progress(volume: &Volume) -> Markup {
+    html! {
+        @if let Some(operation) = volume.operation() {
+            @let (done, all) = (operation.progress.bytes, operation.progress.total_bytes);
+            label.note id="progress" {
+                b { "The " (operation.kind.as_str()) " runs" }
+                @if all > 0 { ": " (decimal_size(done)) " of " (decimal_size(all)) }
+                progress value=(done) max=(all.max(1)) {}
+            }
+        }
+    }
+}
+
+fn backups(scene: &Scene<'_>, listed: &ClusterVolume) -> Markup {
+    match &scene.readings.snapshots {
+        _ if listed.volume.activity.last_backup.is_none() => {
+            let advice = html! { "The label " code { (BACKUP_SCHEDULE_LABEL) } " schedules them." };
+            empty("No backups yet", advice)
+        }
+        _ if scene.visitor.rights.role == Role::Viewer => {
+            empty("Not listed", html! { "A viewer may not read the repository." })
+        }
+        None if listed.node.is_none() => empty("Not listed", html! { "The volume has no node." }),
+        None => empty("Reading the repository…", Markup::default()),
+        Some(Err(error)) => empty("The repository cannot be read", message(error)),
+        Some(Ok(found)) => snapshots(found),
+    }
+}
+
+fn snapshots(snapshots: &[VolumeSnapshot]) -> Markup {
+    let rows = html! {
+        @for it in snapshots.iter().rev().take(MAX_SNAPSHOTS) {
+            tr {
+                td.mono { (short_id(&it.id)) }
+                td { (time(it.time)) }
+                td { @if it.path.is_empty() { (decimal_size(it.bytes)) } @else { "only " (it.path) } }
+            }
+        }
+    };
+    html! {
+        (parts::table(&["Snapshot", "Taken", "Size"], rows))
+        (parts::more(snapshots.len(), MAX_SNAPSHOTS, None))
+    }
+}
+
+fn outcomes(volume: &Volume, outcomes: &[OperationOutcome]) -> Markup {
+    let rows = html! {
+        @for it in outcomes {
+            tr {
+                td { (it.kind.as_str()) }
+                td.text {
+                    @if it.error.is_empty() { (badge(Tone::Good, "succeeded")) }
+                    @else { (badge(Tone::Bad, "failed")) }
+                    p.dim { (message(&it.error)) (message(&it.warning)) }
+                }
+                td { (time(volume.meta.wall_time(it.ended_at))) }
+            }
+        }
+    };
+    parts::table(&["Operation", "Result", "Ended"], rows)
+}
