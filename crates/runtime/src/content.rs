@@ -4,6 +4,7 @@
 //! gone, so that it can go on where it broke off.
 
 use std::collections::HashMap;
+use std::io;
 use std::time::Duration;
 
 use containerd_client::services::v1::{
@@ -11,9 +12,11 @@ use containerd_client::services::v1::{
     WriteContentRequest,
 };
 use futures::{Stream, TryFutureExt, TryStreamExt};
+use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::ReaderStream;
 
 use crate::Error;
 use crate::error::Tolerate;
@@ -23,6 +26,8 @@ pub(crate) type Labels = HashMap<String, String>;
 
 /// Bytes per message; containerd takes 4 MiB at most.
 const CHUNK: usize = 1 << 20;
+/// Below the 128 KiB from which the allocator maps new pages for each buffer.
+const FILE_PIECE_BYTES: usize = 60 << 10;
 /// Slowest disk a write is waited for, in bytes per second.
 const SLOWEST: u64 = 1 << 20;
 /// Largest document read back.
@@ -216,6 +221,18 @@ pub(crate) fn pieces(
         }))
     };
     begin.try_flatten_stream()
+}
+
+/// Reads a blob from containerd's folder, which takes far less CPU time than [`pieces`]. `None` if this
+/// process cannot open the file, as when containerd has another mount namespace.
+pub(crate) async fn file_pieces(
+    link: &Link,
+    digest: &str,
+) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + Send + use<>> {
+    let hex = crate::archive::hex(digest).ok()?;
+    let root = link.plugin_root("io.containerd.content.v1", "content").await.ok()??;
+    let file = File::open(root.join("blobs/sha256").join(hex)).await.ok()?;
+    Some(ReaderStream::with_capacity(file, FILE_PIECE_BYTES).map_ok(Vec::from))
 }
 
 /// Writes a blob to `to` as it is read; returns its size in bytes.

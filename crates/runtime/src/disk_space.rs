@@ -10,18 +10,16 @@
 //! containerd removes what it wrote.
 
 use std::collections::HashMap;
-use std::path::Path;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use containerd_client::services::v1::PluginsRequest;
 use swarm_disk::Space;
 use tokio::time::{Instant, timeout};
 
 use crate::error::DiskFull;
 use crate::free_space::FreeSpace;
-use crate::rpc::{Link, RPC_TIMEOUT, rpc};
+use crate::rpc::Link;
 use crate::{Error, Options};
 
 /// Interval between two checks of the disk. Containerd writes up to 100 MiB in this time.
@@ -53,13 +51,8 @@ struct Refused {
 impl DiskSpace {
     /// Asks containerd where the snapshotter keeps its files.
     pub(crate) async fn find(link: &Link, options: &Options) -> Result<Self, Error> {
-        let snapshotter = &options.snapshotter;
-        let filter = format!(r#"type=="io.containerd.snapshotter.v1",id=="{snapshotter}""#);
-        let request = PluginsRequest { filters: vec![filter] };
-        let found = rpc("list plugins", RPC_TIMEOUT, link.introspection().plugins(request)).await?;
-        let mut plugins = found.plugins.into_iter();
-        let dir = plugins.find_map(|mut plugin| plugin.exports.remove("root"));
-        let layers = dir.map(|dir| FreeSpace::of(Path::new(&dir), options.disk_reserve));
+        let dir = link.plugin_root("io.containerd.snapshotter.v1", &options.snapshotter).await?;
+        let layers = dir.map(|dir| FreeSpace::of(&dir, options.disk_reserve));
         Ok(Self { layers, ..Self::default() })
     }
 
@@ -127,6 +120,7 @@ impl DiskSpace {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::path::Path;
 
     use super::*;
 

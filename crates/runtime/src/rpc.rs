@@ -5,9 +5,10 @@
 //! lease, which protects everything written through it from containerd's garbage collector.
 
 use std::future::Future;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use containerd_client::services::v1::PluginsRequest;
 use containerd_client::services::v1::containers_client::ContainersClient;
 use containerd_client::services::v1::content_client::ContentClient;
 use containerd_client::services::v1::diff_client::DiffClient;
@@ -112,6 +113,14 @@ impl Link {
     pub(crate) fn leased(&self, lease: &str) -> Self {
         let headers = Headers { lease: lease.parse().ok(), ..self.headers.clone() };
         Self { channel: self.channel.clone(), headers }
+    }
+
+    /// The folder of one of containerd's plugins; `None` if the plugin has none.
+    pub(crate) async fn plugin_root(&self, kind: &str, id: &str) -> Result<Option<PathBuf>, Error> {
+        let request = PluginsRequest { filters: vec![format!(r#"type=="{kind}",id=="{id}""#)] };
+        let found = rpc("list plugins", RPC_TIMEOUT, self.introspection().plugins(request)).await?;
+        let mut plugins = found.plugins.into_iter();
+        Ok(plugins.find_map(|mut plugin| plugin.exports.remove("root")).map(PathBuf::from))
     }
 
     /// Creates a writable snapshot.

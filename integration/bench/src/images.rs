@@ -1,7 +1,7 @@
 //! A new image on every node: by a service, against `swarm image pull` on each node before that service.
 //!
 //! Each node reaches one registry through a proxy on its loopback address, which counts the GETs of blobs. CPU
-//! time is that of all daemons and their containerd, without the registry. The layers are random bytes and the
+//! time is that of all daemons and their containerd, without the registry. The layers are not compressed and the
 //! registry has no TLS. Both make a pull cheap, so the ratio is an upper bound.
 
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ impl Rig {
             std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
             tree.add_file(&format!("data{at}"), 0o644, bytes);
         }
-        let image = Image::build(&format!("{name}:1"), &Config::default(), trees, Layers::Gzip)?;
+        let image = Image::build(&format!("{name}:1"), &Config::default(), trees, Layers::Plain)?;
         self.cluster.netns("m1").run(|| image.push(&self.registry.host(), name, "1"))?;
         Ok(format!("{PROXY}/{name}@{}", image.digest()))
     }

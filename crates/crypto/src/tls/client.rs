@@ -119,7 +119,9 @@ pub fn channel_to_node(
     let endpoint = endpoint
         .keep_alive_timeout(PEER_PING_TIMEOUT)
         .initial_stream_window_size(PEER_CALL_WINDOW)
-        .initial_connection_window_size(PEER_CALL_WINDOW * MAX_PEER_CALLS);
+        .initial_connection_window_size(PEER_CALL_WINDOW * MAX_PEER_CALLS)
+        // With the default of 16 KiB, each piece of an image would take four frames and writes.
+        .max_frame_size(PEER_CALL_WINDOW / 4);
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 

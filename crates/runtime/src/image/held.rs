@@ -122,8 +122,10 @@ impl Runtime {
                 let index = content::label(&self.link, top, &index_label(digest)).await?;
                 index.filter(|index| index == digest).ok_or_else(missing)?;
             }
-            let pieces: BlobStream =
-                Box::pin(content::pieces(&self.link, digest).map_err(io::Error::other));
+            let pieces: BlobStream = match content::file_pieces(&self.link, digest).await {
+                Some(pieces) => Box::pin(pieces),
+                None => Box::pin(content::pieces(&self.link, digest).map_err(io::Error::other)),
+            };
             Ok(pieces)
         })
     }
