@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use swarm_types::route::Route;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::{NetworkId, ObjectId, Refusal, ServiceId};
 
@@ -36,8 +35,6 @@ pub(crate) enum Claim {
     Ingress,
     /// A revision of a stack.
     Revision(String, u64),
-    /// Host name and path of a route.
-    Route(String, String),
 }
 
 /// Kinds whose names are unique.
@@ -80,11 +77,6 @@ impl Claim {
         Self::Name(NameOf::Volume, name.to_owned())
     }
 
-    /// The claim on the address of a route.
-    pub(crate) fn route(route: &Route) -> Self {
-        Self::Route(route.host.to_string(), route.path.clone())
-    }
-
     pub(crate) fn refusal(&self, owner: ObjectId) -> Refusal {
         match self {
             Self::Name(kind, name) => {
@@ -98,9 +90,6 @@ impl Claim {
             }
             Self::Revision(stack, revision) => {
                 Refusal::Invalid(format!("revision {revision} of stack {stack} is {owner}"))
-            }
-            Self::Route(host, path) => {
-                Refusal::Taken(format!("route {host}{path} is held by {owner}"))
             }
             Self::Ingress => {
                 Refusal::Invalid(format!("ingress network is already present: {owner}"))

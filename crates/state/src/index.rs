@@ -24,6 +24,7 @@ use crate::event::Event;
 use crate::hash::Sum;
 use crate::history::History;
 use crate::range::range;
+use crate::routes::RouteKey;
 
 /// Elements per chunk: small enough that the copy a write needs is cheap, large enough that the
 /// tree above is shallow. Found by `examples/state-bench.rs`.
@@ -70,6 +71,8 @@ pub(crate) struct Tables {
     pub(crate) links: Keys<(ObjectId, ObjectId)>,
     /// Published ports of services.
     pub(crate) ports: Keys<PortKey>,
+    /// Routes of services.
+    pub(crate) routes: Keys<RouteKey>,
     /// Tasks of services, in the order of their slots.
     pub(crate) slots: Keys<SlotKey>,
     /// Tasks that have a node.
@@ -308,12 +311,12 @@ impl Tables {
         )))
     }
 
-    /// A service that publishes the port in any mode.
-    pub(crate) fn port_holder(&self, protocol: Protocol, published: u16) -> Option<ServiceId> {
+    /// The services that publish the port in any mode.
+    pub(crate) fn port_holders(&self, protocol: Protocol, published: u16) -> impl Iterator<Item = ServiceId> {
         let key = |mode, service| PortKey { protocol, published, mode, service };
         let first = key(PublishMode::Ingress, ServiceId::MIN);
         let last = key(PublishMode::Host, ServiceId::MAX);
-        range(self.ports.root(), first, last).next().map(|(port, ())| port.service)
+        range(self.ports.root(), first, last).map(|(port, ())| port.service)
     }
 
     fn release(&mut self, me: ObjectId, held: &Holdings) {

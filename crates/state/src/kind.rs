@@ -63,6 +63,9 @@ stored! {
         fn holdings(&self) -> Holdings {
             service_holdings(self)
         }
+        fn reindex(tables: &mut Tables, old: Option<&Self>, new: Option<&Self>) {
+            tables.reindex_routes(old, new);
+        }
     }
     Task TaskId tasks {
         fn holdings(&self) -> Holdings {
@@ -152,7 +155,6 @@ fn service_holdings(service: &Service) -> Holdings {
     };
     let mut claims = vec![Claim::name(NameOf::Service, &spec.annotations.name)];
     claims.extend(service.endpoint.virtual_ips.iter().map(address));
-    claims.extend(spec.routes().iter().map(Claim::route));
     Holdings {
         claims,
         links: service_references(spec),

@@ -1,17 +1,32 @@
-//! The routes of all services. The index of claims has their addresses, so no query reads a service
-//! without routes.
+//! The routes of all services. An index has their addresses, so no query reads a service without routes.
 
 use std::sync::Arc;
 
 use swarm_types::route::{HostName, OwnCertificate, Route};
-use swarm_types::{ObjectId, Service};
+use swarm_types::{Service, ServiceId};
 
 use crate::Snapshot;
-use crate::claims::Claim;
 use crate::index::Tables;
 use crate::range::range;
 
+/// Host name, path and service of a route. Within a group, two services can have the same address.
+pub(crate) type RouteKey = (String, String, ServiceId);
+
+fn keys(service: &Service) -> impl Iterator<Item = RouteKey> + use<> {
+    let id = service.id;
+    service.spec.routes().into_iter().map(move |route| (route.host.to_string(), route.path, id))
+}
+
 impl Tables {
+    pub(crate) fn reindex_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
+        for key in old.into_iter().flat_map(keys) {
+            self.routes.remove_cow(&key);
+        }
+        for key in new.into_iter().flat_map(keys) {
+            self.routes.insert_cow(key);
+        }
+    }
+
     /// The routes of one host name or of all, with their services; sorted by host name and path.
     pub(crate) fn routes<'t>(
         &'t self,
@@ -19,13 +34,12 @@ impl Tables {
     ) -> impl Iterator<Item = (&'t Arc<Service>, Route)> + use<'t> {
         let end = char::MAX.to_string();
         let (first, last) = host.map_or(("", end.as_str()), |it| (it.as_str(), it.as_str()));
-        let first = Claim::Route(first.to_owned(), String::new());
-        let last = Claim::Route(last.to_owned(), end.clone());
-        range(self.claims.root(), first, last).filter_map(|(claim, holder)| {
-            let ObjectId::Service(id) = holder else { return None };
+        let first = (first.to_owned(), String::new(), ServiceId::MIN);
+        let last = (last.to_owned(), end.clone(), ServiceId::MAX);
+        range(self.routes.root(), first, last).filter_map(|((host, path, id), ())| {
             let service = self.services.get(id)?;
-            let route = service.spec.routes().into_iter().find(|it| Claim::route(it) == *claim)?;
-            Some((service, route))
+            let mut routes = service.spec.routes().into_iter();
+            Some((service, routes.find(|it| it.host.as_str() == host && it.path == *path)?))
         })
     }
 }

@@ -216,11 +216,11 @@ impl Snapshot {
     /// A service that publishes the port, on every node or on single ones.
     #[must_use]
     pub fn port_holder(&self, protocol: Protocol, published: u16) -> Option<ServiceId> {
-        self.0.tables.port_holder(protocol, published)
+        self.0.tables.port_holders(protocol, published).next()
     }
 
     /// True when the service can be given the spec: every object that it refers to is there, and its ports
-    /// are free.
+    /// and routes are free.
     #[must_use]
     pub fn can_take(&self, service: ServiceId, spec: &ServiceSpec) -> bool {
         let tables = &self.0.tables;
@@ -231,6 +231,7 @@ impl Snapshot {
         };
         service_references(spec).iter().all(|object| exists(tables, object))
             && spec.endpoint.ports.iter().all(is_free)
+            && tables.check_routes(service, spec).is_ok()
     }
 
     /// True when the node is down or was removed.

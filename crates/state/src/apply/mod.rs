@@ -13,6 +13,7 @@ mod open;
 mod page_session;
 mod payload;
 mod rotation;
+mod route;
 mod service;
 mod session;
 mod slot;
@@ -77,6 +78,9 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         txn.change(change)
     })?;
     txn.close();
+    if txn.level > 1 {
+        txn.check_routes(first)?;
+    }
     if txn.defers_ports {
         txn.check_deferred_ports(first)?;
     }

@@ -14,5 +14,6 @@ mod objects;
 mod processes;
 mod refusals;
 mod restores;
+mod routes;
 mod scenarios;
 mod stops;
