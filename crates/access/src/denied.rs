@@ -28,6 +28,8 @@ pub(crate) enum Grant<'a> {
     Network(&'a str),
     /// Numbers, separated by commas.
     Ports(&'a str),
+    /// Host names, separated by commas.
+    Hostnames(&'a str),
     /// The caller can change its request; the text says how.
     Advice(&'a str),
 }
@@ -55,6 +57,7 @@ impl Caller {
             Grant::AllStacks => "--all-stacks".to_owned(),
             Grant::Network(network) => format!("--network-add {network}"),
             Grant::Ports(ports) => format!("--port-add {ports}"),
+            Grant::Hostnames(names) => format!("--hostname-add {names}"),
         };
         match self.principal {
             Principal::User(_) => {

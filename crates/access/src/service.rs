@@ -6,6 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::compose_labels::PROJECT;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_powers::service_host_powers;
+use swarm_types::route::HostName;
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
@@ -53,6 +54,7 @@ pub(crate) fn check_write(
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
     check_networks(own, after, granted, new)?;
     check_ports(own, granted, new)?;
+    check_hostnames(own, granted, new)?;
     check_admin_labels(own, old, new)?;
     match old.is_some_and(|old| repository(old) == repository(new)) {
         true => Ok(()),
@@ -127,6 +129,7 @@ pub(crate) fn check_rollback_target(
     let allowed = check_unreserved(own, target, "restore")
         .and_then(|()| check_networks(own, after, present, target))
         .and_then(|()| check_ports(own, present, target))
+        .and_then(|()| check_hostnames(own, present, target))
         .and_then(|()| check_admin_labels(own, present, target));
     allowed.map_err(|_| {
         let name = &target.annotations.name;
@@ -232,6 +235,25 @@ fn check_ports(
     match Vec::from_iter(missing.iter().map(u16::to_string)).join(",") {
         ports if ports.is_empty() => Ok(()),
         ports => Err(own.caller.deny(format!("publish port {ports}"), Grant::Ports(&ports))),
+    }
+}
+
+/// The host names of `granted` count as granted.
+fn check_hostnames(
+    own: &Ownership<'_>,
+    granted: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), Denied> {
+    let known = granted.map(ServiceSpec::routes).unwrap_or_default();
+    let is_granted = |host: &HostName| {
+        known.iter().any(|it| it.host == *host)
+            || own.caller.rights.hostnames.iter().any(|pattern| host.matches(pattern))
+    };
+    let hosts = spec.routes().into_iter().map(|route| route.host);
+    let missing: BTreeSet<HostName> = hosts.filter(|host| !is_granted(host)).collect();
+    match Vec::from_iter(missing.iter().map(HostName::as_str)).join(",") {
+        names if names.is_empty() => Ok(()),
+        names => Err(own.caller.deny(format!("use host name {names}"), Grant::Hostnames(&names))),
     }
 }
 

@@ -37,13 +37,16 @@ pub struct Rights {
     pub networks: BTreeSet<String>,
     /// Ports that a deployer's services may publish on the routing mesh.
     pub ports: BTreeSet<u16>,
+    /// Host names that a deployer's services may have routes for: `NAME`, or `*.DOMAIN` for all
+    /// names below a domain.
+    pub hostnames: BTreeSet<String>,
 }
 
 impl Rights {
     /// The role for these stacks, without further grants.
     #[must_use]
     pub const fn new(role: Role, stacks: Stacks) -> Self {
-        Self { role, stacks, networks: BTreeSet::new(), ports: BTreeSet::new() }
+        Self { role, stacks, networks: BTreeSet::new(), ports: BTreeSet::new(), hostnames: BTreeSet::new() }
     }
 
     /// The rights of an admin.

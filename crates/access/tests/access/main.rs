@@ -6,5 +6,6 @@ mod calls;
 mod data;
 mod host_powers;
 mod messages;
+mod routes;
 mod world;
 mod writes;

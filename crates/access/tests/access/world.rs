@@ -33,6 +33,7 @@ pub(crate) fn user(role: Role, stacks: &[&str]) -> Caller {
     let mut rights = Rights::new(role, stacks);
     rights.networks.insert("edge".to_owned());
     rights.ports.insert(8080);
+    rights.hostnames.extend(["shop.example", "*.shop.internal"].map(String::from));
     Caller { principal: Principal::User(id()), name: "ann".to_owned(), rights }
 }
 

@@ -2,6 +2,7 @@
 
 use swarm_proto::{field, v1};
 use swarm_types::object::user::{OidcIdentity, UserToken};
+use swarm_types::route::HostName;
 use swarm_types::spec::Annotations;
 use swarm_types::{
     Change, Expect, Expected, Meta, ObjectId, RequestId, Rights, Role, Stacks, Timestamp, User,
@@ -139,7 +140,13 @@ fn check(user: &User) -> Result<(), Status> {
 
 /// Refuses limits and grants that the role would ignore.
 fn check_rights(rights: &Rights) -> Result<(), &'static str> {
-    let has_grants = !rights.networks.is_empty() || !rights.ports.is_empty();
+    let has_grants = !rights.networks.is_empty() || !rights.ports.is_empty() || !rights.hostnames.is_empty();
+    // A grant is compared with host names, which are in lower case.
+    let is_pattern = |text: &String| {
+        let domain = text.strip_prefix("*.").map(|domain| format!("a.{domain}"));
+        let name = domain.as_ref().unwrap_or(text);
+        name.parse::<HostName>().is_ok_and(|it| it.as_str() == name)
+    };
     match (rights.role, &rights.stacks) {
         (Role::Admin, Stacks::Only(_)) => {
             Err("an admin cannot be limited to stacks: leave --stack out, or use --role deployer")
@@ -147,9 +154,14 @@ fn check_rights(rights: &Rights) -> Result<(), &'static str> {
         // The empty name stands for the objects without a stack.
         (_, Stacks::Only(names)) if names.contains("") => Err("the name of a stack is empty"),
         (Role::Admin | Role::Viewer, _) if has_grants => Err(
-            "networks and ports are granted only to deployers: remove them, or use --role deployer",
+            "networks, ports and host names are granted only to deployers: remove them, or use \
+             --role deployer",
         ),
         _ if rights.ports.contains(&0) => Err("port 0 cannot be granted: use 1 to 65535"),
+        _ if !rights.hostnames.iter().all(is_pattern) => Err(
+            "invalid host name: grant a name in lower case, such as shop.example.com, or all names \
+             below a domain, such as *.example.com",
+        ),
         _ => Ok(()),
     }
 }

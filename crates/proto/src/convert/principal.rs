@@ -47,6 +47,7 @@ impl From<&Rights> for v1::Rights {
             stacks,
             networks: it.networks.iter().cloned().collect(),
             ports: it.ports.iter().copied().map(u32::from).collect(),
+            hostnames: it.hostnames.iter().cloned().collect(),
         }
     }
 }
@@ -64,6 +65,7 @@ impl TryFrom<v1::Rights> for Rights {
             },
             networks: it.networks.into_iter().collect(),
             ports: ports.into_iter().collect(),
+            hostnames: it.hostnames.into_iter().collect(),
         })
     }
 }

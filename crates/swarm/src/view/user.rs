@@ -7,7 +7,7 @@ use swarm_types::{Stacks, Timestamp, User};
 use crate::output::{List, ListKind, Row};
 
 const USERS: ListKind = ListKind {
-    table: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Networks}}\t{{.Ports}}\t{{.Expires}}\t{{.Login}}",
+    table: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Networks}}\t{{.Ports}}\t{{.Hostnames}}\t{{.Expires}}\t{{.Login}}",
     headers: &[
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -15,6 +15,7 @@ const USERS: ListKind = ListKind {
         ("Stacks", "STACKS"),
         ("Networks", "NETWORKS"),
         ("Ports", "PORTS"),
+        ("Hostnames", "HOSTNAMES"),
         ("Expires", "EXPIRES"),
         ("Login", "LOGIN"),
     ],
@@ -33,6 +34,7 @@ pub(crate) fn list(users: &[User], now: Timestamp) -> List {
             ("Stacks", stacks(user)),
             ("Networks", joined(&user.rights.networks)),
             ("Ports", joined(&user.rights.ports)),
+            ("Hostnames", joined(&user.rights.hostnames)),
             ("Expires", expiry(user.expires_at, now)),
             ("Login", login(user, now)),
         ])
@@ -50,6 +52,7 @@ pub(crate) fn settings(user: &User) -> Value {
         "Stacks": stacks(user),
         "Networks": joined(&user.rights.networks),
         "Ports": joined(&user.rights.ports),
+        "Hostnames": joined(&user.rights.hostnames),
         "Expires": user.expires_at.and_then(time),
     })
 }

@@ -31,6 +31,9 @@ pub(crate) struct Create {
     /// Let a deployer's services publish this port; may be repeated
     #[arg(long, value_delimiter = ',')]
     port: Vec<u16>,
+    /// Let a deployer's services serve HTTPS under this name, or under all of *.DOMAIN; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    hostname: Vec<String>,
     /// End the access after this time, such as 90d or 12h
     #[arg(long, value_name = "DURATION", default_value = "never", value_parser = Lifetime::parse)]
     expires: Lifetime,
@@ -51,7 +54,8 @@ pub(super) async fn run(args: Create, client: &Client, out: &mut Printer) -> any
         true => anyhow::bail!("the user has no stacks: give --stack STACK or --all-stacks"),
     };
     let (networks, ports) = (args.network.into_iter().collect(), args.port.into_iter().collect());
-    let rights = Rights { networks, ports, ..Rights::new(args.role, stacks) };
+    let hostnames = args.hostname.into_iter().collect();
+    let rights = Rights { networks, ports, hostnames, ..Rights::new(args.role, stacks) };
     let oidc = args.oidc_issuer.zip(args.oidc_subject);
     let oidc = oidc.map(|(issuer, subject)| OidcIdentity { issuer, subject });
     let secret = oidc.is_none().then(UserSecret::generate);

@@ -15,7 +15,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct Update {
-    /// Role: viewer, deployer or admin. Only a deployer keeps its networks and ports
+    /// Role: viewer, deployer or admin. Only a deployer keeps its networks, ports and host names
     #[arg(long, value_parser = role)]
     role: Option<Role>,
     /// Replace the list of stacks; may be repeated
@@ -42,6 +42,12 @@ pub(crate) struct Update {
     /// Withdraw a port; running services keep it
     #[arg(long, value_name = "PORT", value_delimiter = ',')]
     port_rm: Vec<u16>,
+    /// Let the user's services serve HTTPS under a name, or under all of *.DOMAIN
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    hostname_add: Vec<String>,
+    /// Withdraw a host name; running services keep it
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    hostname_rm: Vec<String>,
     /// End the access after this time from now, such as 90d or 12h, or never
     #[arg(long, value_name = "DURATION", value_parser = Lifetime::parse)]
     expires: Option<Lifetime>,
@@ -89,6 +95,7 @@ impl Update {
         }
         edit(&mut rights.networks, &self.network_add, &self.network_rm, "network")?;
         edit(&mut rights.ports, &self.port_add, &self.port_rm, "port")?;
+        edit(&mut rights.hostnames, &self.hostname_add, &self.hostname_rm, "host name")?;
         Ok(rights)
     }
 }
