@@ -56,7 +56,7 @@ pub(super) fn container(
         "can't create 'AutoRemove' container with restart policy",
     )?;
     limits(&task.resources, request, host)?;
-    api_label(task)
+    swarm_labels(task)
 }
 
 /// A priority holds on a single network. The node does not choose among several by it.
@@ -241,10 +241,10 @@ pub(super) fn discard_unsupported(
     lacking.into_iter().map(|it| format!("Your kernel does not support {it} discarded.")).collect()
 }
 
-/// Refuses what a service with the label `swarm.api` cannot have either. Other rules of services do not apply.
-fn api_label(spec: &TaskSpec) -> Checked {
+/// Applies the rules of services about the labels `swarm.api` and `swarm.https`, and no others.
+fn swarm_labels(spec: &TaskSpec) -> Checked {
     let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
     let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
     let mut broken = invalid.violations.into_iter();
-    broken.find(|it| it.rule.0.starts_with("api-")).map_or(Ok(()), |it| Err(it.message))
+    broken.find(|it| it.rule.0.starts_with("api-") || it.rule.0.starts_with("https-")).map_or(Ok(()), |it| Err(it.message))
 }

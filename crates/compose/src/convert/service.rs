@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::image::ImageRef;
+use swarm_types::route::{self, CERTIFICATE_LABEL, KEY_LABEL};
 use swarm_types::spec::container::{
     ContainerSpec, DnsConfig, HealthConfig, Isolation, Ulimit as Limit,
 };
@@ -51,6 +52,7 @@ pub(super) fn service(
     });
     let mut labels = namespace.labels(&service.deploy.labels);
     labels.insert(IMAGE_LABEL.to_owned(), service.image.clone());
+    add_route_labels(&mut labels, service, config, namespace, &path)?;
     let logging = service.logging.as_ref();
     let spec = ServiceSpec {
         annotations: Annotations { name: namespace.name("", key), labels },
@@ -140,9 +142,11 @@ fn container(
         text => word(text, &ISOLATIONS)
             .map_err(|error| path.child("isolation").fault(error.to_string()))?,
     };
+    let mut labels = namespace.labels(&service.labels);
+    labels.retain(|key, _| !route::is_label(key));
     Ok(ContainerSpec {
         image: service.image.clone(),
-        labels: namespace.labels(&service.labels),
+        labels,
         command: service.entrypoint.clone(),
         args: service.command.clone(),
         hostname: service.hostname.clone(),
@@ -367,4 +371,29 @@ fn references(
     }
     targets.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(targets)
+}
+
+/// Adds the labels of routes that the file has under `labels`, where users of Compose expect them.
+/// Replaces the key of a secret of the file by its name.
+fn add_route_labels(
+    labels: &mut BTreeMap<String, String>,
+    service: &Service,
+    config: &Config,
+    namespace: &Namespace<'_>,
+    path: &Path,
+) -> Read<()> {
+    for (key, value) in service.labels.iter().filter(|(key, _)| route::is_label(key)) {
+        if labels.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
+            let reason = format!("deploy.labels has another value of {key}; remove one of them");
+            return Err(path.child("labels").fault(reason));
+        }
+    }
+    for label in [CERTIFICATE_LABEL, KEY_LABEL] {
+        if let Some(value) = labels.get_mut(label)
+            && let Some(secret) = config.secrets.get(value.as_str())
+        {
+            *value = namespace.name(&secret.name, value);
+        }
+    }
+    Ok(())
 }

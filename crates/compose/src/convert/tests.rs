@@ -284,3 +284,21 @@ fn request_says_which_settings_the_file_names() {
     let network = NetworkTarget::Network(spec.networks[0].id);
     assert!(spec.services.iter().all(|it| it.spec.task.networks[0].target == network));
 }
+
+#[test]
+fn route_labels_go_to_the_service_and_name_the_secrets_of_the_file() {
+    let file = |deploy: &str| {
+        format!(
+            "services: {{web: {{image: a, labels: {{swarm.https: a.example}}, deploy: {{labels: \
+             {{{deploy}}}}}}}}}\nsecrets: {{pem: {{environment: WORD}}}}"
+        )
+    };
+
+    let stack = stack(&file("swarm.https.certificate: pem, swarm.https.key: of_cluster"));
+
+    let web = &stack.services[0];
+    assert_eq!(web.spec.routes()[0].address(), "a.example");
+    assert_eq!(Vec::from_iter(web.spec.certificate_secrets()), ["shop_pem", "of_cluster"]);
+    assert!(!container(web).labels.contains_key("swarm.https"));
+    assert!(refusal(&file("swarm.https: b.example")).contains("another value of swarm.https"));
+}

@@ -122,8 +122,9 @@ impl ContainerSpec {
         let key = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
         let own: Vec<String> = self.env.iter().map(|it| key(it)).collect();
         self.env.extend(image.env.iter().filter(|it| !own.contains(&key(it))).cloned());
-        // An image must not choose the role of its containers.
-        for (key, value) in image.labels.iter().filter(|(key, _)| *key != container_api::LABEL) {
+        // An image must not choose the role or the routes of its containers.
+        let is_inherited = |key: &str| key != container_api::LABEL && !crate::route::is_label(key);
+        for (key, value) in image.labels.iter().filter(|(key, _)| is_inherited(key)) {
             self.labels.entry(key.clone()).or_insert_with(|| value.clone());
         }
         if let Some(check) = &image.healthcheck {
