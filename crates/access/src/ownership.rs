@@ -147,7 +147,8 @@ impl<'a> Ownership<'a> {
         let container = new.task.container().into_iter();
         let secrets = container.clone().flat_map(|it| &it.secrets).map(|it| it.name.as_str());
         let secrets = secrets.chain(new.certificate_secrets());
-        let secrets = secrets.filter_map(|it| state.secret_by_name(it).cloned().map(Object::Secret));
+        let secrets =
+            secrets.filter_map(|it| state.secret_by_name(it).cloned().map(Object::Secret));
         let configs = container.flat_map(|it| &it.configs);
         let configs =
             configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));

@@ -35,6 +35,7 @@ mod problems;
 mod remote;
 mod resolve;
 mod retry;
+mod routes;
 mod services;
 mod stacks;
 mod tar;

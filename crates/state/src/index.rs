@@ -312,7 +312,11 @@ impl Tables {
     }
 
     /// The services that publish the port in any mode.
-    pub(crate) fn port_holders(&self, protocol: Protocol, published: u16) -> impl Iterator<Item = ServiceId> {
+    pub(crate) fn port_holders(
+        &self,
+        protocol: Protocol,
+        published: u16,
+    ) -> impl Iterator<Item = ServiceId> {
         let key = |mode, service| PortKey { protocol, published, mode, service };
         let first = key(PublishMode::Ingress, ServiceId::MIN);
         let last = key(PublishMode::Host, ServiceId::MAX);

@@ -46,7 +46,13 @@ impl Rights {
     /// The role for these stacks, without further grants.
     #[must_use]
     pub const fn new(role: Role, stacks: Stacks) -> Self {
-        Self { role, stacks, networks: BTreeSet::new(), ports: BTreeSet::new(), hostnames: BTreeSet::new() }
+        Self {
+            role,
+            stacks,
+            networks: BTreeSet::new(),
+            ports: BTreeSet::new(),
+            hostnames: BTreeSet::new(),
+        }
     }
 
     /// The rights of an admin.

@@ -83,6 +83,10 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Control/ListProblems", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListProblemsResponse| answers::problems(cx, it))),
+    Call::new("Control/ListRoutes", Viewer)
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListRoutesResponse| {
+            list(cx, &mut it.routes, |cx, route| cx.authorize(Read(&route.stack)))
+        })),
     // Secrets, configs and networks.
     Call::new("Control/CreateSecret", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::CreateSecretRequest| {

@@ -50,7 +50,8 @@ fn rollback_restores_no_host_name_without_a_grant() {
     world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "bank.example"))]);
     world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "shop.example"))]);
 
-    let back = Change::RollbackService(world.service("shop_web").id, Box::new(UpdateStatus::swapped()));
+    let back =
+        Change::RollbackService(world.service("shop_web").id, Box::new(UpdateStatus::swapped()));
 
     assert_verdict(world.write(&ann(), &[back]), "--hostname-add bank.example", "rollback");
 }

@@ -246,5 +246,7 @@ fn swarm_labels(spec: &TaskSpec) -> Checked {
     let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
     let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
     let mut broken = invalid.violations.into_iter();
-    broken.find(|it| it.rule.0.starts_with("api-") || it.rule.0.starts_with("https-")).map_or(Ok(()), |it| Err(it.message))
+    broken
+        .find(|it| it.rule.0.starts_with("api-") || it.rule.0.starts_with("https-"))
+        .map_or(Ok(()), |it| Err(it.message))
 }

@@ -50,4 +50,20 @@ pub struct Cluster {
     pub data_path_port: u32,
     #[serde(serialize_with = "omit_empty")]
     pub spec: Option<Spec>,
+    #[serde(rename = "HTTPS", serialize_with = "omit_empty")]
+    pub https: Option<HttpsSettings>,
+}
+
+#[derive(PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HttpsSettings {
+    pub acme_email: String,
+    pub acme_server: String,
+    #[serde(rename = "AcmeCA")]
+    pub acme_ca: String,
+    pub acme_skip_check: bool,
+    pub proxy_image: String,
+    pub proxy_constraints: Vec<String>,
+    #[serde(rename = "UIHost")]
+    pub ui_host: String,
 }

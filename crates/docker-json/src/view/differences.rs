@@ -73,6 +73,11 @@ pub fn spec(object: &Object) -> Value {
         spec["Backup"] =
             serde_json::json!({ "Repository": backup.repository, "Secret": backup.secret });
     }
+    if let Object::Cluster(it) = object
+        && let Some(https) = json::https_settings(&it.spec)
+    {
+        spec["HTTPS"] = serde_json::to_value(https).unwrap_or_default();
+    }
     spec
 }
 

@@ -40,6 +40,8 @@ impl Control {
         for spec in &stack.secrets {
             super::backup::check_rotation(&snapshot, spec).await?;
         }
+        let specs = Vec::from_iter(stack.services.iter().map(|it| &it.spec));
+        super::route::check_issuers(&snapshot, &specs)?;
         let plan = |view: &Snapshot, origin| {
             let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
             let mut plan =

@@ -21,6 +21,7 @@ mod payload;
 mod placeholders;
 mod read;
 mod root_rotation;
+mod route;
 mod server;
 mod service;
 mod single_calls;

@@ -226,6 +226,14 @@ impl v1::control_server::Control for Control {
         self.history(request.into_inner()).await.map(Response::new)
     }
 
+    async fn list_routes(
+        &self,
+        request: Request<v1::ListRoutesRequest>,
+    ) -> Answer<v1::ListRoutesResponse> {
+        self.caller(&request)?;
+        self.routes(request.into_inner()).await.map(Response::new)
+    }
+
     async fn get_cluster(
         &self,
         request: Request<v1::GetClusterRequest>,

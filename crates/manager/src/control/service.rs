@@ -226,14 +226,19 @@ impl Control {
         if missing.is_empty() { Ok(spec) } else { Err(Status::unimplemented(missing.join("; "))) }
     }
 
-    /// Rejects a schedule while some managers are of an older version. They would run the job at
-    /// once.
+    /// Rejects schedules and routes while some managers are of an older version. They would run the
+    /// job at once, and ignore the routes.
     fn check_level(&self, spec: &ServiceSpec) -> Result<(), Status> {
         let snapshot = self.core.raft.snapshot();
         let is_old = snapshot.cluster().is_some_and(|cluster| cluster.level < LEVEL);
         if is_old && spec.is_scheduled() {
             return Err(Status::failed_precondition(
                 "a job can have a schedule once all managers have this version: upgrade the others",
+            ));
+        }
+        if is_old && spec.is_routed() {
+            return Err(Status::failed_precondition(
+                "a service can have routes once all managers have this version: upgrade the others",
             ));
         }
         Ok(())
@@ -298,6 +303,7 @@ fn reviewed(
     }
     let old = snapshot.service(&id).map(|it| &it.spec);
     check_container_name(snapshot.services().map(|it| &it.spec), old, spec).map_err(invalid)?;
+    super::route::check_issuers(snapshot, &[spec])?;
     let warnings = review_sidecars(snapshot, old, spec).map_err(invalid)?;
     let mut review = review_volumes(snapshot, id, old, spec).map_err(invalid)?;
     review.warnings.extend(warnings);

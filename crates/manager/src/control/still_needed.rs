@@ -2,6 +2,7 @@
 //! task or by the spec that an update may return to.
 
 use swarm_state::Snapshot;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{ResourceReference, TaskSpec};
 use swarm_types::{Change, ObjectId, RequestId};
 use tonic::Status;
@@ -58,7 +59,13 @@ fn check_removal(snapshot: &Snapshot, object: ObjectId, name: &str) -> Result<Ve
                 task.name()
             )));
         }
-        if service.previous.as_ref().is_none_or(|back| !names(&back.spec.task, object)) {
+        let needs = |spec: &ServiceSpec| {
+            let mut secrets =
+                spec.certificate_secrets().filter_map(|it| snapshot.secret_by_name(it));
+            names(&spec.task, object) || secrets.any(|it| object == ObjectId::Secret(it.id))
+        };
+        // The state rejects the removal of a secret with a present certificate.
+        if needs(&service.spec) || service.previous.as_ref().is_none_or(|back| !needs(&back.spec)) {
             continue;
         }
         if service.is_updating() || service.is_paused() {

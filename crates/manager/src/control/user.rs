@@ -140,7 +140,8 @@ fn check(user: &User) -> Result<(), Status> {
 
 /// Refuses limits and grants that the role would ignore.
 fn check_rights(rights: &Rights) -> Result<(), &'static str> {
-    let has_grants = !rights.networks.is_empty() || !rights.ports.is_empty() || !rights.hostnames.is_empty();
+    let has_grants =
+        !rights.networks.is_empty() || !rights.ports.is_empty() || !rights.hostnames.is_empty();
     // A grant is compared with host names, which are in lower case.
     let is_pattern = |text: &String| {
         let domain = text.strip_prefix("*.").map(|domain| format!("a.{domain}"));

@@ -16,6 +16,7 @@ mirror!(HttpsConfig {
     acme_email: same,
     acme_server: same,
     acme_ca: same,
+    acme_skip_check: same,
     proxy_image: same,
     proxy_constraints: same,
     ui_host: same,

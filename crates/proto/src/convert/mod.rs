@@ -18,6 +18,7 @@ mod object_id;
 mod principal;
 mod problem;
 mod refusal;
+mod route;
 mod secret;
 mod service;
 pub(crate) mod task;

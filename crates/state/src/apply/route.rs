@@ -19,7 +19,8 @@ impl Txn {
     pub(super) fn check_routes(&self, first: usize) -> Result<(), Refusal> {
         for event in self.events.iter().skip(first) {
             match (event.before(), event.after()) {
-                (Some(Object::Service(old)), Some(Object::Service(new))) if old.spec == new.spec => {}
+                (Some(Object::Service(old)), Some(Object::Service(new)))
+                    if old.spec == new.spec => {}
                 (_, Some(Object::Service(written))) => {
                     let Some(service) = self.tables.services.get(&written.id) else { continue };
                     self.tables.check_routes(service.id, &service.spec)?;
@@ -62,7 +63,8 @@ impl Tables {
         routes.iter().try_for_each(|route| self.check_address(id, spec, route))?;
         for secret in spec.certificate_secrets() {
             // A deploy removes older versions, and a rollback renames them.
-            let is_usable = |it: &Secret| !it.internal && it.spec.annotations.version_of().is_none();
+            let is_usable =
+                |it: &Secret| !it.internal && it.spec.annotations.version_of().is_none();
             if !self.secret_by_name(secret).is_some_and(is_usable) {
                 return invalid(format!(
                     "secret not found: {secret}, the certificate of service {name}; create it, or \
@@ -84,7 +86,12 @@ impl Tables {
         Err(port_conflict(name, port.published, &host))
     }
 
-    fn check_address(&self, id: ServiceId, spec: &ServiceSpec, route: &Route) -> Result<(), Refusal> {
+    fn check_address(
+        &self,
+        id: ServiceId,
+        spec: &ServiceSpec,
+        route: &Route,
+    ) -> Result<(), Refusal> {
         let host = &route.host;
         // Browsers send the page's cookie to every port of its host.
         if self.ui_host().as_ref() == Some(host) {

@@ -4,7 +4,7 @@
 
 use swarm_client::{Client, ClusterBackupView, Consistency, Info as NodeInfo};
 use swarm_types::Timestamp;
-use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
+use swarm_types::spec::cluster::{BackupConfig, ClusterSpec, HttpsConfig};
 use swarm_types::text;
 
 use crate::output::Printer;
@@ -91,6 +91,7 @@ fn rows(info: &NodeInfo, days_left: Option<i64>) -> Vec<(&'static str, String)> 
     }
     if let Some(spec) = &info.settings {
         rows.extend(settings(spec));
+        rows.extend(https_rows(&spec.https));
     }
     rows.extend([
         ("Version", info.version.clone()),
@@ -121,6 +122,24 @@ fn settings(spec: &ClusterSpec) -> [(&'static str, String); 15] {
         ("  Force Rotate", spec.ca.force_rotate.to_string()),
         (" Autolock Managers", spec.autolock.to_string()),
     ]
+}
+
+/// Returns the settings of routes that differ from the defaults, below a heading.
+fn https_rows(config: &HttpsConfig) -> Vec<(&'static str, String)> {
+    let only_if = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
+    let has_acme = !config.acme_email.is_empty() || !config.acme_server.is_empty();
+    let mut rows = vec![
+        ("  ACME Email", config.acme_email.clone()),
+        ("  ACME Server", only_if(has_acme, config.acme_server())),
+        ("  ACME Server Root", only_if(!config.acme_ca.is_empty(), "from --acme-ca")),
+        ("  ACME Skip Check", only_if(config.acme_skip_check, "true")),
+        ("  Proxy Image", config.proxy_image.clone()),
+        ("  Proxy Constraints", config.proxy_constraints.join(", ")),
+        ("  Web Page Host", config.ui_host.clone()),
+    ];
+    rows.retain(|(_, value)| !value.is_empty());
+    let heading = (!rows.is_empty()).then(|| (" HTTPS", String::new()));
+    heading.into_iter().chain(rows).collect()
 }
 
 /// `status` is `None` if the manager did not answer.

@@ -37,6 +37,7 @@ mod ps;
 mod rebalance;
 #[cfg(feature = "daemon")]
 mod restore;
+mod route;
 mod run;
 mod service;
 mod stack;
@@ -116,6 +117,9 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Command),
+    /// Show the HTTPS addresses of services
+    #[command(subcommand)]
+    Route(route::Command),
     /// Manage configs
     #[command(subcommand)]
     Config(payload::ConfigCommand),
@@ -212,6 +216,7 @@ pub(crate) async fn run(
         Command::Run(command) => run::run(*command, &client, out).await,
         Command::Service(command) => service::run(command, &client, out).await,
         Command::Network(command) => network::run(command, &client, out).await,
+        Command::Route(command) => route::run(command, &client, out).await,
         Command::Config(command) => payload::run_config(command, &client, out).await,
         Command::Secret(command) => payload::run_secret(command, &client, out).await,
         Command::Volume(command) => volume::run(command, &client, out).await,

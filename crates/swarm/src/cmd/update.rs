@@ -3,6 +3,7 @@
 //! Changes settings of the cluster. Without flags it prints its help.
 
 mod backup;
+mod https;
 
 use swarm_client::Client;
 
@@ -24,11 +25,17 @@ pub(crate) struct Update {
     #[command(flatten)]
     backup: backup::BackupFlags,
     #[command(flatten)]
+    https: https::HttpsFlags,
+    #[command(flatten)]
     flags: ClusterFlags,
 }
 
 pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    if args.autolock.is_none() && args.backup.is_empty() && args.flags.is_empty() {
+    if args.autolock.is_none()
+        && args.backup.is_empty()
+        && args.https.is_empty()
+        && args.flags.is_empty()
+    {
         return help::run(&help::Help::of("update"), out);
     }
     let cluster = client.cluster().await?;
@@ -36,6 +43,7 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     args.flags.apply(&mut spec)?;
     spec.autolock = args.autolock.unwrap_or(spec.autolock);
     spec.backup = args.backup.apply(spec.backup)?;
+    spec.https = args.https.apply(spec.https)?;
     let warnings = client.update_cluster(&cluster, &spec).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
     args.flags.warnings().into_iter().for_each(|warning| out.warn(warning));

@@ -69,13 +69,14 @@ node.labels.disk==ssd postgres
         "update",
         "Examples:
   swarm update --autolock
-  swarm update --rebalance 1
+  swarm update --acme-email ops@example.com
   swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env",
     ),
     (
         "user update",
         "Examples:
   swarm user update ann --stack-add blog --port-add 8080
+  swarm user update ann --hostname-add shop.example.com
   swarm user update ann --new-token",
     ),
 ];
@@ -155,6 +156,8 @@ fn heading(id: &str) -> Option<&'static str> {
         | "data_path_port"
         | "default_addr_pool"
         | "default_addr_pool_mask_length" => "Overlay networks",
+        "ui_host" => "HTTPS",
+        _ if list.starts_with("acme_") || list.starts_with("proxy_") => "HTTPS",
         _ if list.starts_with("limit_") || list.starts_with("reserve_") => "Resources",
         _ if list.starts_with("restart_") => "Restart policy",
         _ if list.starts_with("health_") => "Health check",

@@ -114,7 +114,7 @@ pub struct RouteStatus {
     pub stack: String,
     /// The port of its tasks; 0 while that is not known.
     pub port: u16,
-    /// Where the certificate comes from: `acme`, `internal` or `own`.
+    /// Where the certificate comes from: `acme`, `internal` or `secret`; empty without a certificate.
     pub issuer: String,
     /// The end of the certificate; `None` without a certificate.
     pub expires_at: Option<Timestamp>,
@@ -123,6 +123,8 @@ pub struct RouteStatus {
     /// The last error of the certificate, the port or the proxy; empty without one. A route whose
     /// renewal fails has an error and waits for nothing.
     pub error: String,
+    /// True if waiting will not help soon: a user must act, or the next attempt is minutes away.
+    pub is_stuck: bool,
 }
 
 impl Route {

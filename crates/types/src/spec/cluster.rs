@@ -46,6 +46,8 @@ pub struct HttpsConfig {
     pub acme_server: String,
     /// PEM of the roots that the ACME server's own certificate leads to; empty for the host's roots.
     pub acme_ca: String,
+    /// Orders certificates without checking first that the name leads to the cluster.
+    pub acme_skip_check: bool,
     /// Image of the proxy; empty for the default. Use [`Self::proxy_image`] to read it.
     pub proxy_image: String,
     /// Placement constraints of the proxy, such as `node.labels.edge==true`; empty for all nodes.

@@ -8,8 +8,9 @@ use serde_json::Value;
 use swarm_client::ClusterSettings;
 use swarm_types::Sensitive;
 use swarm_types::object::node::TlsInfo;
-use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa};
+use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa, HttpsConfig};
 
+use crate::schema::node_info::HttpsSettings;
 use crate::schema::{Driver, ObjectVersion, cluster as wire, encode};
 
 /// The cluster as `GET /swarm` shows it, with the tokens of workers and managers, or as `/info`
@@ -67,6 +68,20 @@ pub(super) fn spec(spec: &ClusterSpec) -> wire::Spec {
         task_defaults: wire::TaskDefaults { log_driver },
         encryption_config: wire::EncryptionConfig { auto_lock_managers: spec.autolock },
     }
+}
+
+/// The settings of routes, for which Docker has no fields; `None` while all have their defaults.
+pub(in crate::view) fn https_settings(spec: &ClusterSpec) -> Option<HttpsSettings> {
+    let config = &spec.https;
+    (*config != HttpsConfig::default()).then(|| HttpsSettings {
+        acme_email: config.acme_email.clone(),
+        acme_server: config.acme_server.clone(),
+        acme_ca: config.acme_ca.clone(),
+        acme_skip_check: config.acme_skip_check,
+        proxy_image: config.proxy_image.clone(),
+        proxy_constraints: config.proxy_constraints.clone(),
+        ui_host: config.ui_host.clone(),
+    })
 }
 
 /// Without the signing key, which no call shows.

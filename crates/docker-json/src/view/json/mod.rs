@@ -25,6 +25,7 @@ use swarm_types::Timestamp;
 
 use crate::schema::{Time, encode};
 
+pub(super) use cluster::https_settings;
 pub use cluster::{cluster, cluster_spec};
 pub use image::{image, image_history, image_id, image_summary};
 pub use inspected::container;

@@ -24,6 +24,7 @@ pub fn info(info: &Info, expires: Option<Timestamp>) -> Value {
             id: info.cluster.map(|id| id.to_string()).unwrap_or_default(),
             data_path_port: info.data_path_port,
             spec: info.settings.as_ref().map(super::cluster::spec),
+            https: info.settings.as_ref().and_then(super::cluster::https_settings),
         },
         leader: info.leader.map(|id| id.to_string()).unwrap_or_default(),
         reachable: info.reachable.iter().map(ToString::to_string).collect(),

@@ -72,7 +72,9 @@ fields! {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
         network_key_period, rebalance, ca, default_log_driver, autolock, backup, https
     }
-    HttpsConfig { acme_email, acme_server, acme_ca, proxy_image, proxy_constraints, ui_host }
+    HttpsConfig {
+        acme_email, acme_server, acme_ca, acme_skip_check, proxy_image, proxy_constraints, ui_host
+    }
     BackupConfig { repository, secret }
     RaftConfig {
         snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick,

@@ -11,6 +11,7 @@ use swarm_types::TaskState;
 use swarm_types::convergence::{ConvergenceState, LAST_TRY, ServiceProgress, SlotProgress};
 use swarm_types::text::short_id;
 
+use crate::cmd::route;
 use crate::cmd::waiting::{self, Timeout};
 use crate::output::{self, Printer};
 use crate::view::schedule;
@@ -106,6 +107,13 @@ pub(crate) async fn until_done(
     out.note(format_args!("verify: Service {} converged", service.id));
     if let Some(update) = service.update_status.as_ref().filter(|it| it.state.is_paused()) {
         out.warn(format_args!("an earlier update has not gone on: {}", update.message));
+    }
+    // A route that was not served before does not fail an unrelated change.
+    if service.previous.as_ref().is_none_or(|it| it.spec.routes() != service.spec.routes()) {
+        let specs = std::slice::from_ref(&service.spec);
+        for route in route::served(specs, wait.timeout, client, out).await? {
+            out.note(format_args!("https://{}", route.address));
+        }
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use swarm_types::text::format_duration;
 use swarm_types::text::grammar::word;
 
 use super::diff::preview;
-use super::follow::follow;
+use super::follow::{await_routes, follow};
 use super::input::{Files, Images, prepare};
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
@@ -138,7 +138,11 @@ pub(crate) async fn conclude(
         if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
             out.note(format_args!("Stack {} is up to date.", stack.name));
         }
-        return Ok(());
+        return if wait.detach {
+            Ok(())
+        } else {
+            await_routes(&stack.name, wait, client, out).await
+        };
     };
     follow(deployment, wait, client, out).await
 }

@@ -140,7 +140,10 @@ fn lines(preview: &ServicePreview) -> Vec<String> {
             }
             ServiceMode::Global | ServiceMode::GlobalJob => "one new on each node".to_owned(),
         };
-        return vec![format!("service {name}: created"), format!("  tasks: {tasks}")];
+        let routes = preview.spec.routes().into_iter();
+        let routes = routes.map(|route| format!("  route: https://{}", route.address()));
+        let head = [format!("service {name}: created"), format!("  tasks: {tasks}")];
+        return head.into_iter().chain(routes).collect();
     };
     if !preview.is_change() {
         return [format!("service {name}: untouched")]

@@ -9,7 +9,7 @@ use swarm_types::spec::service::ServiceSpec;
 
 use super::volumes;
 use crate::cmd::service::wait::Wait;
-use crate::cmd::waiting;
+use crate::cmd::{route, waiting};
 use crate::output::Printer;
 
 /// Waits until the deployment has ended, unless `--detach` is given.
@@ -51,7 +51,26 @@ pub(super) async fn follow(
     if ended.state == DeploymentState::Completed {
         locate_volumes(&specs(&ended, client).await, client, out).await;
     }
-    conclusion(&ended, client, out).await
+    conclusion(&ended, client, out).await?;
+    await_routes(stack, wait, client, out).await
+}
+
+/// Waits until the routes of a stack are served, and prints their addresses.
+pub(super) async fn await_routes(
+    stack: &str,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let rows = client.stack_services(stack).await?;
+    let specs: Vec<_> = rows.into_iter().map(|row| row.service.spec).collect();
+    let width = specs.iter().map(|it| it.annotations.name.len()).max().unwrap_or(0);
+    for route in route::served(&specs, wait.timeout, client, out).await? {
+        if !out.quiet() {
+            out.line(format_args!("{:<width$}   https://{}", route.service_name, route.address))?;
+        }
+    }
+    Ok(())
 }
 
 /// The services of the deployment's stack. They only serve for notes, so a failed request gives none.

@@ -4,8 +4,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::Rule;
-use super::form::{bad_label, quote_value, too_long};
+use super::form::{bad_label, first_bad, quote_value, too_long};
+use crate::constraint::Constraint;
 use crate::defaults::CLUSTER_NAME;
+use crate::image::ImageRef;
+use crate::route::HostName;
 use crate::spec::cluster::{ClusterSpec, ExternalCa};
 use crate::text;
 
@@ -16,6 +19,8 @@ const NETWORK_KEY_PERIOD_MIN: Duration = Duration::from_secs(60);
 /// for minutes.
 const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(1500)..=Duration::from_secs(60);
+/// Size of the roots of an ACME server, in bytes. Each write of the cluster object includes them.
+const MAX_ACME_CA: usize = 64 << 10;
 
 pub(super) const RULES: &[Rule<ClusterSpec>] = &[
     Rule {
@@ -102,5 +107,76 @@ pub(super) const RULES: &[Rule<ClusterSpec>] = &[
             alone.then(|| "a key alone".to_owned())
         },
         breaks: |spec| spec.ca.signing_key = crate::Sensitive::new(vec![0]),
+    },
+    Rule {
+        id: "acme-email",
+        field: "--acme-email",
+        says: "the contact must be one address, such as ops@example.com",
+        found: |spec| {
+            let email = &spec.https.acme_email;
+            let is_address = email.split_once('@').is_some_and(|(user, domain)| {
+                let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"._+-".contains(&it);
+                !user.is_empty() && user.bytes().all(is_plain) && domain.parse::<HostName>().is_ok()
+            });
+            (!email.is_empty() && !is_address).then(|| quote_value(email))
+        },
+        breaks: |spec| spec.https.acme_email = "ops".to_owned(),
+    },
+    Rule {
+        id: "acme-server",
+        field: "--acme-server",
+        says: "the directory must be a URL that begins with https://",
+        found: |spec| {
+            let url = spec.https.acme_server();
+            let rest = url.strip_prefix("https://").filter(|it| !it.is_empty());
+            rest.is_none_or(|it| !it.bytes().all(|it| it.is_ascii_graphic()))
+                .then(|| quote_value(url))
+        },
+        breaks: |spec| spec.https.acme_server = "http://ca.example".to_owned(),
+    },
+    Rule {
+        id: "acme-ca",
+        field: "--acme-ca",
+        says: "the file must have certificates in PEM, no key, and at most 64 KiB",
+        found: |spec| {
+            let pem = &spec.https.acme_ca;
+            let fits = pem.contains("-----BEGIN CERTIFICATE-----")
+                && !pem.contains("PRIVATE KEY")
+                && pem.len() <= MAX_ACME_CA;
+            (!pem.is_empty() && !fits).then(|| format!("{} other bytes", pem.len()))
+        },
+        breaks: |spec| spec.https.acme_ca = "no certificate".to_owned(),
+    },
+    Rule {
+        id: "proxy-image",
+        field: "--proxy-image",
+        says: "the image reference must be parsable",
+        found: |spec| {
+            let image = spec.https.proxy_image();
+            let why = image.parse::<ImageRef>().err()?;
+            Some(format!("{}: {why}", quote_value(image)))
+        },
+        breaks: |spec| spec.https.proxy_image = "Traefik".to_owned(),
+    },
+    Rule {
+        id: "proxy-constraint",
+        field: "--proxy-constraint",
+        says: "a constraint is KEY==VALUE or KEY!=VALUE",
+        found: |spec| {
+            first_bad(&spec.https.proxy_constraints, |it| it.parse::<Constraint>().is_ok())
+        },
+        breaks: |spec| spec.https.proxy_constraints = vec!["node.id=a".to_owned()],
+    },
+    Rule {
+        id: "ui-host",
+        field: "--ui-host",
+        says: "the web page needs a host name under .internal, or a public one and --acme-email",
+        found: |spec| match spec.https.ui_host.parse::<HostName>() {
+            _ if spec.https.ui_host.is_empty() => None,
+            Ok(host) if host.is_internal() || !spec.https.acme_email.is_empty() => None,
+            Ok(host) => Some(quote_value(host.as_str())),
+            Err(error) => Some(error.to_string()),
+        },
+        breaks: |spec| spec.https.ui_host = "swarm.example.com".to_owned(),
     },
 ];

@@ -36,7 +36,9 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         id: "https-mode",
         field: "Mode",
         says: "a service with the label swarm.https must have the mode replicated or global",
-        found: |spec| (spec.is_routed() && spec.mode.is_job()).then(|| spec.mode.as_str().to_owned()),
+        found: |spec| {
+            (spec.is_routed() && spec.mode.is_job()).then(|| spec.mode.as_str().to_owned())
+        },
         breaks: |spec| {
             spec.task.networks.clear();
             spec.mode = ServiceMode::GlobalJob;

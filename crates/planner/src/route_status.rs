@@ -1,0 +1,90 @@
+//! Says for each route whether the proxy serves it, and why not.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::route::{Route, RouteStatus, UnknownPort};
+use swarm_types::{Service, Task, Timestamp, proxy};
+
+/// A route counts as stuck if the next attempt for its certificate is further away than this.
+const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
+
+/// Something that keeps the proxy from serving a route.
+#[derive(Clone)]
+struct Obstacle {
+    waits_for: &'static str,
+    error: String,
+    is_stuck: bool,
+}
+
+/// The state of every route, sorted by host name and path. `now` is the time of the wall clock.
+#[must_use]
+pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
+    let proxy = proxy_obstacle(view);
+    let statuses = view.routes().map(|(service, route)| {
+        let certificate = view.certificate_by_name(route.host.as_str());
+        let issued = certificate.and_then(|it| it.issued.as_ref());
+        let last_error = certificate.and_then(|it| it.error()).unwrap_or_default().to_owned();
+        let attempts = certificate.and_then(|it| it.attempts.as_ref());
+        let is_retried_late =
+            attempts.is_some_and(|it| it.retry_at.is_none_or(|at| at > now.after(MAX_RETRY_WAIT)));
+        let uncertified = certificate.and_then(|it| it.valid(now)).is_none().then(|| Obstacle {
+            waits_for: "the certificate",
+            error: last_error.clone(),
+            is_stuck: is_retried_late && !last_error.is_empty(),
+        });
+        let port = port(view, service, &route);
+        let no_port = port.as_ref().err().map(|error| Obstacle {
+            waits_for: "a port",
+            error: error.to_string(),
+            is_stuck: true,
+        });
+        let obstacle = no_port.or_else(|| proxy.clone()).or(uncertified);
+        let Obstacle { waits_for, error, is_stuck } =
+            obstacle.unwrap_or(Obstacle { waits_for: "", error: last_error, is_stuck: false });
+        RouteStatus {
+            address: route.address(),
+            service: service.id,
+            service_name: service.spec.annotations.name.clone(),
+            stack: service.spec.annotations.stack().to_owned(),
+            port: port.unwrap_or_default(),
+            issuer: issued.map_or("", |it| it.source.as_str()).to_owned(),
+            expires_at: issued.map(|it| it.not_after),
+            waits_for: waits_for.to_owned(),
+            error,
+            is_stuck,
+        }
+    });
+    statuses.collect()
+}
+
+/// The port of the service's tasks; 0 while no task has reported one. Fails if any task has none.
+fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<u16, UnknownPort> {
+    if let Some(port) = route.port {
+        return Ok(port);
+    }
+    let tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
+    let ports = tasks.map(|task| route.port_of(task));
+    ports.filter(|port| *port != Err(UnknownPort::NotReported)).try_fold(0, |_, port| port)
+}
+
+/// `None` if the proxy runs on at least one node.
+fn proxy_obstacle(view: &Snapshot) -> Option<Obstacle> {
+    let service = view.service_by_name(proxy::NAME);
+    let tasks = service.into_iter().flat_map(|it| view.tasks_of_service(&it.id));
+    let tasks: Vec<&Task> = tasks.map(|task| &**task).collect();
+    if tasks.iter().any(|task| task.status.is_healthy() && !view.is_lost(task)) {
+        return None;
+    }
+    let cause = match tasks.iter().rfind(|task| !task.status.err.is_empty()) {
+        Some(task) => Some(task.status.err.as_str()),
+        None if service.is_some() && tasks.is_empty() => {
+            Some("it has no task yet, or no node meets --proxy-constraint")
+        }
+        None => None,
+    };
+    let error = cause.map(|cause| {
+        format!("the proxy does not run: {cause}; see `swarm service ps {}`", proxy::NAME)
+    });
+    Some(Obstacle { waits_for: "the proxy", error: error.unwrap_or_default(), is_stuck: false })
+}

@@ -1,0 +1,17 @@
+//! Routes.
+
+use swarm_types::route::RouteStatus;
+
+use crate::codec::mirror;
+
+mirror!(RouteStatus {
+    address: same,
+    service: id,
+    service_name: same,
+    stack: same,
+    port: small,
+    issuer: same,
+    waits_for: same,
+    error: same,
+    is_stuck: same,
+} as { expires_at_ns = expires_at: maybe_time });

@@ -1,0 +1,78 @@
+//! `swarm route ls|root`
+
+mod wait;
+
+use swarm_client::Client;
+use swarm_types::Timestamp;
+use swarm_types::route::RouteStatus;
+
+pub(crate) use self::wait::served;
+use crate::output::{List, ListKind, Printer, Row};
+use crate::view::ReadArgs;
+use crate::view::user::expiry;
+
+static KIND: ListKind = ListKind {
+    table: "{{.Name}}\t{{.Service}}\t{{.Port}}\t{{.State}}\t{{.Issuer}}\t{{.Expires}}\t{{.Error}}",
+    headers: &[
+        ("Name", "NAME"),
+        ("Service", "SERVICE"),
+        ("Stack", "STACK"),
+        ("Port", "PORT"),
+        ("State", "STATE"),
+        ("Issuer", "ISSUER"),
+        ("Expires", "EXPIRES"),
+        ("ExpiresAt", "EXPIRES AT"),
+        ("Error", "ERROR"),
+    ],
+    raw: &[("name", "{{.Name}}"), ("service", "{{.Service}}"), ("state", "{{.State}}")],
+    quiet: "{{.Name}}",
+    config_key: "routesFormat",
+};
+
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// List the HTTPS addresses of services, with their certificates
+    #[command(visible_alias = "list")]
+    Ls(ReadArgs),
+    /// Print the root certificate that clients need for names under .internal and .localhost
+    Root,
+}
+
+pub(crate) async fn run(
+    command: Command,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    match command {
+        Command::Ls(read) => {
+            let routes = read.unwrap(client.list_routes(read.consistency()).await?, out);
+            let now = Timestamp::now();
+            out.list(&List::new(&KIND, routes.iter().map(|it| row(it, now)).collect()))
+        }
+        Command::Root => {
+            let root = client.internal_root().await?;
+            anyhow::ensure!(!root.is_empty(), "the leader has not made the root yet: try again");
+            Ok(out.line(root.trim_end())?)
+        }
+    }
+}
+
+fn row(route: &RouteStatus, now: Timestamp) -> Row {
+    let state = match route.waits_for.as_str() {
+        "" => "ready".to_owned(),
+        missing => format!("waits for {missing}"),
+    };
+    let expires_at =
+        route.expires_at.and_then(|at| jiff::Timestamp::from_nanosecond(at.0.into()).ok());
+    Row::new([
+        ("Name", route.address.clone()),
+        ("Service", route.service_name.clone()),
+        ("Stack", route.stack.clone()),
+        ("Port", if route.port == 0 { String::new() } else { route.port.to_string() }),
+        ("State", state),
+        ("Issuer", route.issuer.clone()),
+        ("Expires", route.expires_at.map(|at| expiry(Some(at), now)).unwrap_or_default()),
+        ("ExpiresAt", expires_at.map(|at| at.to_string()).unwrap_or_default()),
+        ("Error", route.error.clone()),
+    ])
+}
