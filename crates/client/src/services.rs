@@ -232,6 +232,19 @@ impl Client {
         })
     }
 
+    /// Whether a task of the job's present run has not ended.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] without a leader.
+    pub async fn is_job_running(&self, job: &Service) -> Result<bool, ClientError> {
+        let filter = TaskFilter { services: vec![job.id], ..TaskFilter::default() };
+        let tasks = self.tasks(&filter, Consistency::Linearizable).await?.value;
+        let iteration = job.job.map(|job| job.iteration);
+        let is_on = |task: &Task| task.wanted() && !task.status.state.is_terminal();
+        Ok(tasks.iter().any(|task| task.job_iteration == iteration && is_on(task)))
+    }
+
     /// All nodes by id.
     ///
     /// # Errors

@@ -45,6 +45,19 @@ pub struct DeployOutcome {
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,
+    /// For [`RollbackMode::IfVersion`]; 0 after a deploy.
+    pub stack_version: u64,
+}
+
+/// Whether the rollback of a stack is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RollbackMode {
+    /// It is written.
+    Write,
+    /// It is only planned and checked.
+    DryRun,
+    /// It is written if the stack still has the [`DeployOutcome::stack_version`] of a dry run.
+    IfVersion(u64),
 }
 
 impl Client {
@@ -115,6 +128,7 @@ impl Client {
         stack: &'a str,
         revision: Option<u64>,
         progress_deadline: Duration,
+        mode: RollbackMode,
     ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
         Box::pin(async move {
             let request = v1::RollbackStackRequest {
@@ -122,6 +136,11 @@ impl Client {
                 stack: stack.to_owned(),
                 revision: revision.unwrap_or_default(),
                 progress_deadline_ns: progress_deadline.as_nanos().try_into().unwrap_or(u64::MAX),
+                dry_run: mode == RollbackMode::DryRun,
+                stack_version: match mode {
+                    RollbackMode::IfVersion(version) => Some(version),
+                    RollbackMode::Write | RollbackMode::DryRun => None,
+                },
             };
             outcome(call!(self.control().rollback_stack(request))?)
                 .map_err(|it| self.unreadable(it))
@@ -158,5 +177,6 @@ fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError
         warnings: answer.warnings,
         blocked_by: Some(answer.blocked_by).filter(|migration| !migration.is_empty()),
         target_revision: answer.target_revision,
+        stack_version: answer.stack_version,
     })
 }

@@ -18,7 +18,7 @@ use swarm_types::spec::Annotations;
 
 use crate::{Client, ClientError, Consistency, ServiceRow};
 
-pub use deploy::{DeployOutcome, ImageLookup};
+pub use deploy::{DeployOutcome, ImageLookup, RollbackMode};
 pub use history::{SpecChange, StackChange};
 pub use remove::StackRemoval;
 

@@ -10,7 +10,7 @@ use swarm_planner::{
     DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
     plan_rollback, upload_payload,
 };
-use swarm_proto::{field, v1};
+use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
@@ -61,6 +61,10 @@ impl Control {
             (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
         check_deadline(deadline)?;
         let plan = |view: &Snapshot, origin| {
+            if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
+                let text = format!("stack {stack} has changed, and nothing was written: look again");
+                return Err(RefusalCode::OutOfSequence.on(Status::failed_precondition(text)));
+            }
             let target = match rollback.revision {
                 0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
                 revision => RollbackTarget::Revision(revision),
@@ -68,7 +72,10 @@ impl Control {
             let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
             plan_rollback(view, (stack, target, deadline), origin, ids, now).map_err(refused)
         };
-        self.release(request, self.view(false).await?.snapshot, false, &plan).await
+        let snapshot = self.view(false).await?.snapshot;
+        let version = stack_version(&snapshot, stack);
+        let response = self.release(request, snapshot, rollback.dry_run, &plan).await?;
+        Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
     /// Proposes the result of `plan`. Each attempt has a request id of its own, so a repeated request is
@@ -239,6 +246,13 @@ impl Control {
     }
 }
 
+/// A sum of versions. Unlike their maximum, it also changes when a service is removed.
+fn stack_version(view: &Snapshot, stack: &str) -> u64 {
+    let services = view.services().filter(|it| it.spec.annotations.stack() == stack);
+    let newest = view.deployments_of(stack).last().map(|it| it.meta.spec_version);
+    services.map(|it| it.meta.spec_version).chain(newest).fold(0, u64::wrapping_add)
+}
+
 fn check_deadline(deadline: Duration) -> Result<(), Status> {
     match deadline.is_zero() {
         true => Err(Status::invalid_argument("--progress-deadline must be longer than 0s")),
@@ -306,5 +320,6 @@ fn response(
         warnings: plan.warnings,
         blocked_by: plan.blocked_by.unwrap_or_default(),
         target_revision: plan.target_revision,
+        stack_version: 0,
     }
 }

@@ -3,8 +3,8 @@
 //! Starts a new run of a job, also if it has completed or has a schedule. Waits until the run has
 //! completed unless `--detach` is given.
 
-use swarm_client::{Client, ClientError, Consistency, TaskFilter};
-use swarm_types::{Service, Task};
+use swarm_client::Client;
+use swarm_types::Service;
 
 use super::wait::{self, Wait};
 use crate::cmd::edits;
@@ -28,7 +28,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
              update --force {name}`"
         );
         anyhow::ensure!(
-            !is_running(service, client).await?,
+            !client.is_job_running(service).await?,
             "job {name} is running: wait until it has ended, or replace the run with `swarm service \
              update --force {name}`"
         );
@@ -40,13 +40,4 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
 
     out.line(name)?;
     wait::until_done(args.wait, &changed, client, out).await
-}
-
-/// Whether a task of the present run has not ended.
-async fn is_running(service: &Service, client: &Client) -> Result<bool, ClientError> {
-    let filter = TaskFilter { services: vec![service.id], ..TaskFilter::default() };
-    let tasks = client.tasks(&filter, Consistency::Linearizable).await?.value;
-    let iteration = service.job.map(|job| job.iteration);
-    let is_on = |task: &Task| task.wanted() && !task.status.state.is_terminal();
-    Ok(tasks.iter().any(|task| task.job_iteration == iteration && is_on(task)))
 }

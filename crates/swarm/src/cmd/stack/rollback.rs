@@ -2,7 +2,7 @@
 //!
 //! Returns a stack to an earlier deployment, and prints a line for each object that changes.
 
-use swarm_client::Client;
+use swarm_client::{Client, RollbackMode};
 use swarm_types::object::deployment::DeployAction;
 
 use super::deploy::{Deadline, print_changes};
@@ -30,7 +30,7 @@ pub(crate) struct Rollback {
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
-    let outcome = client.rollback_stack(stack, args.to_revision, deadline).await?;
+    let outcome = client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;
     print_changes(&outcome, out);
     // The answer to a repeated request lists no objects.
     if !outcome.objects.is_empty()
