@@ -90,7 +90,8 @@ pub use pin::{BUILD_LABEL, InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,
+    DeployOutcome, ImageLookup, RollbackMode, SpecChange, StackChange, StackError, StackRemoval,
+    StackStep,
 };
 pub use swarm_proto::RefusalCode;
 pub use swarm_proto::v1::ClusterBackupView;
@@ -104,7 +105,7 @@ pub use tasks::{
     Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, LogPart, LogQuery, Logs, Often,
     StatsSample, StatsStream, TaskStats, TerminalSize,
 };
-pub use ui::OpenPage;
+pub use ui::PageLink;
 pub use usage::{Usage, UsagePoint};
 pub use users::{NewUser, SavedUser};
 pub use volume_data::VolumeSnapshot;
@@ -149,6 +150,8 @@ pub struct Client {
     command: Option<AsciiMetadataValue>,
     /// Whether the node is on another host.
     is_remote: bool,
+    /// That host as the user named it, if it is known.
+    remote_host: Option<String>,
 }
 
 impl Client {
@@ -173,14 +176,28 @@ impl Client {
         // This authority is only used as a header. The connection uses the socket.
         let channel =
             Endpoint::from_static("http://swarm.sock").connect_with_connector_lazy(connector);
-        Self { channel, target, allow_port_conflict: false, command: None, is_remote: false }
+        Self {
+            channel,
+            target,
+            allow_port_conflict: false,
+            command: None,
+            is_remote: false,
+            remote_host: None,
+        }
     }
 
     /// A client for a manager, over a channel from `swarm-crypto`.
     #[must_use]
     pub fn remote(channel: Channel, address: &str) -> Self {
         let target = format!("the manager at {address}");
-        Self { channel, target, allow_port_conflict: false, command: None, is_remote: true }
+        Self {
+            channel,
+            target,
+            allow_port_conflict: false,
+            command: None,
+            is_remote: true,
+            remote_host: None,
+        }
     }
 
     /// Whether the node is on another host, and so does not see the files of this process.

@@ -39,6 +39,8 @@ pub(crate) struct Daemon {
     pub(crate) containers: Containers,
     /// Why the port for other nodes is closed, while the node is in a cluster.
     pub(crate) peer_port_error: watch::Sender<Option<String>>,
+    /// Why the port of the web page is closed, while the node runs a manager.
+    pub(crate) page_port_error: watch::Sender<Option<String>>,
     /// Takes the connections of users from this node's manager to the API.
     pub(crate) users: mpsc::Sender<UserConnection>,
     pub(crate) tracker: TaskTracker,
@@ -85,6 +87,7 @@ impl Daemon {
             sockets,
             net,
             peer_port_error: watch::Sender::new(None),
+            page_port_error: watch::Sender::new(None),
             users,
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),

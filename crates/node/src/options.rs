@@ -9,6 +9,8 @@ use swarm_net::Balancer;
 
 /// Default port for other nodes.
 pub(crate) const PORT: u16 = 2377;
+/// Default port of the web page.
+pub(crate) const PAGE_PORT: u16 = 2378;
 /// Name of the node's own socket in the run directory.
 pub(crate) const SOCKET: &str = "swarm.sock";
 /// Where clients and most stack files look for a Docker Engine.
@@ -37,6 +39,8 @@ pub struct Options {
     pub containerd_namespace: String,
     /// Default listen address of a manager. `init` and `join` can override it.
     pub listen_addr: SocketAddr,
+    /// Where a manager serves the web page.
+    pub page_addr: PageAddr,
     /// Parent of the containers' cgroups.
     pub cgroup_parent: String,
     /// Folders with the CDI files that describe GPUs and other devices.
@@ -62,6 +66,7 @@ impl Default for Options {
             containerd: "/run/containerd/containerd.sock".into(),
             containerd_namespace: "swarm".into(),
             listen_addr: SocketAddr::from(([0, 0, 0, 0], PORT)),
+            page_addr: PageAddr::Default,
             cgroup_parent: "/swarm".into(),
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: GATEWAY_SUBNET,
@@ -92,6 +97,17 @@ impl Options {
     pub(crate) fn socket(&self) -> PathBuf {
         self.run_dir.join(SOCKET)
     }
+}
+
+/// Where a manager serves the web page.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PageAddr {
+    /// Port 2378, on the IP address on which the manager listens.
+    Default,
+    /// This address.
+    At(SocketAddr),
+    /// Nowhere.
+    Off,
 }
 
 /// Whether a node runs containers without a service.

@@ -95,18 +95,8 @@ fn heavy_dependencies_stay_in_their_crates() {
 /// `scripts/client` builds the client for macOS, but is no part of the default run.
 #[test]
 fn client_depends_on_no_crate_that_needs_linux() {
-    let portable = [
-        "client",
-        "compose",
-        "crypto",
-        "disk",
-        "docker-json",
-        "http",
-        "proto",
-        "template",
-        "types",
-        "ui",
-    ];
+    let portable =
+        ["client", "compose", "crypto", "disk", "docker-json", "proto", "template", "types"];
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--package", "swarm", "--no-default-features"])
         .args(["--edges", "normal", "--prefix", "none"])

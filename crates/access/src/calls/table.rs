@@ -343,5 +343,7 @@ pub static CALLS: &[Call] = &[
     Call::new("NodeLocal/Unlock", Admin),
     Call::new("NodeLocal/Backup", Admin),
     Call::new("NodeLocal/Restore", Admin),
-    Call::new("NodeLocal/OpenPage", Admin),
+    // A session has the rights of its caller.
+    Call::new("NodeLocal/OpenPage", Viewer),
+    Call::new("NodeLocal/EndPageSessions", Viewer),
 ];

@@ -192,12 +192,14 @@ impl Client {
         context: UserContext,
         save: impl Fn(&UserContext) + Send + Sync + 'static,
     ) -> Self {
+        let host = context.address.rsplit_once(':').map(|(host, _)| host);
+        let remote_host = host.map(|it| it.trim_matches(['[', ']']).to_owned());
         let session = Arc::new(Session { context: Mutex::new(context), save });
         let connect = move || {
             let session = session.clone();
             async move { session.connect().await }
         };
-        Self::far(connect, "the manager".to_owned())
+        Self { remote_host, ..Self::far(connect, "the manager".to_owned()) }
     }
 }
 

@@ -119,6 +119,7 @@ impl Client {
     pub async fn ssh(host: SshHost) -> Result<Self, RemoteError> {
         let (first, target) =
             (Mutex::new(Some(host.connect().await?)), format!("the daemon at {host}"));
+        let remote_host = Some(host.host.clone());
         let connect = move || {
             let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();
             let host = host.clone();
@@ -129,7 +130,7 @@ impl Client {
                 }
             }
         };
-        Ok(Self::far(connect, target))
+        Ok(Self { remote_host, ..Self::far(connect, target) })
     }
 }
 

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use futures::Stream;
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
-use swarm_types::Sensitive;
+use rustls::sign::SingleCertAndKey;
+use swarm_types::object::certificate::KeyPair;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -18,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::connection_limits::{ClientKey, ConnectionLimiter, ConnectionPermit};
 use super::credentials::{HTTP2, provider};
 use super::server::handshakes;
+use crate::https::certified_key;
 
 /// Maximum number of connections of all browsers.
 const MAX_CONNECTIONS: usize = 512;
@@ -29,14 +29,13 @@ const MAX_CONNECTIONS_PER_ADDRESS: usize = 64;
 pub struct BrowserIdentity(Arc<ServerConfig>);
 
 impl BrowserIdentity {
-    /// Reads a chain and its key in PEM; `None` if they are unusable.
+    /// `None` if the pair is unusable.
     #[must_use]
-    pub fn new(chain: &str, key: &Sensitive) -> Option<Self> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-        let key = PrivateKeyDer::from_pem_slice(key.expose()).ok()?;
+    pub fn new(pair: &KeyPair) -> Option<Self> {
+        let resolver = Arc::new(SingleCertAndKey::from(certified_key(pair).ok()?));
         let config = ServerConfig::builder_with_provider(provider());
         let config = config.with_safe_default_protocol_versions().ok()?.with_no_client_auth();
-        let mut config = config.with_single_cert(chain.ok()?, key).ok()?;
+        let mut config = config.with_cert_resolver(resolver);
         config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec()];
         Some(Self(Arc::new(config)))
     }

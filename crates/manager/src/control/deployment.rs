@@ -62,7 +62,8 @@ impl Control {
         check_deadline(deadline)?;
         let plan = |view: &Snapshot, origin| {
             if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
-                let text = format!("stack {stack} has changed, and nothing was written: look again");
+                let text =
+                    format!("stack {stack} has changed, and nothing was written: look again");
                 return Err(RefusalCode::OutOfSequence.on(Status::failed_precondition(text)));
             }
             let target = match rollback.revision {

@@ -4,16 +4,22 @@
 //! the user, and a new user of the same name gets no earlier session.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_access::Caller;
 use swarm_crypto::ca::{UserSecret, token_hash};
+use swarm_raft::WatchError;
 use swarm_state::Snapshot;
 use swarm_types::{Change, IdSource, PageSession, Principal, Sensitive, Timestamp};
+use tokio::time::timeout;
 use tonic::{Request, Status};
 
 use super::Control;
 use crate::access::Access;
 use crate::{Core, ManagerHandle, origin, users};
+
+/// Interval of checks for expiry, which follows the wall clock.
+const TICK: Duration = Duration::from_secs(5);
 
 /// The secrets of a new session. Only its browser gets them.
 #[derive(Debug)]
@@ -42,6 +48,18 @@ impl PageSessions {
     pub fn find(&self, token_hash: &[u8]) -> Option<(PageSession, Caller)> {
         let found = find(&self.0.raft.snapshot(), token_hash, Timestamp::now());
         found.filter(|(session, _)| !session.is_link())
+    }
+
+    /// Resolves when the session has ended, its user has other rights than `admitted`, or the store stops.
+    pub async fn changed(&self, token_hash: &[u8], admitted: &Caller) {
+        let (_, mut watch) = self.0.raft.watch();
+        while self.find(token_hash).is_some_and(|(_, caller)| caller == *admitted) {
+            match timeout(TICK, watch.next()).await {
+                Ok(Ok(_)) | Err(_) => {}
+                Ok(Err(WatchError::Lagged)) => watch = self.0.raft.watch().1,
+                Ok(Err(WatchError::Stopped(_))) => return,
+            }
+        }
     }
 
     /// Returns the token of a new login link for the caller of a request to the node's API.

@@ -50,7 +50,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
-        let name = if request.get_ref().dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
+        let name =
+            if request.get_ref().dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
         let call = self.audit(name, request, |it| named(&it.request_id, it.stack.clone()));
         call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }

@@ -146,6 +146,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "Info",
             "Metrics",
             "OpenPage",
+            "EndPageSessions",
             "Networks",
             "CreateNetwork",
             "RemoveNetwork",

@@ -35,25 +35,30 @@ impl ControlGate {
         if let Some(control) = view.member.as_ref().and_then(|member| member.control.clone()) {
             return Ok(control);
         }
-        let (code, refusal) = match view.state {
-            NodeState::Locked => (RefusalCode::Locked, LOCKED),
-            NodeState::Inactive => (
-                RefusalCode::NoManager,
-                "this node is not a swarm manager: use `swarm init` or `swarm join` to connect \
-                 it to a swarm and try again",
-            ),
-            NodeState::Worker | NodeState::Manager => (
-                RefusalCode::Worker,
-                "this node is not a swarm manager: worker nodes can't be used to view or modify \
-                 cluster state; run this command on a manager, or promote this node to one",
-            ),
-            NodeState::Failed => {
-                let text = "this node has failed, and its daemon ends: see its log";
-                return Err(Status::unavailable(text));
-            }
-        };
-        Err(code.on(Status::failed_precondition(refusal)))
+        Err(no_manager(view.state))
     }
+}
+
+/// The refusal of a node in this state that runs no manager.
+pub(super) fn no_manager(state: NodeState) -> Status {
+    let (code, refusal) = match state {
+        NodeState::Locked => (RefusalCode::Locked, LOCKED),
+        NodeState::Inactive => (
+            RefusalCode::NoManager,
+            "this node is not a swarm manager: use `swarm init` or `swarm join` to connect \
+                 it to a swarm and try again",
+        ),
+        NodeState::Worker | NodeState::Manager => (
+            RefusalCode::Worker,
+            "this node is not a swarm manager: worker nodes can't be used to view or modify \
+                 cluster state; run this command on a manager, or promote this node to one",
+        ),
+        NodeState::Failed => {
+            let text = "this node has failed, and its daemon ends: see its log";
+            return Status::unavailable(text);
+        }
+    };
+    code.on(Status::failed_precondition(refusal))
 }
 
 impl NamedService for ControlGate {

@@ -58,35 +58,23 @@ impl Api {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut server = http2::Builder::new(TokioExecutor::new());
-        server.timer(TokioTimer::new()).max_concurrent_streams(MAX_CALLS);
-        server.keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-        let connection: BoxFuture<'static, hyper::Result<()>> =
-            Box::pin(server.serve_connection(TokioIo::new(stream), self.gate(principal)));
-        let stopping = self.daemon.stopping.clone();
-        Box::pin(async move {
-            if let Some(Err(error)) = stopping.run_until_cancelled(connection).await {
-                tracing::debug!(%error, "a connection to the API broke");
-            }
-        })
+        self.gate(principal).serve(stream)
     }
 
     /// A client within this process whose calls are those of `principal`.
     pub(crate) fn client(&self, principal: Principal) -> Client {
-        let api = self.clone();
-        let connect = move || {
-            let pair = UnixStream::pair().map(|(ours, theirs)| {
-                api.daemon.tracker.spawn(api.serve(theirs, principal.clone()));
-                ours
-            });
-            std::future::ready::<io::Result<_>>(pair)
-        };
-        Client::over(connect, "this node".to_owned())
+        self.gate(principal).client()
+    }
+
+    /// A client for a session of the web page. The history also names the account of a local admin.
+    pub(super) fn client_for(&self, caller: &Caller) -> Client {
+        let account = Some(caller.name.as_str()).filter(|it| !it.is_empty()).map(Arc::from);
+        Gate { account, ..self.gate(caller.principal.clone()) }.client()
     }
 
     /// The services as `principal` may use them.
     pub(super) fn gate(&self, principal: Principal) -> Gate {
-        Gate { api: self.clone(), principal }
+        Gate { api: self.clone(), principal, account: None }
     }
 }
 
@@ -95,9 +83,39 @@ impl Api {
 pub(super) struct Gate {
     api: Api,
     principal: Principal,
+    /// For the local admin, its account on the host, if the connection does not tell it.
+    account: Option<Arc<str>>,
 }
 
 impl Gate {
+    fn serve<S>(self, stream: S) -> BoxFuture<'static, ()>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let stopping = self.api.daemon.stopping.clone();
+        let mut server = http2::Builder::new(TokioExecutor::new());
+        server.timer(TokioTimer::new()).max_concurrent_streams(MAX_CALLS);
+        server.keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
+        let connection: BoxFuture<'static, hyper::Result<()>> =
+            Box::pin(server.serve_connection(TokioIo::new(stream), self));
+        Box::pin(async move {
+            if let Some(Err(error)) = stopping.run_until_cancelled(connection).await {
+                tracing::debug!(%error, "a connection to the API broke");
+            }
+        })
+    }
+
+    fn client(self) -> Client {
+        let connect = move || {
+            let pair = UnixStream::pair().map(|(ours, theirs)| {
+                self.api.daemon.tracker.spawn(self.clone().serve(theirs));
+                ours
+            });
+            std::future::ready::<io::Result<_>>(pair)
+        };
+        Client::over(connect, "this node".to_owned())
+    }
+
     fn manager(&self) -> Option<ManagerHandle> {
         self.api.view.borrow().as_ref()?.manager().cloned()
     }
@@ -141,9 +159,13 @@ impl Gate {
         let mut request = self.api.daemon.options.containers.admit(request).await?;
         request.extensions_mut().insert(caller.clone());
         let answer = self.api.services.clone().oneshot(request);
-        let Ok(response) = match caller.principal {
-            Principal::LocalAdmin => answer.await,
-            _ => swarm_manager::for_user(caller.to_string().into(), answer).await,
+        let name = match caller.principal {
+            Principal::LocalAdmin => self.account.clone(),
+            _ => Some(caller.to_string().into()),
+        };
+        let Ok(response) = match name {
+            Some(name) => swarm_manager::for_user(name, answer).await,
+            None => answer.await,
         };
         Ok(match call.answer.filter(|_| !caller.is_admin()) {
             None => response,

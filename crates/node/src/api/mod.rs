@@ -1,4 +1,4 @@
-//! The daemon's local APIs: the node's own socket, and Docker's API.
+//! The daemon's local APIs: the node's own socket, Docker's API, and the web page.
 
 mod control;
 pub(crate) mod docker;
@@ -7,16 +7,15 @@ mod metrics;
 pub(crate) mod mounted;
 mod networks;
 mod node_service;
+pub(crate) mod page;
 pub(crate) mod socket;
 pub(crate) mod users;
 
 use std::sync::Arc;
 
-use swarm_client::Client;
 use swarm_containers::LocalNode;
 use swarm_proto::v1::containers_server::ContainersServer;
 use swarm_proto::v1::node_local_server::NodeLocalServer;
-use swarm_ui::Ui;
 use tonic::service::Routes;
 
 use crate::NodeError;
@@ -36,9 +35,7 @@ pub(crate) async fn serve(
     containers: &LocalNode,
     users: tokio::sync::mpsc::Receiver<swarm_manager::UserConnection>,
 ) -> Result<(), NodeError> {
-    let client = Client::unix(&daemon.options.socket());
-    let ui = Ui::new(client, daemon.tracker.clone(), daemon.stopping.clone());
-    let node = NodeService { daemon: daemon.clone(), lifecycle: lifecycle.clone(), ui };
+    let node = NodeService { daemon: daemon.clone(), lifecycle: lifecycle.clone() };
     let node = NodeLocalServer::new(node).max_decoding_message_size(MAX_REQUEST);
     let control = ControlGate(lifecycle.view.clone());
     containers.record_usage();
@@ -52,6 +49,7 @@ pub(crate) async fn serve(
     socket::serve(&daemon.options, &api, &daemon.tracker, &daemon.stopping)?;
     let docker = docker::start(&api);
     users::serve(users, &api, docker.clone());
+    page::serve(api.clone());
     mounted::serve(api, docker);
     Ok(())
 }

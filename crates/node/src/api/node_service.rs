@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use swarm_client::ClientError;
+use swarm_access::Caller;
 use swarm_crypto::UnlockKey;
 use swarm_crypto::ca::JoinToken;
 use swarm_manager::{Audit, ManagerHandle};
@@ -17,16 +17,16 @@ use swarm_types::spec::node::Availability;
 use swarm_types::text::with_causes;
 use swarm_types::validate::validate;
 use swarm_types::{IdSource, Timestamp};
-use swarm_ui::{OpenError, Ui};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::control::{CHANGING, LOCKED};
-use super::{metrics, networks};
+use super::control::{CHANGING, LOCKED, no_manager};
+use super::{metrics, networks, page};
 use crate::command::{Command, Handle};
 use crate::daemon::Daemon;
 use crate::host::check;
 use crate::join::{Addresses, Joining};
 use crate::new_cluster::{NetworkSettings, bootstrap_objects};
+use crate::node_config::NodeConfig;
 use crate::state::NodeState;
 use crate::view::{MemberView, View};
 use crate::{NodeError, advertise, backup};
@@ -41,7 +41,6 @@ const STATE_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct NodeService {
     pub(crate) daemon: Arc<Daemon>,
     pub(crate) lifecycle: Handle,
-    pub(crate) ui: Arc<Ui>,
 }
 
 #[tonic::async_trait]
@@ -206,15 +205,36 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        let (ui, address) = (self.ui.clone(), request.into_inner().listen_addr);
-        self.change("OpenPage", async move {
-            let address = Some(address).filter(|address| !address.is_empty());
-            let address = address.map(|address| address.parse::<SocketAddr>()).transpose();
-            let address = address.map_err(|_| Status::invalid_argument("listen_addr: IP:PORT"))?;
-            let (listen, url) = ui.open(address).await.map_err(closed)?;
-            Ok(v1::OpenPageResponse { listen_addr: listen.to_string(), url: Some((&url).into()) })
-        })
-        .await
+        let opened = async {
+            let (manager, config) = self.page_manager().await?;
+            let Some(address) = page::address(&self.daemon.options, &config) else {
+                return Err(Status::failed_precondition(
+                    "the web page of this manager is off: remove `page_addr` from its daemon.toml",
+                ));
+            };
+            if let Some(error) = self.daemon.page_port_error.borrow().clone() {
+                return Err(Status::failed_precondition(format!("{error}; {}", page::FIX)));
+            }
+            let token = manager.page_sessions().create_link(caller(&request)?, &request).await?;
+            Ok(v1::OpenPageResponse {
+                hosts: page::hosts(&manager, &config, address.ip()),
+                port: address.port().into(),
+                token: Some((&token).into()),
+            })
+        };
+        Audit::local("OpenPage", "web page").end(opened).await
+    }
+
+    async fn end_page_sessions(
+        &self,
+        request: Request<v1::EndPageSessionsRequest>,
+    ) -> Result<Response<v1::EndPageSessionsResponse>, Status> {
+        let ended = async {
+            let sessions = self.page_manager().await?.0.page_sessions();
+            let ended = sessions.end_all(caller(&request)?).await?;
+            Ok(v1::EndPageSessionsResponse { ended: ended as u64 })
+        };
+        Audit::local("EndPageSessions", "web page").end(ended).await
     }
 
     async fn version(
@@ -256,6 +276,14 @@ impl NodeService {
     async fn member(&self) -> Result<MemberView, Status> {
         let member = self.view().await?.member;
         member.ok_or_else(|| Status::aborted("the node has left the cluster already"))
+    }
+
+    async fn page_manager(&self) -> Result<(ManagerHandle, NodeConfig), Status> {
+        let view = self.view().await?;
+        match (view.manager(), &view.member) {
+            (Some(manager), Some(member)) => Ok((manager.clone(), member.config.clone())),
+            _ => Err(no_manager(view.state)),
+        }
     }
 
     /// Fails if the node is in a cluster. The lifecycle task checks this too, but only after the
@@ -447,11 +475,10 @@ fn availability(value: v1::Availability) -> Result<Availability, Status> {
     }
 }
 
-fn closed(error: OpenError) -> Status {
-    match error {
-        OpenError::Cluster(ClientError::Refused(status)) => *status,
-        error => Status::failed_precondition(with_causes(&error)),
-    }
+/// The caller that the gate has admitted.
+fn caller<T>(request: &Request<T>) -> Result<&Caller, Status> {
+    let caller = request.extensions().get::<Arc<Caller>>().map(Arc::as_ref);
+    caller.ok_or_else(|| Status::unauthenticated("the call has no caller"))
 }
 
 fn refused(error: &NodeError) -> Status {

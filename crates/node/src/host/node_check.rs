@@ -9,6 +9,7 @@ use futures::future::join_all;
 use swarm_containers::HostCheck;
 use swarm_proto::v1;
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use v1::check_node_response::{Disk, HostFinding, NodePath, Silent};
@@ -49,7 +50,8 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
     let disks = found(disks, &mut findings);
     let lacks = found(host, &mut findings);
     findings.extend(lacks);
-    findings.extend(closed_peer_port(&daemon));
+    findings.extend(closed_port(&daemon.peer_port_error, peer_port::FIX));
+    findings.extend(closed_port(&daemon.page_port_error, crate::api::page::FIX));
     v1::CheckNodeResponse {
         findings,
         paths,
@@ -93,9 +95,9 @@ async fn host(daemon: &Daemon) -> Result<Vec<HostFinding>, String> {
     Ok(check(&daemon.options).await.into_iter().filter_map(lack).collect())
 }
 
-fn closed_peer_port(daemon: &Daemon) -> Option<HostFinding> {
-    let what = daemon.peer_port_error.borrow().clone()?;
-    Some(HostFinding { what, fix: peer_port::FIX.to_owned() })
+fn closed_port(error: &watch::Sender<Option<String>>, fix: &str) -> Option<HostFinding> {
+    let what = error.borrow().clone()?;
+    Some(HostFinding { what, fix: fix.to_owned() })
 }
 
 async fn paths(daemon: &Daemon) -> Result<Vec<NodePath>, String> {

@@ -19,7 +19,7 @@ use clap::ValueEnum;
 use ipnetwork::Ipv4Network;
 use serde::Deserialize;
 use swarm_net::Balancer;
-use swarm_node::{ContainerPolicy, Node, Options, StopNotice};
+use swarm_node::{ContainerPolicy, Node, Options, PageAddr, StopNotice};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -69,6 +69,10 @@ struct Settings {
     /// Address on which this node listens [default: 0.0.0.0:2377]
     #[arg(long, value_name = "IP:PORT")]
     listen_addr: Option<SocketAddr>,
+    /// Address on which a manager serves the web page, or none [default: port 2378 on the IP of the
+    /// listen address]
+    #[arg(long, value_name = "IP:PORT|none")]
+    page_addr: Option<String>,
     /// Parent cgroup of the containers [default: /swarm]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
@@ -255,6 +259,7 @@ impl Settings {
             containerd: self.containerd.or(other.containerd),
             containerd_namespace: self.containerd_namespace.or(other.containerd_namespace),
             listen_addr: self.listen_addr.or(other.listen_addr),
+            page_addr: self.page_addr.or(other.page_addr),
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
             cdi_spec_dirs: self.cdi_spec_dirs.or(other.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.or(other.gateway_subnet),
@@ -295,11 +300,21 @@ impl Settings {
             containerd: self.containerd.unwrap_or(default.containerd),
             containerd_namespace: self.containerd_namespace.unwrap_or(default.containerd_namespace),
             listen_addr: self.listen_addr.unwrap_or(default.listen_addr),
+            page_addr: page_addr(self.page_addr.as_deref())?,
             cgroup_parent: self.cgroup_parent.unwrap_or(default.cgroup_parent),
             cdi_spec_dirs: self.cdi_spec_dirs.unwrap_or(default.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.unwrap_or(default.gateway_subnet),
             mesh: self.mesh.map(Into::into),
         })
+    }
+}
+
+fn page_addr(text: Option<&str>) -> anyhow::Result<PageAddr> {
+    let Some(text) = text else { return Ok(PageAddr::Default) };
+    match text.parse::<SocketAddr>() {
+        Ok(address) if address.port() != 0 => Ok(PageAddr::At(address)),
+        _ if text == "none" => Ok(PageAddr::Off),
+        _ => anyhow::bail!("--page-addr {text:?}: give IP:PORT, as in 0.0.0.0:2378, or none"),
     }
 }
 
@@ -351,6 +366,16 @@ mod tests {
         for bad in ["10.9.0.1/20", "10.0.0.0/7", "10.9.0.0/30"] {
             let refusal = served(&format!("gateway_subnet = \"{bad}\"")).unwrap_err().to_string();
             assert!(refusal.contains("--gateway-subnet"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn the_page_has_a_fixed_address_or_none() {
+        let address = SocketAddr::from(([10, 0, 0, 1], 8443));
+        assert_eq!(page_addr(Some("10.0.0.1:8443")).unwrap(), PageAddr::At(address));
+        assert_eq!(page_addr(Some("none")).unwrap(), PageAddr::Off);
+        for bad in ["", "2378", "0.0.0.0:0"] {
+            assert!(page_addr(Some(bad)).unwrap_err().to_string().contains("--page-addr"), "{bad}");
         }
     }
 

@@ -30,7 +30,8 @@ pub(crate) struct Rollback {
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
-    let outcome = client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;
+    let outcome =
+        client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;
     print_changes(&outcome, out);
     // The answer to a repeated request lists no objects.
     if !outcome.objects.is_empty()

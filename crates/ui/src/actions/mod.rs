@@ -1,0 +1,281 @@
+//! The changes that users can make on the page.
+//!
+//! An action has two requests. The first one gets a [`Question`], which says what will happen and has the
+//! version of the object. The second one sends that version, and fails if the object has changed since.
+//! The user's client makes the write, so the managers authorize it and record it in the history.
+
+mod buttons;
+mod node;
+mod service;
+mod stack;
+mod volume;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use maud::{Markup, html};
+use swarm_client::{Client, ClientError, RefusalCode, RollbackMode, VolumeOperation};
+use swarm_types::defaults::PROGRESS_DEADLINE;
+use swarm_types::spec::node::NodeSpec;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Node, Service};
+
+use crate::Visitor;
+use crate::response::{self, HTML};
+pub(crate) use buttons::{Target, buttons, logout};
+
+/// Maximum number of names in one sentence of a question.
+const MAX_NAMES: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Action {
+    Scale,
+    Restart,
+    RollBackService,
+    RunJob,
+    RollBackStack,
+    BackUp,
+    Drain,
+    Activate,
+}
+
+impl Action {
+    const ALL: [Self; 8] = [
+        Self::Scale,
+        Self::Restart,
+        Self::RollBackService,
+        Self::RunJob,
+        Self::RollBackStack,
+        Self::BackUp,
+        Self::Drain,
+        Self::Activate,
+    ];
+
+    /// Its name in addresses and in the history, the text of its button, and the call that writes.
+    const fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Scale => ("scale", "Scale", "UpdateService"),
+            Self::Restart => ("restart", "Restart", "UpdateService"),
+            Self::RollBackService => ("rollback", "Roll back", "RollbackService"),
+            Self::RunJob => ("run", "Run", "UpdateService"),
+            Self::RollBackStack => ("stack-rollback", "Roll back", "RollbackStack"),
+            Self::BackUp => ("backup", "Back up", "StartVolumeOperation"),
+            Self::Drain => ("drain", "Drain", "UpdateNode"),
+            Self::Activate => ("activate", "Activate", "UpdateNode"),
+        }
+    }
+
+    fn address(self, target: &str) -> String {
+        let target: String = form_urlencoded::byte_serialize(target.as_bytes()).collect();
+        format!("/actions/{}?target={target}", self.words().0)
+    }
+}
+
+/// An action with its parameters, from the address of a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Request {
+    action: Action,
+    /// The id of a service, volume or node, or the name of a stack.
+    target: String,
+    replicas: Option<u64>,
+    revision: Option<u64>,
+    /// The version that the question showed.
+    version: Option<u64>,
+}
+
+/// What an action would do now.
+#[derive(Debug)]
+struct Question {
+    title: String,
+    /// One sentence each.
+    effects: Vec<String>,
+    /// Changes with the object.
+    version: u64,
+    write: Write,
+}
+
+#[derive(Debug)]
+enum Write {
+    UpdateService(Box<Service>, Box<ServiceSpec>),
+    RollBackService(Box<Service>),
+    RollBackStack { stack: String, revision: Option<u64> },
+    StartOperation(VolumeOperation),
+    UpdateNode(Box<Node>, Box<NodeSpec>),
+}
+
+/// Why an action does not happen.
+#[derive(Debug)]
+struct Refusal {
+    status: StatusCode,
+    text: String,
+}
+
+impl Refusal {
+    /// The present state of the object does not allow the action.
+    fn conflict(text: impl Into<String>) -> Self {
+        Self { status: StatusCode::CONFLICT, text: text.into() }
+    }
+
+    fn invalid(text: impl Into<String>) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, text: text.into() }
+    }
+
+    fn outdated() -> Self {
+        Self::conflict(
+            "Nothing was done, because the object has changed since this question was shown. Look at \
+             it, and begin again.",
+        )
+    }
+}
+
+impl From<ClientError> for Refusal {
+    fn from(error: ClientError) -> Self {
+        let status = match &error {
+            it if it.refusal_code() == Some(RefusalCode::OutOfSequence) => return Self::outdated(),
+            it if it.is_denied() => StatusCode::FORBIDDEN,
+            it if it.is_missing() => StatusCode::NOT_FOUND,
+            it if it.may_pass() => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::CONFLICT,
+        };
+        Self { status, text: error.without_suggestion().to_string() }
+    }
+}
+
+/// Answers with the content of the dialog: the question of an action.
+pub(crate) async fn ask(visitor: &Visitor, name: &str, query: &str) -> Response {
+    let asked = async {
+        let request = Request::parse(name, query)?;
+        if request.action == Action::Scale && request.replicas.is_none() {
+            return service::replicas_form(&visitor.client, &request).await;
+        }
+        Ok(request.question(&visitor.client).await?.render(&request))
+    };
+    answer(asked.await)
+}
+
+/// Makes the change, and answers with the content of the dialog.
+pub(crate) async fn run(visitor: &Visitor, name: &str, query: &str) -> Response {
+    let done = async {
+        let request = Request::parse(name, query)?;
+        let question = request.question(&visitor.client).await?;
+        if request.version != Some(question.version) {
+            return Err(Refusal::outdated());
+        }
+        let client = visitor.client.for_command(&format!("page {name}"));
+        let warnings = question.carry_out(&client).await?;
+        Ok(html! {
+            form method="dialog" {
+                h2 { (question.title) }
+                p.done { "The managers have accepted it. The page shows the progress." }
+                @for warning in &warnings { p.note.warn { (warning) } }
+                footer { button.button autofocus { "Close" } }
+            }
+        })
+    };
+    answer(done.await)
+}
+
+fn answer(result: Result<Markup, Refusal>) -> Response {
+    match result {
+        Ok(markup) => response::body(StatusCode::OK, HTML, markup.into_string()),
+        Err(refusal) => response::refusal(refusal.status, &refusal.text),
+    }
+}
+
+impl Request {
+    fn parse(name: &str, query: &str) -> Result<Self, Refusal> {
+        let action = Action::ALL.into_iter().find(|it| it.words().0 == name);
+        let action = action.ok_or_else(|| Refusal::invalid("No action has this name."))?;
+        let text = |name: &str| {
+            let mut pairs = form_urlencoded::parse(query.as_bytes());
+            pairs.find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
+        };
+        let number = |name: &str| {
+            let parsed = text(name).map(|it| it.parse::<u64>()).transpose();
+            parsed.map_err(|_| Refusal::invalid(format!("{name} must be a whole number.")))
+        };
+        let target = text("target").filter(|it| !it.is_empty());
+        Ok(Self {
+            action,
+            target: target.ok_or_else(|| Refusal::invalid("The action has no target."))?,
+            replicas: number("replicas")?,
+            revision: number("revision")?,
+            version: number("version")?,
+        })
+    }
+
+    fn address(&self) -> String {
+        let numbers =
+            [("replicas", self.replicas), ("revision", self.revision), ("version", self.version)];
+        let numbers = numbers.into_iter().filter_map(|(name, it)| Some(format!("&{name}={}", it?)));
+        self.action.address(&self.target) + &numbers.collect::<String>()
+    }
+
+    async fn question(&self, client: &Client) -> Result<Question, Refusal> {
+        let target = self.target.as_str();
+        match self.action {
+            Action::Scale => {
+                let replicas = self.replicas.ok_or_else(|| Refusal::invalid("Give a number."))?;
+                service::scale(service::read(client, target).await?, replicas)
+            }
+            Action::Restart => service::restart(service::read(client, target).await?),
+            Action::RollBackService => service::roll_back(service::read(client, target).await?),
+            Action::RunJob => service::run(client, target).await,
+            Action::RollBackStack => stack::roll_back(client, target, self.revision).await,
+            Action::BackUp => volume::back_up(client, target).await,
+            Action::Drain => node::drain(client, target).await,
+            Action::Activate => node::activate(client, target).await,
+        }
+    }
+}
+
+impl Question {
+    fn render(&self, request: &Request) -> Markup {
+        let confirmed = Request { version: Some(self.version), ..request.clone() };
+        html! {
+            form method="dialog" {
+                h2 { (self.title) "?" }
+                ul { @for effect in &self.effects { li { (effect) } } }
+                footer {
+                    button.button autofocus { "Cancel" }
+                    button.button.primary type="button" data-run=(confirmed.address()) {
+                        (request.action.words().1)
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the warnings of the managers.
+    async fn carry_out(&self, client: &Client) -> Result<Vec<String>, Refusal> {
+        Ok(match &self.write {
+            Write::UpdateService(old, spec) => client.update_service(old, spec).await?.warnings,
+            Write::RollBackService(service) => client.rollback_service(service).await?.warnings,
+            Write::RollBackStack { stack, revision } => {
+                let mode = RollbackMode::IfVersion(self.version);
+                let outcome =
+                    client.rollback_stack(stack, *revision, PROGRESS_DEADLINE, mode).await?;
+                outcome.blocked_by.map_or(Ok(outcome.warnings), |it| Err(Refusal::conflict(it)))?
+            }
+            Write::StartOperation(wanted) => client.start_volume_operation(wanted).await?.warnings,
+            Write::UpdateNode(node, spec) => client.update_node(node, spec).await?,
+        })
+    }
+}
+
+/// Such as `1 task` and `3 tasks`.
+fn tasks(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "task" } else { "tasks" })
+}
+
+/// A list for a sentence. It names only the first ones of many.
+fn names(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMES) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", first.join(", "), rest.len())
+        }
+        _ => names.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests;

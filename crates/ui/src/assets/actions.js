@@ -1,0 +1,95 @@
+// Login, logout, and the dialog of actions. The server renders the dialog's content.
+'use strict';
+(() => {
+  const UNREACHABLE = 'The manager did not answer. Look whether the change happened before you repeat it.';
+
+  // Returns the text of the answer. Throws the sentence of a refusal.
+  async function send(method, address, headers = {}) {
+    let response, text;
+    try {
+      response = await fetch(address, { method, headers });
+      text = await response.text();
+    } catch {
+      throw new Error(UNREACHABLE);
+    }
+    if (response.ok) return text;
+    const refusal = new DOMParser().parseFromString(text, 'text/html').querySelector('.refused');
+    throw new Error(refusal?.textContent || 'The session has ended. Log in again with `swarm ui`.');
+  }
+
+  const login = document.getElementById('login');
+  if (login) {
+    const button = login.querySelector('button');
+    let token = '';
+    const readLink = () => {
+      if (location.pathname !== '/login' || !location.hash) return;
+      token = location.hash.slice(1);
+      document.getElementById('no-link').hidden = true;
+      document.getElementById('link').hidden = false;
+      // `swarm ui` adds this when it starts the browser itself.
+      if (location.search === '?now') button.click();
+    };
+    button.addEventListener('click', async () => {
+      button.disabled = true;
+      try {
+        localStorage.csrf = await send('POST', '/login', { authorization: `Bearer ${token}` });
+        location.replace('/');
+      } catch (error) {
+        login.querySelector('.refused').textContent = error.message;
+        button.disabled = false;
+      }
+    });
+    addEventListener('hashchange', readLink);
+    readLink();
+    return;
+  }
+
+  const dialog = document.createElement('dialog');
+  dialog.className = 'question';
+  document.body.append(dialog);
+
+  function show(html) {
+    dialog.innerHTML = html;
+    if (!dialog.open) dialog.showModal();
+    const first = dialog.querySelector('[autofocus]');
+    first?.focus();
+    first?.select?.();
+  }
+
+  // Shows the answer to a request in the dialog. The button stays disabled meanwhile.
+  async function load(button, request) {
+    button.disabled = true;
+    try {
+      const html = await request;
+      if (html) show(html);
+    } catch (error) {
+      show(`<form method=dialog><h2>Not done</h2><p class="refused note bad" role=alert></p>
+        <footer><button class=button autofocus>Close</button></footer></form>`);
+      dialog.querySelector('.refused').textContent = error.message;
+    }
+    button.disabled = false;
+  }
+
+  async function logOut() {
+    localStorage.removeItem('csrf');
+    await send('POST', '/logout');
+    location.assign('/login');
+  }
+
+  document.addEventListener('click', (event) => {
+    const button = event.target.closest('button');
+    const { ask, run, close, logout } = button?.dataset ?? {};
+    if (ask) load(button, send('GET', ask));
+    if (run) load(button, send('POST', run, { 'x-csrf-token': localStorage.csrf ?? '' }));
+    if (close !== undefined) dialog.close();
+    if (logout !== undefined) load(button, logOut());
+  });
+
+  dialog.addEventListener('submit', (event) => {
+    const form = event.target;
+    if (!form.dataset.next) return;
+    event.preventDefault();
+    const address = `${form.dataset.next}&${new URLSearchParams(new FormData(form))}`;
+    load(form.querySelector('.primary'), send('GET', address));
+  });
+})();
