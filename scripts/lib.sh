@@ -52,11 +52,12 @@ debian_mirror() {
 # need_build_tools: installs the tools for compiling; containerd-client's build script runs protoc.
 need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 
-# need_runtime: installs the programs that run containers, make images, serve a registry and copy volumes.
+# need_runtime: installs the programs that run containers, make images, serve a registry, copy volumes and
+# issue certificates.
 need_runtime() {
     need_root
     need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables \
-        rsync restic bubblewrap buildah xfsprogs sqlite3 openssl openssh-server openssh-client
+        rsync restic bubblewrap buildah xfsprogs sqlite3 openssl openssh-server openssh-client pebble
 }
 
 # need_etcd: the benchmarks compare with it.

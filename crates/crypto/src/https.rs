@@ -6,6 +6,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints,
@@ -15,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
+use sha2::{Digest, Sha256};
 use swarm_types::object::certificate::{CertificateSource, Issued, KeyPair};
 use swarm_types::{ClusterId, Sensitive, Timestamp};
 use x509_parser::certificate::X509Certificate;
@@ -96,6 +99,21 @@ pub fn issue_internal(root: &KeyPair, names: &[String], now: Timestamp) -> Resul
     let chain = root.sign(&params, key.pair())?;
     check(first, chain.as_bytes(), &key.to_pem(), CertificateSource::Internal, String::new())
         .map_err(|_| CaError::BadRequest("a name is not valid in a certificate"))
+}
+
+/// Makes the key of an ACME account in PKCS#8 DER, and returns it with its thumbprint (RFC 7638).
+///
+/// # Errors
+///
+/// [`CaError::Sign`] when the system has no randomness.
+pub fn generate_account_key() -> Result<(Sensitive, String), CaError> {
+    let key = NodeKey::generate()?;
+    // An uncompressed point on P-256: the byte 4, then x and y of 32 bytes each.
+    let point = key.pair().public_key_raw().get(1..).and_then(|xy| xy.split_at_checked(32));
+    let (x, y) = point.ok_or(CaError::BadKey)?;
+    let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+    let jwk = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
+    Ok((Sensitive::new(key.pair().serialize_der()), URL_SAFE_NO_PAD.encode(Sha256::digest(jwk))))
 }
 
 /// Makes a key, and a certificate request in DER for one host name. The key is in PEM.

@@ -216,6 +216,7 @@ impl Manager {
         loops.spawn(leader::role_manager::run(core.clone()));
         loops.spawn(leader::root_rotation::run(core.clone()));
         loops.spawn(leader::network_keys::run(core.clone()));
+        loops.spawn(leader::certificates::run(core.clone()));
         loops.spawn(leader::cluster_backup::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));

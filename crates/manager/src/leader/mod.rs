@@ -6,11 +6,13 @@
 //! - [`role_manager`] promotes and demotes managers.
 //! - [`root_rotation`] ends a rotation of the root certificate.
 //! - [`network_keys`] renews the keys of encrypted networks.
+//! - [`certificates`] orders and renews the certificates of host names.
 //! - [`cluster_level`] ends an upgrade.
 //! - [`cluster_backup`] saves the state in the backup repository.
 //!
 //! Followers run the [`heartbeat_forwarder`] instead.
 
+pub(crate) mod certificates;
 pub(crate) mod cluster_backup;
 pub(crate) mod cluster_level;
 pub(crate) mod control_loop;

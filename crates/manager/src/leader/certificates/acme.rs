@@ -1,0 +1,200 @@
+//! Orders one certificate from an ACME server, with the challenge HTTP-01 (RFC 8555).
+
+use std::time::{Duration, Instant};
+
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, Key, NewOrder,
+    Order, OrderStatus, RetryPolicy,
+};
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use swarm_crypto::https;
+use swarm_types::object::certificate::{CertificateSource, Issued};
+use swarm_types::text::with_causes;
+use swarm_types::{Cluster, Sensitive};
+use tokio::time::timeout;
+
+use super::dns_check;
+use super::schedule::{Failure, Stage};
+use super::transport::Transport;
+
+/// How long an order may take.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
+/// Polls for the validation, and then for the certificate.
+const POLL: RetryPolicy = RetryPolicy::new()
+    .initial_delay(Duration::from_millis(200))
+    .backoff(1.5)
+    .timeout(Duration::from_secs(90));
+/// Minimum wait after an error of the server or of the connection to it.
+const MIN_WAIT: Duration = Duration::from_secs(10);
+/// Wait after a rate limit without `Retry-After`.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(3600);
+
+/// The cluster's account at its ACME server.
+pub(super) struct Client {
+    server: String,
+    transport: Transport,
+    account: Account,
+}
+
+impl Client {
+    /// Does all that comes before an order: checks the host name, and finds or creates the account.
+    ///
+    /// The account's URL is not stored. So another server, another email address and a server that
+    /// has lost its data need no handling of their own.
+    pub(super) async fn prepare(cluster: &Cluster, host: &str, port: u16) -> Result<Self, Failure> {
+        let config = &cluster.spec.https;
+        let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
+        else {
+            return Err(Stage::Setup.failure(
+                "no email address for ACME is set: run `swarm update --acme-email ADDRESS`",
+            ));
+        };
+        if !config.acme_skip_check {
+            let checked = dns_check::leads_here(host, port, &key.thumbprint).await;
+            checked.map_err(|error| Stage::Check.failure(error))?;
+        }
+        let transport = Transport::new(&config.acme_ca).await;
+        let transport = transport.map_err(|error| Stage::Check.failure(error))?;
+        let server = config.acme_server().to_owned();
+        match log_in(transport.clone(), &server, &key.key, &config.acme_email).await {
+            Ok(account) => Ok(Self { server, transport, account }),
+            Err(error) => Err(failure(Stage::Check, &error, transport.retry_after())),
+        }
+    }
+
+    /// Orders a certificate with a new key.
+    pub(super) async fn order(&self, host: &str) -> Result<Issued, Failure> {
+        let (request, key) =
+            https::request(host).map_err(|error| Stage::Order.failure(with_causes(&error)))?;
+        let chain = timeout(ORDER_TIMEOUT, self.chain(host, &request)).await;
+        let chain = chain.unwrap_or(Err(Error::Timeout(None)));
+        let chain = chain.map_err(|it| failure(Stage::Order, &it, self.transport.retry_after()))?;
+        https::check(host, chain.as_bytes(), &key, CertificateSource::Acme, self.server.clone())
+            .map_err(|error| {
+                Stage::Order.failure(format!(
+                    "the ACME server sent an unusable certificate: {error}; check --acme-server"
+                ))
+            })
+    }
+
+    async fn chain(&self, host: &str, request: &[u8]) -> Result<String, Error> {
+        let names = [Identifier::Dns(host.to_owned())];
+        let mut order = self.account.new_order(&NewOrder::new(&names)).await?;
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Pending {
+                let challenge = authorization.challenge(ChallengeType::Http01);
+                let mut challenge = challenge.ok_or(Error::Unsupported("the challenge HTTP-01"))?;
+                // The validation of an earlier leader's order may still run.
+                if challenge.status == ChallengeStatus::Pending {
+                    challenge.set_ready().await?;
+                }
+            }
+        }
+        if order.poll_ready(&POLL).await? != OrderStatus::Ready {
+            return Err(validation_error(&mut order).await);
+        }
+        order.finalize_csr(request).await?;
+        order.poll_certificate(&POLL).await
+    }
+}
+
+async fn log_in(
+    transport: Transport,
+    server: &str,
+    key: &Sensitive,
+    email: &str,
+) -> Result<Account, Error> {
+    let der = PrivatePkcs8KeyDer::from(key.expose().to_vec());
+    let key = (Key::from_pkcs8_der(der.clone_key())?, PrivateKeyDer::Pkcs8(der));
+    let builder = Account::builder_with_http(Box::new(transport));
+    let (account, _) = builder.create_from_key(key, server.to_owned()).await?;
+    let contact = format!("mailto:{email}");
+    account.update_contacts(&[contact.as_str()]).await?;
+    Ok(account)
+}
+
+/// Why an order is invalid. Only its challenge has the reason.
+async fn validation_error(order: &mut Order) -> Error {
+    let mut authorizations = order.authorizations();
+    let problem = match authorizations.next().await {
+        Some(Ok(found)) => found.challenges.iter().find_map(|it| it.error.clone()),
+        _ => None,
+    };
+    problem.map_or(Error::Str("the reason why the order is invalid"), Error::Api)
+}
+
+/// Translates an error for users. The kinds of problems are those of RFC 8555, 6.7.
+fn failure(stage: Stage, error: &Error, mut retry_after: Duration) -> Failure {
+    let error = match error {
+        Error::Api(problem) => {
+            let kind = problem.r#type.as_deref().unwrap_or_default();
+            let kind = kind.rsplit(':').next().unwrap_or_default();
+            if kind == "rateLimited" && retry_after.is_zero() {
+                retry_after = RATE_LIMIT_WAIT;
+            }
+            let detail = problem.detail.as_deref().unwrap_or("no details");
+            let detail: String = detail.chars().take(400).collect();
+            format!("the ACME server refused ({kind}): {detail}; {}", advice(kind))
+        }
+        Error::Timeout(next_poll) => {
+            let wait = next_poll.map(|at| at.saturating_duration_since(Instant::now()));
+            retry_after = retry_after.max(wait.unwrap_or_default());
+            "the ACME server did not finish the order in time; the leader tries again".to_owned()
+        }
+        other => format!(
+            "the request to the ACME server failed: {other}; managers must reach it, and \
+             --acme-server and --acme-ca of `swarm update` must be right"
+        ),
+    };
+    Failure { stage, error, retry_after: retry_after.max(MIN_WAIT) }
+}
+
+fn advice(kind: &str) -> &'static str {
+    match kind {
+        "rateLimited" => "the leader tries again when the limit allows it",
+        "connection" => "open port 80 of the proxy nodes to the internet",
+        "dns" | "unauthorized" | "incorrectResponse" => {
+            "point all public A and AAAA records of the name to proxy nodes"
+        }
+        "caa" => "allow this authority in the CAA record of the domain",
+        "rejectedIdentifier" => {
+            "use a public name, a name under .internal, or your own certificate"
+        }
+        "invalidContact" | "unsupportedContact" => "run `swarm update --acme-email ADDRESS`",
+        "externalAccountRequired" => {
+            "Swarm has no external account binding, so choose another --acme-server"
+        }
+        _ => "the leader tries again",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use instant_acme::Problem;
+
+    use super::*;
+
+    #[test]
+    fn problems_get_advice_and_rate_limits_a_wait() {
+        let day = 24 * RATE_LIMIT_WAIT;
+        for (kind, header, wait, text) in [
+            ("rateLimited", Duration::ZERO, RATE_LIMIT_WAIT, "when the limit allows"),
+            ("rateLimited", day, day, "when the limit allows"),
+            ("serverInternal", day, day, "(serverInternal): why"),
+            ("connection", Duration::ZERO, MIN_WAIT, "open port 80"),
+        ] {
+            let problem = Problem {
+                r#type: Some(format!("urn:ietf:params:acme:error:{kind}")),
+                detail: Some("why".to_owned()),
+                status: None,
+                subproblems: Vec::new(),
+            };
+
+            let found = failure(Stage::Order, &Error::Api(problem), header);
+
+            assert!(found.retry_after == wait && found.error.contains(text), "{found:?}");
+        }
+    }
+}

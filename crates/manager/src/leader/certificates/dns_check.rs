@@ -1,0 +1,128 @@
+//! Checks that a host name leads to this cluster, before an ACME server counts a failed validation.
+//!
+//! The check is a challenge with a random token. Only this cluster's proxy knows the answer, so the
+//! addresses need not be those of nodes: a load balancer or NAT in front passes too.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use reqwest::header::HOST;
+use rustls::RootCertStore;
+use swarm_types::proxy::CHALLENGE_PATH;
+use swarm_types::text::causes;
+use swarm_types::{IdSource, RequestId};
+use tokio::time::timeout;
+
+use crate::http_client;
+
+/// How long the resolver may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long one address may take to answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of addresses that are probed.
+const MAX_ADDRESSES: usize = 16;
+/// Longest answer that is read, in bytes.
+const MAX_ANSWER: usize = 1024;
+
+/// What an address answers. Bodies are never shown: they may be from a private server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Probe {
+    Proxy,
+    /// Another server answers with this status.
+    Other(u16),
+    /// The cause of a failed request.
+    Silent(String),
+}
+
+/// Succeeds if the proxy answers at an address of `host`, and no other server answers at any.
+pub(super) async fn leads_here(host: &str, port: u16, thumbprint: &str) -> Result<(), String> {
+    let addresses: BTreeSet<SocketAddr> =
+        match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port))).await {
+            Ok(Ok(found)) => found.take(MAX_ADDRESSES).collect(),
+            Ok(Err(_)) | Err(_) => BTreeSet::new(),
+        };
+    let client = http_client::builder(RootCertStore::empty(), PROBE_TIMEOUT)?.no_proxy();
+    let client = client.build().map_err(|error| error.to_string())?;
+    let mut probes = Vec::new();
+    for address in &addresses {
+        probes.push(probe(&client, host, *address, thumbprint));
+    }
+    let probes = join_all(probes).await;
+    verdict(host, &addresses.into_iter().zip(probes).collect::<Vec<_>>())
+}
+
+async fn probe(client: &reqwest::Client, host: &str, to: SocketAddr, thumbprint: &str) -> Probe {
+    let token: RequestId = IdSource::system().draw();
+    let request = client.get(format!("http://{to}{CHALLENGE_PATH}{token}")).header(HOST, host);
+    let response = match request.send().await {
+        Ok(response) => response,
+        // The error itself has the token, which would make each stored error a new one.
+        Err(error) => {
+            let cause = causes(&error).last().map(ToString::to_string);
+            return Probe::Silent(cause.unwrap_or_else(|| "no answer".to_owned()));
+        }
+    };
+    let status = response.status().as_u16();
+    match http_client::body(response, MAX_ANSWER).await {
+        Ok(body) if body == format!("{token}.{thumbprint}").as_bytes() => Probe::Proxy,
+        _ => Probe::Other(status),
+    }
+}
+
+/// A silent address alone is no failure: one node may be down, or the leader may have no IPv6.
+fn verdict(host: &str, probes: &[(SocketAddr, Probe)]) -> Result<(), String> {
+    let mut silent = None;
+    for (address, probe) in probes {
+        match probe {
+            Probe::Proxy => {}
+            Probe::Silent(cause) => silent = silent.or(Some((address, cause))),
+            Probe::Other(status) => {
+                return Err(format!(
+                    "{host} does not lead to this cluster: another server answers at {address} \
+                     with HTTP status {status}; point all its A and AAAA records to proxy nodes. \
+                     {WAY_OUT}"
+                ));
+            }
+        }
+    }
+    match silent {
+        _ if probes.iter().any(|(_, probe)| *probe == Probe::Proxy) => Ok(()),
+        Some((address, cause)) => Err(format!(
+            "{host} does not lead to this cluster: {address} does not answer ({cause}); check its \
+             DNS record, and open port 80 of the proxy nodes. {WAY_OUT}"
+        )),
+        None => Err(format!(
+            "{host} does not resolve: add a DNS record (A or AAAA) with the address of a proxy node"
+        )),
+    }
+}
+
+const WAY_OUT: &str =
+    "If the name works only from outside, as behind NAT, run `swarm update --acme-skip-check`";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_passes_if_the_proxy_answers_and_no_other_server_does() {
+        let silent = || Probe::Silent("refused".to_owned());
+        for (probes, error) in [
+            (vec![Probe::Proxy], None),
+            (vec![silent(), Probe::Proxy], None),
+            (vec![], Some("a.example does not resolve")),
+            (vec![silent(), silent()], Some("192.0.2.1:80 does not answer (refused)")),
+            (vec![Probe::Proxy, Probe::Other(404)], Some("192.0.2.2:80 with HTTP status 404")),
+        ] {
+            let addresses = (1..=2).map(|last| SocketAddr::from(([192, 0, 2, last], 80)));
+            let probes: Vec<_> = addresses.zip(probes).collect();
+
+            let found = verdict("a.example", &probes).err();
+
+            assert_eq!(found.is_some(), error.is_some(), "{probes:?}");
+            assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{probes:?}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Keys and certificates that need no other server.
+
+use swarm_crypto::https;
+use swarm_state::Snapshot;
+use swarm_types::object::certificate::{AcmeAccount, Issued};
+use swarm_types::route::OwnCertificate;
+use swarm_types::text::with_causes;
+use swarm_types::{Cluster, Timestamp};
+
+use super::schedule::{Failure, Stage, Wanted};
+
+/// The cluster with an internal root, and with an ACME key if it needs one; `None` if it has them.
+///
+/// A former manager knows the ACME key, and proxy nodes would answer its challenges. So the key is
+/// replaced together with the root of the nodes.
+pub(super) fn with_missing_keys(
+    cluster: &Cluster,
+    now: Timestamp,
+) -> Option<Result<Cluster, String>> {
+    if cluster.internal_root.is_none() {
+        let root = https::generate_internal_root(cluster.id, now).map_err(|it| with_causes(&it));
+        return Some(root.map(|root| Cluster { internal_root: Some(root), ..cluster.clone() }));
+    }
+    let needs_key = match &cluster.acme_account {
+        Some(account) => account.root_digest != cluster.root_ca.digest,
+        None => !cluster.spec.https.acme_email.is_empty(),
+    };
+    needs_key.then(|| {
+        let (key, thumbprint) = https::generate_account_key().map_err(|it| with_causes(&it))?;
+        let account = AcmeAccount { key, thumbprint, root_digest: cluster.root_ca.digest.clone() };
+        Ok(Cluster { acme_account: Some(account), ..cluster.clone() })
+    })
+}
+
+/// The certificate from a user's secrets, or else a new one of the internal root.
+pub(super) fn obtain(
+    snapshot: &Snapshot,
+    host: &str,
+    wanted: &Wanted,
+    now: Timestamp,
+) -> Result<Issued, Failure> {
+    if let Some(own) = &wanted.own {
+        return from_secrets(snapshot, host, own, wanted, now);
+    }
+    let root = snapshot.cluster().and_then(|it| it.internal_root.clone()).unwrap_or_default();
+    https::issue_internal(&root, &[host.to_owned()], now).map_err(|error| {
+        let error = with_causes(&error);
+        Stage::Check.failure(format!("the internal root cannot sign: {error}; check the clock"))
+    })
+}
+
+fn from_secrets(
+    snapshot: &Snapshot,
+    host: &str,
+    own: &OwnCertificate,
+    wanted: &Wanted,
+    now: Timestamp,
+) -> Result<Issued, Failure> {
+    let data = |name: &str| {
+        let secret = snapshot.secret_by_name(name).ok_or_else(|| {
+            Stage::Setup.failure(format!("secret {name} not found: run `swarm secret create`"))
+        });
+        secret.map(|secret| &secret.spec.data)
+    };
+    let refuse = |why: &str| {
+        let OwnCertificate { chain, key } = own;
+        let secrets = if chain == key { chain.clone() } else { format!("{chain} and {key}") };
+        Stage::Setup.failure(format!(
+            "the certificate in secret {secrets} cannot be used: {why}; deploy the stack with \
+             correct files, or run `swarm secret rotate`"
+        ))
+    };
+    let (chain, key) = (data(&own.chain)?, data(&own.key)?);
+    let issued = https::check(host, chain.expose(), key, wanted.source, wanted.source_id.clone())
+        .map_err(|error| refuse(&error.to_string()))?;
+    if issued.not_after < now {
+        return Err(refuse("it has expired"));
+    }
+    if now < issued.not_before {
+        return Err(Failure { stage: Stage::Check, ..refuse("it is not valid yet") });
+    }
+    Ok(issued)
+}

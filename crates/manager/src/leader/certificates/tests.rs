@@ -1,0 +1,174 @@
+//! The leader's loop on a real store, and orders from Pebble, the test server of Let's Encrypt.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::process::Stdio;
+use std::sync::Mutex;
+
+use swarm_types::object::service::Endpoint;
+use swarm_types::route::{CERTIFICATE_LABEL, LABEL};
+use swarm_types::spec::cluster::HttpsConfig;
+use swarm_types::spec::secret::SecretSpec;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Secret, Sensitive, Service, ServiceId};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::*;
+use crate::testing::World;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits until `find` finds something in the state.
+async fn until<T>(core: &Core, find: impl Fn(&Snapshot) -> Option<T>) -> T {
+    loop {
+        let (snapshot, mut watch) = core.raft.watch();
+        if let Some(found) = find(&snapshot) {
+            return found;
+        }
+        timeout(TIMEOUT, watch.next()).await.expect("the state does not change").unwrap();
+    }
+}
+
+async fn add_route(world: &mut World, name: &str, labels: &[(&str, &str)]) -> ServiceId {
+    let (id, mut spec) = (world.ids.draw(), ServiceSpec::default());
+    spec.annotations.name = name.to_owned();
+    spec.annotations.labels = labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+    let (meta, endpoint) = (Meta::default(), Endpoint::default());
+    let service =
+        Service { id, meta, spec, previous: None, endpoint, update_status: None, job: None };
+    world.change(Change::CreateService(Box::new(service))).await;
+    id
+}
+
+#[tokio::test]
+async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
+    let mut world = World::new().await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(run(world.core.clone()));
+    let own = rcgen::generate_simple_self_signed(["a.example".to_owned()]).unwrap();
+    let data =
+        Sensitive::new(format!("{}{}", own.cert.pem(), own.signing_key.serialize_pem()).into());
+    let annotations = Annotations { name: "pem".to_owned(), ..Annotations::default() };
+    let spec = SecretSpec { annotations, data, ..SecretSpec::default() };
+    let secret = Secret { id: world.ids.draw(), meta: Meta::default(), spec, internal: false };
+    world.change(Change::CreateSecret(Box::new(secret))).await;
+
+    let wiki = add_route(&mut world, "wiki", &[(LABEL, "wiki.internal")]).await;
+    let labels = [(LABEL, "a.example b.example"), (CERTIFICATE_LABEL, "pem")];
+    add_route(&mut world, "shop", &labels).await;
+
+    let [internal, covered, uncovered] = until(&world.core, |state| {
+        let of = |host: &str| state.certificate_by_name(host).cloned();
+        Some([of("wiki.internal")?, of("a.example")?, of("b.example")?])
+    })
+    .await;
+    let source = |it: &Certificate| it.valid(Timestamp::now()).map(|it| it.source);
+    assert_eq!(source(&internal), Some(CertificateSource::Internal));
+    assert_eq!(source(&covered), Some(CertificateSource::Secret));
+    assert!(uncovered.needs_user() && uncovered.error().unwrap().contains("not for b.example"));
+    world.change(Change::RemoveService(wiki)).await;
+    until(&world.core, |state| (state.certificates().count() == 2).then_some(())).await;
+}
+
+/// Answers challenges on a port of `localhost` as a proxy node does, and returns the port.
+async fn serve_challenges(tasks: &mut JoinSet<()>, thumbprint: &Arc<Mutex<String>>) -> u16 {
+    let first = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let port = first.local_addr().unwrap().port();
+    let second = TcpListener::bind((Ipv6Addr::LOCALHOST, port)).await.ok();
+    for listener in second.into_iter().chain([first]) {
+        let thumbprint = thumbprint.clone();
+        tasks.spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let (reader, mut writer) = stream.split();
+                let mut lines = BufReader::new(reader).lines();
+                let Ok(Some(request)) = lines.next_line().await else { continue };
+                while lines.next_line().await.is_ok_and(|it| it.is_some_and(|it| !it.is_empty())) {}
+                let path = request.split(' ').nth(1).unwrap();
+                let token = path.strip_prefix(proxy::CHALLENGE_PATH).unwrap();
+                let body = format!("{token}.{}", thumbprint.lock().unwrap());
+                let answer = format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}");
+                writer.write_all(answer.as_bytes()).await.unwrap();
+            }
+        });
+    }
+    port
+}
+
+/// Starts Pebble, and returns the settings for it. It validates each order, on `http_port`.
+async fn start_pebble(tasks: &mut JoinSet<()>, http_port: u16) -> HttpsConfig {
+    let dir = tempfile::tempdir().unwrap();
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let tls = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let settings = serde_json::json!({ "pebble": {
+        "listenAddress": address.to_string(), "certificate": "chain", "privateKey": "key",
+        "httpPort": http_port,
+    } });
+    std::fs::write(dir.path().join("settings"), settings.to_string()).unwrap();
+    std::fs::write(dir.path().join("chain"), tls.cert.pem()).unwrap();
+    std::fs::write(dir.path().join("key"), tls.signing_key.serialize_pem()).unwrap();
+    let mut command = tokio::process::Command::new("pebble");
+    command.args(["-config", "settings"]).current_dir(dir.path()).stdout(Stdio::null());
+    command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0");
+    command.env("PEBBLE_WFE_NONCEREJECT", "0").kill_on_drop(true);
+    let mut pebble = command.spawn().expect("install the package pebble");
+    tasks.spawn(async move {
+        let status = pebble.wait().await;
+        panic!("Pebble in {dir:?} has ended: {status:?}");
+    });
+    let listens = async {
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(TIMEOUT, listens).await.expect("Pebble does not listen");
+    HttpsConfig {
+        acme_email: "ops@example.com".to_owned(),
+        acme_server: format!("https://{address}/dir"),
+        acme_ca: tls.cert.pem(),
+        ..HttpsConfig::default()
+    }
+}
+
+/// Makes one attempt for `localhost`, the only name that resolves without a DNS server.
+async fn attempt(leader: Leader<'_>, cluster: &Cluster) -> Arc<Certificate> {
+    let (source, source_id) = (CertificateSource::Acme, cluster.spec.https.acme_server.clone());
+    let step = Step::Obtain(Wanted { source, source_id, inputs_hash: 1, own: None });
+    let raft = &leader.core.raft;
+    leader.start(&raft.snapshot(), &Arc::new(cluster.clone()), "localhost", step).await;
+    raft.snapshot().certificate_by_name("localhost").unwrap().clone()
+}
+
+#[tokio::test]
+async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificate() {
+    let world = World::new().await;
+    let (mut tasks, thumbprint) = (JoinSet::new(), Arc::new(Mutex::new("other".to_owned())));
+    let http_port = serve_challenges(&mut tasks, &thumbprint).await;
+    let mut cluster = Cluster::clone(world.core.raft.snapshot().cluster().unwrap());
+    cluster.spec.https = start_pebble(&mut tasks, http_port).await;
+    while let Some(with_keys) = local::with_missing_keys(&cluster, Timestamp::now()) {
+        cluster = with_keys.unwrap();
+    }
+    let mut leadership = world.core.raft.leadership();
+    let led = *leadership.wait_for(|it| matches!(it, Leadership::Leader { .. })).await.unwrap();
+    let leader = Leader { core: &world.core, led, http_port };
+    let orders = |it: &Certificate| it.attempts.as_ref().map(|it| it.orders);
+
+    let elsewhere = attempt(leader, &cluster).await;
+    assert!(elsewhere.error().unwrap().contains("another server answers"), "{elsewhere:?}");
+    assert_eq!(orders(&elsewhere), Some(0));
+
+    *thumbprint.lock().unwrap() = cluster.acme_account.as_ref().unwrap().thumbprint.clone();
+    let issued = attempt(leader, &cluster).await;
+    assert_eq!(issued.attempts, None);
+    assert_eq!(issued.valid(Timestamp::now()).unwrap().names, ["localhost"]);
+
+    // After a rotation of the root the account is new, and the proxy still has the old thumbprint.
+    cluster.root_ca.digest.push('1');
+    cluster = local::with_missing_keys(&cluster, Timestamp::now()).unwrap().unwrap();
+    cluster.spec.https.acme_skip_check = true;
+    let refused = attempt(leader, &cluster).await;
+    assert!(refused.error().unwrap().contains("refused (unauthorized)"), "{refused:?}");
+    assert_eq!((orders(&refused), &refused.issued), (Some(1), &issued.issued));
+}
