@@ -126,6 +126,15 @@ need_clients() {
     }
 }
 
+# need_chromium: Chromium without windows, and Playwright, which drives it.
+need_chromium() {
+    need_packages chromium-headless-shell fonts-dejavu-core python3-venv
+    [ ! -e "$TARGET/playwright/bin/playwright" ] || return 0
+    say "installing Playwright"
+    python3 -m venv "$TARGET/playwright"
+    "$TARGET/playwright/bin/pip" install --quiet --disable-pip-version-check --no-compile playwright==1.66.1
+}
+
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
     export PATH="$PATH:$TARGET/prometheus/usr/bin"

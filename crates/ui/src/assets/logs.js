@@ -279,8 +279,9 @@ addEventListener('DOMContentLoaded', () => {
       hasChanged = false
       list.draw()
       const [shown, all] = [list.lines, log.lines].map(lines => lines.length.toLocaleString('en'))
-      const limit = log.hasDropped ? ', the newest of more' : range.tail ? `, from the last ${LATEST.toLocaleString('en')} of each task on` : ''
-      part('count').textContent = `${search ? `${shown} of ` : ''}${all} ${all === '1' ? 'line' : 'lines'}${log.lines.length >= LATEST || log.hasDropped ? limit : ''}`
+      const isCut = range.tail && log.lines.length >= LATEST
+      const hint = log.hasDropped ? ' · the download has the older ones' : isCut ? ' · select a time range for older ones' : ''
+      part('count').textContent = `${search ? `${shown} of ` : ''}${all} ${all === '1' ? 'line' : 'lines'}${hint}`
       part('rows').dataset.empty = state === 'Connecting' ? '' : search ? 'No line matches.' : 'No lines in this time range.'
       part('end').hidden = list.follows
     })

@@ -1,0 +1,124 @@
+"""What the tests of the web page share: a cluster, its users, and Chromium. `scripts/page` runs them."""
+
+import atexit
+import functools
+import os
+import re
+import subprocess
+import tempfile
+import time
+import unittest
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from playwright.sync_api import expect, sync_playwright
+
+SWARM = os.environ.get("SWARM", "swarm")
+DESKTOP = {"width": 1440, "height": 900}
+PHONE = {"width": 390, "height": 844}
+# Other tests run at the same time.
+PATIENCE = 90
+
+expect.set_options(timeout=PATIENCE * 1000)
+scratch = tempfile.TemporaryDirectory()
+atexit.register(scratch.cleanup)
+
+
+def swarm(*arguments, user=None):
+    """Runs a command as the local admin or as a user, and returns its output."""
+    environment = dict(os.environ, SWARM_CONFIG=scratch.name)
+    if user:
+        arguments = ("--context", user, *arguments)
+        del environment["SWARM_SOCKET"]
+    done = subprocess.run([SWARM, *arguments], env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0, f"swarm {' '.join(arguments)}: {done.stderr}"
+    return done.stdout.strip()
+
+
+def dev(command, *arguments):
+    return swarm("--quiet", "dev", *command.split(), "--name", os.environ["CLUSTER"], *arguments)
+
+
+def wait_until(condition, what):
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out until {what}"
+        time.sleep(0.2)
+
+
+@functools.cache
+def cluster():
+    """Starts the first manager."""
+    dev("up", "--managers", "1", "--workers", "0")
+
+
+@functools.cache
+def shop():
+    """Adds a manager and a worker, and deploys shop.yaml."""
+    dev("up", "--managers", "2", "--workers", "1")
+    image = f"{scratch.name}/image"
+    options = ["--name", "web:1", "--format", "docker-archive", "--package", "busybox-static"]
+    subprocess.run([os.environ["MKIMAGE"], *options, "--out", image], check=True)
+    dev("image load", image)
+    swarm("stack", "deploy", "--detach=false", "-c", str(Path(__file__).with_name("shop.yaml")), "shop")
+
+
+def create_pending(name, replicas):
+    """Creates a service whose tasks wait for a node, so that they need no image and no memory."""
+    options = ["--detach", "--no-resolve-image", "--constraint", "node.labels.disk==none"]
+    swarm("service", "create", *options, "--name", name, "--replicas", str(replicas), "web:1")
+
+
+def inspect(service, field):
+    return swarm("service", "inspect", "--format", "{{" + field + "}}", service)
+
+
+def create_user(name, *options):
+    """Creates a user and its context, as on a laptop."""
+    printed = swarm("user", "create", name, *options)
+    swarm("context", "create", name, "--token", *re.search(r"--token (.*)", printed)[1].split())
+    return name
+
+
+@functools.cache
+def chromium():
+    playwright = sync_playwright().start()
+    atexit.register(playwright.stop)
+    program = "/usr/lib/chromium/chromium-headless-shell"
+    return playwright.chromium.launch(executable_path=program, args=["--no-sandbox", "--no-proxy-server"])
+
+
+def origin_of(address):
+    return f"https://{urlsplit(address).netloc}"
+
+
+def open_browser(origin):
+    """A page without a session. Its `errors` collects exceptions and violations of the CSP."""
+    # The certificate is from the cluster's own root.
+    context = chromium().new_context(base_url=origin, viewport=DESKTOP, ignore_https_errors=True)
+    context.set_default_timeout(PATIENCE * 1000)
+    page = context.new_page()
+    page.errors = []
+    page.on("pageerror", lambda error: page.errors.append(str(error)))
+    page.on("console", lambda line: "Content Security Policy" in line.text and page.errors.append(line.text))
+    return page
+
+
+def log_in(user=None):
+    """Opens the link of `swarm ui`, and returns the page at the overview."""
+    link = re.search(r"https://\S+", swarm("ui", "--print", user=user))[0]
+    page = open_browser(origin_of(link))
+    page.link = link
+    page.goto(link)
+    page.get_by_role("button", name="Log in").click()
+    expect(page.locator("#nav")).to_be_visible()
+    return page
+
+
+class PageTest(unittest.TestCase):
+    def log_in(self, user=None):
+        """As `log_in`. The test fails if a script of the page does."""
+        page = log_in(user)
+        self.addCleanup(page.context.close)
+        self.addCleanup(lambda: self.assertEqual(page.errors, []))
+        return page
