@@ -167,6 +167,7 @@ impl Dirty {
                 Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
                     self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                     self.all |= old.spec.rebalance != new.spec.rebalance;
+                    self.all |= old.spec.https != new.spec.https;
                 }
                 Event::Updated { new, .. } => self.appeared(new),
             }

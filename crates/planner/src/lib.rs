@@ -7,7 +7,7 @@
 //!
 //! [`round`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
-//! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
+//! are, in this order: keep the proxy; allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
 //! service, including updates; schedule; drive deployments. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
@@ -30,6 +30,7 @@ mod evict;
 mod orchestrate;
 mod plan;
 mod plan_builder;
+mod proxy;
 mod reap;
 mod rebalance;
 mod rollback_target;
@@ -48,6 +49,7 @@ pub use deployment::{
 pub use dirty::{Dirty, Scope};
 pub use orchestrate::{check_scheduled_job, replaced_tasks};
 pub use plan::{MAX_CHANGES, Plan, Why};
+pub use proxy::{ProxyRefusal, check_proxy};
 pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use route_status::route_statuses;

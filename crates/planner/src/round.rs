@@ -11,7 +11,7 @@ use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, reap, schedule, sidecars, volumes,
+    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, schedule, sidecars, volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -37,6 +37,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     let mut builder = PlanBuilder::new(view, ids, now);
     builder.clock_ahead = dirty.clock_ahead;
     let mut rest = Work::default();
+    proxy::plan(&mut builder);
     allocate_networks(&mut builder, &work, &mut rest);
     let evicting = evict(&mut builder, &mut work);
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));

@@ -45,6 +45,25 @@ impl Tables {
 }
 
 impl Snapshot {
+    /// The service of the proxy.
+    #[must_use]
+    pub fn proxy(&self) -> Option<&Arc<Service>> {
+        self.service_by_name(swarm_types::proxy::NAME)
+    }
+
+    /// The network between the proxy and the routed tasks.
+    #[must_use]
+    pub fn proxy_network(&self) -> Option<&Arc<swarm_types::Network>> {
+        self.network_by_name(swarm_types::proxy::NAME)
+    }
+
+    /// True while a service has a route, or the page's host name needs answers to challenges.
+    #[must_use]
+    pub fn needs_proxy(&self) -> bool {
+        let page = self.cluster().and_then(|cluster| cluster.spec.https.ui_host());
+        self.routes().next().is_some() || page.is_some_and(|host| !host.is_internal())
+    }
+
     /// Every route with its service, sorted by host name and path.
     pub fn routes(&self) -> impl Iterator<Item = (&Arc<Service>, Route)> {
         self.tables().routes(None)

@@ -28,6 +28,7 @@ pub mod names;
 pub mod object;
 mod principal;
 pub mod problem;
+pub mod proxy;
 mod reason;
 mod record;
 mod rotation;

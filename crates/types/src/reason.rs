@@ -70,6 +70,8 @@ pub enum Reason {
     VolumeOperation,
     /// The task of a sidecar is replaced, because the task whose namespaces it shares ends.
     PrimaryEnded,
+    /// The proxy is created, follows its settings, or is removed.
+    Proxy,
 }
 
 impl fmt::Display for Reason {
@@ -107,6 +109,7 @@ impl fmt::Display for Reason {
             Self::AttachTimeout => "its container does not wait any longer",
             Self::VolumeOperation => "an operation on a volume needs it",
             Self::PrimaryEnded => "the task whose namespaces it shares ends",
+            Self::Proxy => "routes or settings of the proxy changed",
         })
     }
 }

@@ -338,7 +338,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
         Err(error) => return Err(error.into()),
     };
     for network in networks {
-        if network.spec.ingress || !is_meant(&network) {
+        if network.spec.is_implicit() || !is_meant(&network) {
             continue;
         }
         match api.client.remove_network(network.id).await {

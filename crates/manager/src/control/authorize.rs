@@ -1,4 +1,5 @@
-//! Authorizes the writes of callers that are no admins, by their effect on the present state.
+//! Authorizes writes. No caller may change the proxy. The writes of callers that are no admins are
+//! judged by their effect on the present state.
 
 use swarm_access::{Action, authorize};
 use swarm_state::Snapshot;
@@ -14,6 +15,7 @@ impl Control {
         mut group: Group,
     ) -> Result<Result<Group, Refusal>, Status> {
         if self.principal.is_admin() {
+            leaves_proxy(&self.core.raft.snapshot(), &group.changes)?;
             return Ok(Ok(group));
         }
         let state = self.view(false).await?.snapshot;
@@ -35,6 +37,7 @@ impl Control {
         before: &Snapshot,
         changes: &[Change],
     ) -> Result<Result<Vec<Expect>, Refusal>, Status> {
+        leaves_proxy(before, changes)?;
         if self.principal.is_admin() {
             return Ok(Ok(Vec::new()));
         }
@@ -56,4 +59,9 @@ impl Control {
         });
         Ok(Ok(unchanged.collect()))
     }
+}
+
+fn leaves_proxy(state: &Snapshot, changes: &[Change]) -> Result<(), Status> {
+    let checked = swarm_planner::check_proxy(state, changes);
+    checked.map_err(|refusal| Status::failed_precondition(refusal.to_string()))
 }

@@ -61,8 +61,9 @@ fn subnets(
     let is_clear = |subnet: &Ipv4Network, used: &BTreeSet<Ipv4Network>| {
         !used.iter().any(|other| subnet.overlaps(*other))
     };
-    // The ingress network needs an address for each node, so a larger subnet is tried first.
-    let is_roomy = |pool: &&Ipv4Network| network.spec.ingress && pool.prefix() < INGRESS_SIZE;
+    // The ingress network needs an address for each node, and the proxy's network one for each
+    // routed task. So a larger subnet is tried first.
+    let is_roomy = |pool: &&Ipv4Network| network.spec.is_implicit() && pool.prefix() < INGRESS_SIZE;
     let large =
         || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
     let usual = || pools.iter().flat_map(|pool| cut(*pool, size));

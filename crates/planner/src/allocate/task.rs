@@ -85,6 +85,12 @@ fn attachments(
         let fixed = (template.service.is_none() || network.spec.is_macvlan()).then_some(wanted);
         attachments.push(attach(builder, &network, wanted.aliases.clone(), fixed)?);
     }
+    // An unfinished update can leave a slot with a routed spec after the last route has gone.
+    if template.is_routed() && builder.view.needs_proxy() {
+        let network = builder.view.proxy_network().cloned();
+        let network = network.ok_or("the network of the proxy does not exist yet")?;
+        attachments.push(attach(builder, &network, Vec::new(), None)?);
+    }
     if template.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress) {
         let ingress = builder.view.ingress().cloned();
         let ingress = ingress.ok_or("the ingress network was removed: create it again")?;

@@ -65,7 +65,9 @@ fn is_encrypted(template: &Template, view: &Snapshot) -> bool {
         NetworkTarget::Host | NetworkTarget::None => None,
     });
     let is_published = template.endpoint.ports.iter().any(|it| it.mode == PublishMode::Ingress);
+    let proxy = view.proxy_network().filter(|_| template.is_routed());
     own.any(|network| network.spec.is_encrypted())
+        || proxy.is_some_and(|network| network.spec.is_encrypted())
         || is_published && view.ingress().is_some_and(|network| network.spec.is_encrypted())
 }
 

@@ -23,7 +23,7 @@ words! {
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
         VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
-        RunEnded, RunTimedOut, PrimaryEnded
+        RunEnded, RunTimedOut, PrimaryEnded, Proxy
     }
 }
 

@@ -311,7 +311,7 @@ async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Resul
     }
     let mut networks = client.networks(Consistency::Linearizable).await?.value;
     networks.retain(|network| {
-        !network.spec.ingress && filters.prunes(&network.spec.annotations.labels)
+        !network.spec.is_implicit() && filters.prunes(&network.spec.annotations.labels)
     });
     let (mut removed, mut failed) = (Vec::new(), Vec::new());
     for network in networks {

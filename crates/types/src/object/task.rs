@@ -116,6 +116,7 @@ impl Template {
         }
         if self.endpoint != service.spec.endpoint
             || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
+            || self.is_routed() != service.spec.is_routed()
         {
             return SpecDiff::More;
         }

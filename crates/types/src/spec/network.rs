@@ -69,6 +69,12 @@ impl NetworkSpec {
         self.driver.options.contains_key(ENCRYPTED)
     }
 
+    /// Whether tasks join it without naming it: the networks of the routing mesh and of the proxy.
+    #[must_use]
+    pub fn is_implicit(&self) -> bool {
+        self.ingress || crate::proxy::is_name(&self.annotations.name)
+    }
+
     /// The subnets that the user has chosen.
     #[must_use]
     pub fn subnets(&self) -> &[IpamConfig] {

@@ -135,7 +135,7 @@ cases! {
         |_| Reason::Paused, |_| Reason::Update, |_| Reason::NotReplaced, |_| Reason::MayStart,
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
-        |_| Reason::PrimaryEnded,
+        |_| Reason::PrimaryEnded, |_| Reason::Proxy,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
     RunOutcome [

@@ -1,0 +1,208 @@
+//! Keeps the service and the network of the proxy while the cluster needs them.
+//!
+//! Both are ordinary objects, so the other stages allocate, schedule and update them. The planner is
+//! their only writer: [`check_proxy`] refuses the changes of users. Decision 39 has the reasons.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::service::UpdateStatus;
+use swarm_types::proxy::{FOLDER, NAME, is_name};
+use swarm_types::route::{LABEL, PROXY_PORTS};
+use swarm_types::spec::Annotations;
+use swarm_types::spec::cluster::HttpsConfig;
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::network::{ENCRYPTED, NetworkSpec};
+use swarm_types::spec::service::{
+    EndpointMode, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig,
+};
+use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
+use swarm_types::{Change, Network, NetworkId, ObjectId, Reason, Service, ServiceId, defaults};
+
+use crate::plan_builder::{PlanBuilder, decided_service};
+
+/// The ports in the container for [`PROXY_PORTS`]. They need no capability.
+const TARGETS: [u16; 2] = [8000, 8443];
+/// User and group of Traefik: `nobody`.
+const USER: &str = "65534:65534";
+/// The port of a node is closed while its proxy does not run, so the usual 5 s are too long.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// Creates, updates or removes the proxy. Every round calls this: it reads only a few objects.
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
+    let view = builder.view;
+    let Some(https) = view.cluster().map(|cluster| &cluster.spec.https) else { return };
+    let network = view.proxy_network().map(|network| network.id);
+    let (about, change) = match (view.needs_proxy(), network, view.proxy()) {
+        (true, None, _) => {
+            let network = Network::new(builder.ids().draw(), network_spec(view));
+            (ObjectId::Network(network.id), Change::CreateNetwork(Box::new(network)))
+        }
+        (true, Some(network), None) => {
+            let service = Service::new(builder.ids().draw(), service_spec(https, network));
+            (ObjectId::Service(service.id), Change::CreateService(Box::new(service)))
+        }
+        (true, Some(network), Some(service)) => {
+            let spec = with_restart_of(&service.spec, service_spec(https, network));
+            if spec == service.spec {
+                return;
+            }
+            (ObjectId::Service(service.id), Change::UpdateService(service.id, Box::new(spec)))
+        }
+        (false, _, Some(service)) => {
+            (ObjectId::Service(service.id), Change::RemoveService(service.id))
+        }
+        (false, Some(network), None) => {
+            (ObjectId::Network(network), Change::RemoveNetwork(network))
+        }
+        (false, None, None) => return,
+    };
+    let changes = vec![change];
+    // For example, the network stays until its last task has ended. That event starts a round.
+    if view.after(&changes).is_ok() {
+        let expect = view.proxy().into_iter().flat_map(|it| decided_service(it)).collect();
+        builder.decide(Reason::Proxy, about, expect, changes);
+    }
+}
+
+/// Like the ingress network, it carries the requests of clients between nodes. So it is encrypted if
+/// that network is.
+fn network_spec(view: &Snapshot) -> NetworkSpec {
+    let mut spec = NetworkSpec { annotations: annotations(), ..NetworkSpec::default() };
+    defaults::NETWORK_DRIVER.clone_into(&mut spec.driver.name);
+    if view.ingress().is_some_and(|ingress| ingress.spec.is_encrypted()) {
+        spec.driver.options.insert(ENCRYPTED.to_owned(), String::new());
+    }
+    spec
+}
+
+fn service_spec(https: &HttpsConfig, network: NetworkId) -> ServiceSpec {
+    let mut container = ContainerSpec {
+        image: https.proxy_image().to_owned(),
+        env: static_configuration(),
+        user: USER.to_owned(),
+        read_only: true,
+        capability_drop: vec!["ALL".to_owned()],
+        ..ContainerSpec::default()
+    };
+    container.privileges.no_new_privileges = true;
+    // The host translates only the destination of such a port, so Traefik sees the client's address.
+    let port = |(published, target)| PortConfig {
+        published,
+        target,
+        mode: PublishMode::Host,
+        ..PortConfig::default()
+    };
+    let target = NetworkTarget::Network(network);
+    let mut spec = ServiceSpec {
+        annotations: annotations(),
+        mode: ServiceMode::Global,
+        update: Some(UpdateConfig::default()),
+        ..ServiceSpec::default()
+    };
+    spec.endpoint.mode = EndpointMode::DnsRr;
+    spec.endpoint.ports = PROXY_PORTS.into_iter().zip(TARGETS).map(port).collect();
+    spec.task.runtime = TaskRuntime::Container(Box::new(container));
+    spec.task.networks = vec![NetworkAttachmentConfig { target, ..Default::default() }];
+    spec.task.placement.constraints.clone_from(&https.proxy_constraints);
+    spec.task.restart.delay = RESTART_DELAY;
+    spec
+}
+
+/// Traefik's settings that do not depend on routes. As variables, they work with any image whose
+/// command is `traefik`.
+fn static_configuration() -> Vec<String> {
+    let [http, https] = TARGETS.map(|port| format!(":{port}"));
+    let settings = [
+        ("ENTRYPOINTS_HTTP_ADDRESS", http.as_str()),
+        ("ENTRYPOINTS_HTTPS_ADDRESS", https.as_str()),
+        // The default cuts uploads and streams of gRPC after 60 s.
+        ("ENTRYPOINTS_HTTPS_TRANSPORT_RESPONDINGTIMEOUTS_READTIMEOUT", "0"),
+        ("PROVIDERS_FILE_DIRECTORY", FOLDER),
+        // With the default of 2 s, a stopping task would get requests for that long.
+        ("PROVIDERS_PROVIDERSTHROTTLEDURATION", "100ms"),
+        // A request for a task on a dead node goes to another task after this time.
+        ("SERVERSTRANSPORT_FORWARDINGTIMEOUTS_DIALTIMEOUT", "3s"),
+        ("GLOBAL_CHECKNEWVERSION", "false"),
+        ("LOG_LEVEL", "WARN"),
+        ("LOG_NOCOLOR", "true"),
+    ];
+    settings.map(|(key, value)| format!("TRAEFIK_{key}={value}")).into()
+}
+
+fn annotations() -> Annotations {
+    Annotations { name: NAME.to_owned(), ..Annotations::default() }
+}
+
+/// `spec` with the parts of `other` that users may write: the forced restarts, and the login for the
+/// registry.
+fn with_restart_of(other: &ServiceSpec, mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.force_update = other.task.force_update;
+    if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+        container.pull = Default::default();
+    }
+    spec.keep_credentials(other);
+    spec
+}
+
+/// Why a user may not make a change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ProxyRefusal {
+    /// It would create an object with the proxy's name.
+    #[error("the name {NAME} is reserved for the proxy of the cluster: choose another name")]
+    Name,
+    /// It would change the proxy's service.
+    #[error(
+        "service {NAME} is managed by the cluster: change it with `swarm update --proxy-image` or \
+         `--proxy-constraint`, and restart it with `swarm service update --force {NAME}`"
+    )]
+    Update,
+    /// It would remove the proxy's service or network.
+    #[error(
+        "{NAME} is managed by the cluster: it is removed with the last route, see `swarm route ls`"
+    )]
+    Removal,
+    /// It would attach a service to the proxy's network.
+    #[error("network {NAME} is managed by the cluster: give the service the label {LABEL} instead")]
+    Network,
+}
+
+/// Checks that the changes of a user leave the proxy alone. A forced restart passes.
+///
+/// # Errors
+///
+/// The first change that only the planner may make.
+pub fn check_proxy(view: &Snapshot, changes: &[Change]) -> Result<(), ProxyRefusal> {
+    let proxy = |id: &ServiceId| view.proxy().filter(|service| service.id == *id);
+    let network = view.proxy_network().map(|network| network.id);
+    let check_other = |spec: &ServiceSpec| {
+        let mut targets = spec.task.networks.iter().map(|it| it.target);
+        if is_name(&spec.annotations.name) {
+            Err(ProxyRefusal::Name)
+        } else if targets.any(|it| Some(it) == network.map(NetworkTarget::Network)) {
+            Err(ProxyRefusal::Network)
+        } else {
+            Ok(())
+        }
+    };
+    changes.iter().try_for_each(|change| match change {
+        Change::CreateService(service) => check_other(&service.spec),
+        Change::UpdateService(id, spec) => match proxy(id) {
+            Some(stored) if with_restart_of(spec, stored.spec.clone()) == **spec => Ok(()),
+            Some(_) => Err(ProxyRefusal::Update),
+            None => check_other(spec),
+        },
+        // A swap is the first part of an update, which is checked above.
+        Change::RollbackService(id, status)
+            if proxy(id).is_some() && **status != UpdateStatus::swapped() =>
+        {
+            Err(ProxyRefusal::Update)
+        }
+        Change::RemoveService(id) if proxy(id).is_some() => Err(ProxyRefusal::Removal),
+        Change::CreateNetwork(new) if is_name(&new.spec.annotations.name) => {
+            Err(ProxyRefusal::Name)
+        }
+        Change::RemoveNetwork(id) if network == Some(*id) => Err(ProxyRefusal::Removal),
+        _ => Ok(()),
+    })
+}

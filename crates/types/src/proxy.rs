@@ -1,0 +1,34 @@
+//! The proxy: a stock Traefik that serves the [routes](crate::route).
+//!
+//! The planner keeps its service and its network. The agents that run it write its dynamic
+//! configuration. This module has the names on which both must agree.
+
+use crate::Template;
+use crate::route::LABEL;
+
+/// Name of the proxy's service, and of the network between the proxy and the routed tasks.
+pub const NAME: &str = "swarm-proxy";
+/// The folder in the proxy's container that has its dynamic configuration.
+pub const FOLDER: &str = "/etc/swarm-proxy";
+/// The path below which every proxy answers HTTP-01 challenges (RFC 8555, section 8.3).
+pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// Whether a service or network with this name is the proxy's. Names are unique in lower case.
+#[must_use]
+pub fn is_name(name: &str) -> bool {
+    name.eq_ignore_ascii_case(NAME)
+}
+
+impl Template {
+    /// True for the tasks of the proxy.
+    #[must_use]
+    pub fn is_proxy(&self) -> bool {
+        self.service.is_some() && is_name(&self.service_annotations.name)
+    }
+
+    /// True if the tasks join the proxy's network, because their service has routes.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.service.is_some() && self.service_annotations.labels.contains_key(LABEL)
+    }
+}
