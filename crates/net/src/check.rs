@@ -123,7 +123,8 @@ fn overlay() -> io::Result<()> {
     RouteSocket::open()?.send([route::create_vxlan("swvx", netns.as_fd(), vxlan, 1450)])?;
     let mut socket = Socket::open()?;
     let guard = data_port::rules::table("swarm0", &[4789].into(), [Ipv4Addr::LOCALHOST].into());
-    for table in [overlay::rules(Some(1310)), virtual_ip::sample(), mesh::sample(), guard] {
+    let overlay = overlay::rules(Some(1310), Some(vec![([2; 6], Ipv4Addr::LOCALHOST)]));
+    for table in [overlay, virtual_ip::sample(), mesh::sample(), guard] {
         table.sync(&mut socket)?;
     }
     Ok(())

@@ -73,6 +73,25 @@ impl ClusterNetwork {
         self.vni >= FIRST_LOCAL
     }
 
+    /// Whether it is the network between the proxy and the routed tasks.
+    #[must_use]
+    pub fn is_proxy(&self) -> bool {
+        !self.is_local() && swarm_types::proxy::is_name(&self.name)
+    }
+
+    /// Whether it only brings the requests of clients to tasks. Such a network has no names, and does
+    /// not decide whether a task reaches other hosts.
+    #[must_use]
+    pub fn is_implicit(&self) -> bool {
+        self.ingress || self.is_proxy()
+    }
+
+    /// The tasks of the proxy, on its network. The proxy is the only service whose spec names it.
+    pub fn proxies(&self) -> impl Iterator<Item = (&Ipv4Addr, &Endpoint)> {
+        let is_proxy = |service: &String| self.services.contains_key(service);
+        self.endpoints.iter().filter(move |(_, it)| it.service.as_ref().is_some_and(is_proxy))
+    }
+
     /// The endpoints to which the virtual addresses lead from `task`, by service.
     ///
     /// These are the serving tasks. Without one, they are the running tasks that await their health. A
@@ -172,7 +191,8 @@ pub struct Endpoint {
     /// The stack of the task; empty without one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stack: String,
-    /// Ports that the routing mesh publishes for this task. Only used on the ingress network.
+    /// Ports that the routing mesh publishes for this task. On the proxy's network, the port that gets
+    /// the requests. Empty on other networks.
     /// During an update, tasks of one service can have different ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<MeshPort>,

@@ -229,7 +229,7 @@ impl HostNetwork {
             self.networks.distrust(id);
             self.sync_task(id, &lease)?;
         }
-        let first = links.first().filter(|(network, _)| !network.ingress);
+        let first = links.first().filter(|(network, _)| !network.is_implicit());
         let first = first.filter(|_| !request.mode.is_bridge());
         let first = first.map(|(_, address)| IpAddr::V4(*address));
         Ok(self.attached(netns, first, lease))
@@ -330,7 +330,7 @@ fn gateway_or_none(
     request: &AttachRequest,
     networks: &[Arc<ClusterNetwork>],
 ) -> Result<AttachRequest, NetError> {
-    let mut users = networks.iter().filter(|network| !network.ingress).peekable();
+    let mut users = networks.iter().filter(|network| !network.is_implicit()).peekable();
     let internal = users.peek().is_some() && users.all(|network| network.internal);
     let is_direct = request.ports.is_empty() && crate::macvlan::way_out(networks).is_some();
     if !(internal || is_direct) || request.mode.is_bridge() {

@@ -110,7 +110,7 @@ fn create(
 /// The position and the gateway of the network that carries a task's default route. That is its first macvlan
 /// network, unless another network leads out: replies from those networks must pass the gateway bridge.
 pub(crate) fn way_out(networks: &[Arc<ClusterNetwork>]) -> Option<(usize, Ipv4Addr)> {
-    let outward = || networks.iter().enumerate().filter(|(_, network)| !network.internal);
+    let outward = || networks.iter().enumerate().filter(|(_, it)| !it.internal && !it.is_proxy());
     let (place, first) = outward().next()?;
     outward().all(|(_, network)| network.macvlan.is_some()).then_some((place, first.gateway))
 }

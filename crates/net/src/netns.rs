@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::net::{SocketAddrV4, TcpListener};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -106,6 +107,15 @@ pub(crate) fn bind(netns: &File, path: &Path) -> io::Result<()> {
 /// An error of the kernel.
 pub fn enter(netns: &File) -> io::Result<()> {
     Ok(setns(netns, CloneFlags::CLONE_NEWNET)?)
+}
+
+/// Opens a TCP listener in the namespace at `path`; `None` if there is no namespace.
+///
+/// # Errors
+///
+/// The namespace cannot be entered, or the address is in use there.
+pub fn listen(path: &Path, address: SocketAddrV4) -> io::Result<Option<TcpListener>> {
+    find(path)?.map(|netns| visit(&netns, || TcpListener::bind(address))).transpose()
 }
 
 /// Runs `work` in a namespace, then moves the calling thread back.

@@ -76,7 +76,8 @@ fn probes(networks: &[Arc<ClusterNetwork>], namespaces: &Path) -> Vec<Probe> {
     networks.sort_by_key(|network| (!network.ingress, &network.name));
     let mut tested = BTreeSet::new();
     let mut probes = Vec::new();
-    for network in networks {
+    // Tasks on the proxy's network do not reach each other.
+    for network in networks.into_iter().filter(|network| !network.is_proxy()) {
         if tested.contains(&network.data_path.port) {
             continue;
         }

@@ -46,7 +46,7 @@ pub(super) enum Found {
 }
 
 impl Zone {
-    /// The ingress network has no names, because its addresses are only for the routing mesh.
+    /// The networks of the routing mesh and of the proxy have no names: all stacks share them.
     pub(super) fn new(network: &ClusterNetwork) -> Self {
         let ipv6 = network.ipv6_gateway.map(IpNetwork::V6);
         let mut zone = Self {
@@ -58,7 +58,7 @@ impl Zone {
             stacks: HashMap::new(),
             own: HashMap::new(),
         };
-        if !network.ingress {
+        if !network.is_implicit() {
             zone.add_services(network);
             zone.add_endpoints(network);
         }

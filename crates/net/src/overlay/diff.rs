@@ -1,6 +1,7 @@
 //! Computes the necessary changes of an overlay, in order. Pure.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use super::observe::Entries;
 use super::{BRIDGE, Overlay, VXLAN};
@@ -8,7 +9,7 @@ use crate::names;
 use crate::netlink::neighbour::{Forwarding, Neighbour};
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
-use crate::netlink::route::Link;
+use crate::netlink::route::{Link, Mac};
 
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,9 +102,19 @@ fn wanted(overlay: &Overlay<'_>, links: &[Link]) -> (BTreeSet<Forwarding>, BTree
 /// Rules of an overlay. Drops ARP between tasks: the bridge answers all requests, so an ARP packet
 /// from a task can only be forged. Also limits the segment size of TCP connections, whose first
 /// packets all pass here.
-pub(crate) fn rules(segment: Option<u16>) -> Table {
+///
+/// With `proxies`, only frames from and to these links pass. A task can forge its IP address, and a
+/// proxy could forward a packet that has its hardware address. So both addresses must match.
+pub(crate) fn rules(segment: Option<u16>, proxies: Option<Vec<(Mac, Ipv4Addr)>>) -> Table {
     let mut rules = vec![Rule(vec![Expr::Arp, Expr::Drop])];
     rules.extend(segment.map(|size| Rule(vec![Expr::LimitSegments(size)])));
+    if let Some(proxies) = proxies {
+        if !proxies.is_empty() {
+            rules.push(Rule(vec![Expr::FramesFrom(proxies.clone()), Expr::Accept]));
+            rules.push(Rule(vec![Expr::FramesTo(proxies), Expr::Accept]));
+        }
+        rules.push(Rule(vec![Expr::Drop]));
+    }
     let chain = RuleChain::base("forward", "filter", Hook::Forward, 0, rules);
     Table { family: Family::Bridge, name: names::TABLE, chains: vec![chain] }
 }

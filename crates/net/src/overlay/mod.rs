@@ -95,7 +95,10 @@ pub(crate) fn sync(
     })?;
     let seen = observe::entries(&mut place.route).map_err(failed)?;
     apply::apply(host, &mut place, overlay, &diff::entries(overlay, &seen))?;
-    diff::rules(overlay.segment).sync(&mut place.nft).map_err(failed)?;
+    let network = overlay.network;
+    let proxies = network.proxies().map(|(address, _)| (network.mac(*address).0, *address));
+    let proxies = network.is_proxy().then(|| proxies.collect());
+    diff::rules(overlay.segment, proxies).sync(&mut place.nft).map_err(failed)?;
     Ok(place)
 }
 

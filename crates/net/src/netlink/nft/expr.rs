@@ -18,6 +18,8 @@ use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
 
 const COMMENT: &str = "swarm:";
+/// The key of `meta` for the type of an Ethernet frame.
+const PROTOCOL: u32 = 1;
 
 /// A protocol's number and a port.
 pub(crate) type Port = (u8, u16);
@@ -57,6 +59,10 @@ pub(crate) enum Expr {
     ToThisHost,
     /// Matches ARP. Only for tables of bridges.
     Arp,
+    /// Matches IPv4 frames from one of these pairs of addresses. Only for tables of bridges.
+    FramesFrom(Vec<(Mac, Ipv4Addr)>),
+    /// Matches IPv4 frames to one of these pairs of addresses. Only for tables of bridges.
+    FramesTo(Vec<(Mac, Ipv4Addr)>),
     /// Matches packets to these addresses. They are all IPv4, or all IPv6.
     ToOneOf(Vec<IpAddr>),
     /// Matches packets whose source is none of these addresses.
@@ -178,6 +184,10 @@ impl Expr {
                 let elements = Elements::Keys(senders.iter().map(key).collect());
                 Inline { key: Type::IPV6_SENDER, elements }
             }
+            Self::FramesFrom(links) | Self::FramesTo(links) => {
+                let key = |(mac, ip): &(Mac, Ipv4Addr)| [&mac[..], &[0; 2], &ip.octets()].concat();
+                Inline { key: Type::LINK, elements: Elements::Keys(links.iter().map(key).collect()) }
+            }
             Self::NotFromOneOf(addresses) => {
                 let keys = addresses.iter().map(|ip| ip.octets().to_vec()).collect();
                 Inline { key: Type::ADDRESS, elements: Elements::Keys(keys) }
@@ -217,7 +227,6 @@ impl Expr {
 
     fn write(&self, list: Message, id: u32) -> Message {
         const NFPROTO: u32 = 15;
-        const PROTOCOL: u32 = 1;
         const MARK: u32 = 3;
         const STATUS: u32 = 2;
         const DECRYPTED: u32 = 25;
@@ -287,6 +296,12 @@ impl Expr {
             Self::AtPort(_) => find(port_in_register(list), None),
             Self::ToOneOf(addresses) => find(destination(list, type_of(addresses)), None),
             Self::Ipv6Senders(_) => find(payload(payload(list, 0, 6, 6, 0), 1, 8, 16, 2), None),
+            Self::FramesFrom(_) => {
+                find(payload(payload(ipv4_frame(list), 0, 6, 6, 0), 1, 12, 4, 2), None)
+            }
+            Self::FramesTo(_) => {
+                find(payload(payload(ipv4_frame(list), 0, 0, 6, 0), 1, 16, 4, 2), None)
+            }
             Self::NotFromOneOf(_) => {
                 let name = self.inline().map_or("", |set| set.name());
                 not_in(payload(list, 1, 12, 4, 0), name, id)
@@ -317,4 +332,8 @@ impl Expr {
             _ => list,
         }
     }
+}
+
+fn ipv4_frame(list: Message) -> Message {
+    equal(meta(list, PROTOCOL, 0), &[0x08, 0x00])
 }

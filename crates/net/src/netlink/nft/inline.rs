@@ -25,6 +25,8 @@ impl Type {
     pub(super) const IPV6_SOCKET: Self = Self { number: 8 << 6 | 13, length: 20 };
     /// Hardware address, padded to 8 bytes, and IPv6 address.
     pub(super) const IPV6_SENDER: Self = Self { number: 9 << 6 | 8, length: 24 };
+    /// Hardware address, padded to 8 bytes, and IPv4 address.
+    pub(super) const LINK: Self = Self { number: 9 << 6 | 7, length: 12 };
     pub(crate) const MAC: Self = Self { number: 9, length: 6 };
     pub(super) const MARK: Self = Self { number: 19, length: 4 };
     /// Protocol and port, each padded to 4 bytes.
