@@ -61,6 +61,8 @@ pub struct AppliedIndex {
 pub struct NetworkChanges {
     /// All keys of encrypted networks; `None` if they did not change.
     pub keys: Option<Vec<DataPathKey>>,
+    /// The configuration of the proxy; `None` if it did not change.
+    pub proxy: Option<v1::ProxyUpdate>,
     /// New networks in full and the changes of known networks, in order.
     pub received: Vec<v1::NetworkUpdate>,
     /// Networks that no task of this node needs now.

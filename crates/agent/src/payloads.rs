@@ -26,6 +26,8 @@ pub(crate) const DIR: &str = "payloads";
 /// Directory of secrets with a relative target, as in Docker.
 const SECRETS: &str = "/run/secrets";
 
+const FLAGS: MsFlags = MsFlags::MS_NODEV.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NOEXEC);
+
 /// Bytes of the files of one task. The daemon's memory holds them, outside the limits of the container.
 const MAX_BYTES: usize = 32 << 20;
 
@@ -185,9 +187,7 @@ fn write(
     references: &[Reference<'_>],
     contents: &[Sensitive],
 ) -> io::Result<Vec<swarm_runtime::File>> {
-    fs::create_dir_all(dir)?;
-    let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
-    mount(Some("ramfs"), dir, Some("ramfs"), flags, Some("mode=0700"))?;
+    mount_ramfs(dir)?;
     let mut files = Vec::new();
     for (position, (reference, content)) in references.iter().zip(contents).enumerate() {
         let source = dir.join(position.to_string());
@@ -200,7 +200,7 @@ fn write(
         None::<&str>,
         dir,
         None::<&str>,
-        flags | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
+        FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
         None::<&str>,
     )?;
     Ok(files)
@@ -216,7 +216,14 @@ fn fill(mut file: File, target: &FileTarget, content: &[u8]) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(target.mode))
 }
 
-fn unmount(dir: &Path) -> io::Result<()> {
+/// Creates the directory, and mounts a ramfs there that only root can enter.
+pub(crate) fn mount_ramfs(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    Ok(mount(Some("ramfs"), dir, Some("ramfs"), FLAGS, Some("mode=0700"))?)
+}
+
+/// Unmounts and removes the directory, if it exists.
+pub(crate) fn unmount(dir: &Path) -> io::Result<()> {
     match umount2(dir, MntFlags::MNT_DETACH) {
         // EINVAL: the directory is not a mount point.
         Ok(()) | Err(Errno::EINVAL) => {}

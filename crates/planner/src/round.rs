@@ -11,7 +11,8 @@ use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, schedule, sidecars, volumes,
+    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, schedule, sidecars,
+    volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.

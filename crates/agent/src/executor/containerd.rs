@@ -24,7 +24,7 @@ use super::{files, resolv};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::attachments::Records;
 use crate::containers::Containers;
-use crate::network::{Connected, Networks};
+use crate::network::{Connected, Networks, proxy};
 use crate::payloads::Payloads;
 use crate::task::health::{Check, Probed, TIMED_OUT};
 use crate::volumes::NodeVolumes;
@@ -162,6 +162,9 @@ impl Containerd {
         }
         config.files.retain(|file| payloads.iter().all(|it| it.target != file.target));
         config.files.extend(payloads);
+        if let Some(networks) = self.networks.as_ref().filter(|_| task.template.is_proxy()) {
+            config.files.push(networks.proxy_folder()?);
+        }
         let attached = connected.map(|it| it.attached);
         self.create(spec, &config).await?;
         let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
@@ -267,7 +270,8 @@ impl Executor for Containerd {
             networks.deregistered(task.meta.decided_version).await;
         }
         let delay = task.spec().container().map(|spec| spec.shutdown_delay);
-        sleep(delay.unwrap_or_default()).await;
+        let drain = if task.template.is_routed() { proxy::DRAIN } else { Duration::ZERO };
+        sleep(delay.unwrap_or_default().max(drain)).await;
         self.sidecars_ended(task.id).await;
     }
 

@@ -85,7 +85,7 @@ impl Networks {
     }
 
     /// The resolver's settings for a task; `None` if the task has no cluster network except
-    /// ingress.
+    /// those of the routing mesh and of the proxy.
     fn resolver(
         &self,
         request: &AttachRequest,
@@ -94,7 +94,7 @@ impl Networks {
     ) -> Option<TaskResolver> {
         let applied = self.shared.applied.borrow();
         let known = request.networks.iter().filter_map(|it| applied.get(&it.network));
-        let named: Vec<_> = known.filter(|network| !network.ingress).collect();
+        let named: Vec<_> = known.filter(|network| !network.is_implicit()).collect();
         (!named.is_empty()).then(|| TaskResolver {
             netns: attached.netns.clone(),
             networks: named.iter().map(|network| network.id.clone()).collect(),

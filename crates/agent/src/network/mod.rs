@@ -16,7 +16,9 @@ mod local;
 mod model;
 mod names;
 pub(crate) mod progress;
+pub(crate) mod proxy;
 
+use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use ipnetwork::Ipv4Network;
 use swarm_net::{Attached, Net, NetError, NetOnDemand, dns};
+use swarm_proto::v1;
 use swarm_types::TaskId;
 use swarm_types::object::cluster::DataPathKey;
 use tokio::sync::{Notify, watch};
@@ -39,6 +42,7 @@ use self::local::LocalNetworks;
 use self::model::{ClusterNetworks, merge};
 use self::names::Names;
 use self::progress::Progress;
+use self::proxy::Proxy;
 use crate::assignment::{Extent, NetworkChanges};
 use crate::attachments::{Attachments, Records};
 use crate::executor::ExecError;
@@ -111,6 +115,7 @@ struct Shared {
     names: tokio::sync::Mutex<Names>,
     progress: Progress,
     held_ports: HeldPorts,
+    proxy: Mutex<Proxy>,
 }
 
 /// The networks as managers sent them.
@@ -120,6 +125,8 @@ struct Received {
     /// Keys of encrypted networks; `None` before the first assignment. They are never written to
     /// disk.
     keys: Option<Vec<DataPathKey>>,
+    /// The configuration of the proxy; `None` before the first assignment.
+    proxy: Option<Arc<v1::ProxyUpdate>>,
     /// Log index of the newest assignment with networks.
     index: u64,
     /// Source address of packets to other nodes; `None` means that the kernel chooses it.
@@ -147,6 +154,7 @@ impl Networks {
         let shared = Arc::new(Shared {
             net,
             records: Records::new(&run_dir),
+            proxy: Mutex::new(Proxy::new(&run_dir)),
             run_dir: run_dir.clone(),
             local,
             received: Mutex::new(Received { networks, ..Received::default() }),
@@ -187,6 +195,10 @@ impl Networks {
         *self.shared.attachments() = None;
         *self.shared.received() = Received::default();
         let mut names = self.shared.names.lock().await;
+        let removed = self.shared.proxy().remove();
+        if let Err(error) = removed {
+            warn!(%error, "cannot remove the configuration of the proxy");
+        }
         self.shared.net.get().await?.leave_cluster().await?;
         let local = self.shared.local.used();
         names.write(&local)?;
@@ -217,6 +229,10 @@ impl Networks {
         if extent != Extent::Changes {
             networks.clear();
             received.keys = Some(Vec::new());
+            received.proxy = Some(Arc::default());
+        }
+        if let Some(proxy) = changes.proxy {
+            received.proxy = Some(Arc::new(proxy));
         }
         if changes.keys.is_some() {
             received.keys = changes.keys;
@@ -299,6 +315,10 @@ impl Shared {
         self.attachments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn proxy(&self) -> MutexGuard<'_, Proxy> {
+        self.proxy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn apply_changes(self: Arc<Self>) {
         let mut reported = String::new();
         loop {
@@ -320,25 +340,27 @@ impl Shared {
     /// Writes the present networks to files and kernel, as far as possible. `gives_up` reports them
     /// as applied even after an error. Otherwise one failing network on this node would delay the
     /// stops of all tasks in the cluster.
-    async fn apply(&self, gives_up: bool) -> Result<(), NetError> {
+    async fn apply(&self, gives_up: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
         let mut names = self.names.lock().await;
         let net = self.net.get().await?;
-        let (mut networks, index) = {
+        let (mut networks, proxy, index) = {
             let received = self.received();
             net.set_keys(received.keys.as_deref());
-            (received.networks.clone(), received.index)
+            (received.networks.clone(), received.proxy.clone(), received.index)
         };
         self.name_containers(&mut networks);
         networks.extend(self.local.used());
         // Update names before addresses, so that no name resolves to an address that was removed.
         let written = names.write(&networks);
         let applied = written.and(net.apply_networks(&networks).await);
+        let configured = proxy.map_or(Ok(()), |proxy| self.proxy().sync(&proxy, &networks));
         // If a network failed, `attach` returns the error to the tasks that need it.
         self.applied.send_replace(networks);
-        if applied.is_ok() || gives_up {
+        if applied.is_ok() && configured.is_ok() || gives_up {
             self.progress.set_applied(index);
         }
-        applied
+        applied?;
+        Ok(configured.map_err(|error| format!("configure the proxy: {error}"))?)
     }
 }
 

@@ -110,6 +110,7 @@ fn assignment(
                 let keys = it.keys.into_iter().map(TryInto::try_into);
                 networks.keys = Some(keys.collect::<Result<_, DecodeError>>()?);
             }
+            Some(Update::Proxy(update)) => networks.proxy = Some(update),
             Some(Update::Network(update)) => networks.received.push(update),
             Some(Update::NetworkRemoved(id)) => {
                 networks.removed.push(field::id(&id, "network_removed")?);

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use super::networks::{NetworkChanges, SentNetworks, needed};
 use super::payloads::SentPayloads;
+use super::proxy::SentProxy;
 use super::sessions::{ChangeQueue, ChangeSet, Session};
 use super::{IN_FLIGHT, closed, volume_jobs};
 use crate::Core;
@@ -44,6 +45,7 @@ pub(super) fn stream(core: Arc<Core>, live: Arc<Session>) -> ReceiverStream<Mess
 /// Sends changes until the stream is closed.
 async fn feed(core: &Core, live: &Session, queue: &ChangeQueue, sender: &mpsc::Sender<Message>) {
     let (mut sent, mut networks) = (Sent::default(), SentNetworks::default());
+    let mut proxy = SentProxy::default();
     loop {
         let changes = tokio::select! {
             changes = queue.take() => changes,
@@ -55,10 +57,11 @@ async fn feed(core: &Core, live: &Session, queue: &ChangeQueue, sender: &mpsc::S
         core.sessions.follows(snapshot.applied()).await;
         let needed = needed(&snapshot, live.node);
         live.uses(&needed);
-        let networks = {
+        let mut networks = {
             let tables = core.sessions.networks();
             networks.next(&tables, &snapshot, live.node, &needed)
         };
+        networks.proxy = proxy.next(&snapshot, live.node, &changes);
         let has_networks = !networks.is_empty();
         let mut message = sent.next(&snapshot, live.node, &changes, networks);
         while let Some(next) = message {
@@ -119,6 +122,7 @@ impl Sent {
         let unused =
             networks.removed.into_iter().map(|id| Update::NetworkRemoved(field::put_id(id)));
         let keys = networks.keys.into_iter().map(Update::NetworkKeys);
+        let keys = keys.chain(networks.proxy.map(Update::Proxy));
         let networks = keys.chain(networks.updates.into_iter().map(Update::Network));
         let tasks = tasks.into_iter().map(Update::Task);
         let updates = (networks.chain(payloads.sent))

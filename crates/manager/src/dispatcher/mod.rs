@@ -13,6 +13,7 @@ mod images;
 pub(crate) mod network_progress;
 pub(crate) mod networks;
 mod payloads;
+mod proxy;
 mod report_rate_limit;
 mod reported_text;
 mod session;

@@ -102,7 +102,9 @@ impl NetworkTables {
                     services.extend(view.tasks_on_node(&new.id).filter_map(|task| task.service()));
                 }
                 Event::Updated { old: Object::Service(old), new: Object::Service(new) }
-                    if old.endpoint.ports != new.endpoint.ports =>
+                    if old.endpoint.ports != new.endpoint.ports
+                        || new.spec.is_routed()
+                            && old.meta.spec_version != new.meta.spec_version =>
                 {
                     keys.extend(view.tasks_of_service(&new.id).flat_map(|task| task_keys(task)));
                 }
@@ -252,6 +254,8 @@ pub(crate) struct SentNetworks {
 pub struct NetworkChanges {
     /// All keys of encrypted networks, if they differ from those of the node.
     pub keys: Option<v1::NetworkKeys>,
+    /// The configuration of the node's proxy, if it differs from that of the node.
+    pub proxy: Option<v1::ProxyUpdate>,
     /// Applied before the tasks, which need them.
     pub updates: Vec<v1::NetworkUpdate>,
     /// Applied after the tasks, which may still use them.
@@ -262,7 +266,10 @@ impl NetworkChanges {
     /// True without any change.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.keys.is_none() && self.updates.is_empty() && self.removed.is_empty()
+        self.keys.is_none()
+            && self.proxy.is_none()
+            && self.updates.is_empty()
+            && self.removed.is_empty()
     }
 }
 
@@ -288,7 +295,7 @@ impl SentNetworks {
             self.versions.insert(*id, update.version);
             updates.push(update);
         }
-        NetworkChanges { keys: self.keys(view, needed), updates, removed }
+        NetworkChanges { keys: self.keys(view, needed), proxy: None, updates, removed }
     }
 
     /// The keys of encrypted networks, if the node needs them and does not have them.
@@ -396,7 +403,13 @@ fn task_endpoint(
         let aliases = task.networks.iter().filter(|it| it.network == network);
         names.extend(aliases.flat_map(|it| it.aliases.iter().cloned()));
     }
-    let is_ingress = view.ingress().is_some_and(|ingress| ingress.id == network);
+    let ports = if view.ingress().is_some_and(|it| it.id == network) {
+        mesh_ports(view, task)
+    } else if view.proxy_network().is_some_and(|it| it.id == network) {
+        Vec::from_iter(super::proxy::port(view, task))
+    } else {
+        Vec::new()
+    };
     let state = task.status.state;
     let may_serve = || task.wanted() || task.desired == TaskState::Shutdown && is_last(view, task);
     let is_led_to = !task.status.unready && !node.status.host_stops && may_serve();
@@ -414,7 +427,7 @@ fn task_endpoint(
         running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
         awaits_health: task.template.keeps_unhealthy() && !task.status.is_healthy(),
         stack: task.template.service_annotations.stack().to_owned(),
-        ports: if is_ingress { mesh_ports(view, task) } else { Vec::new() },
+        ports,
     })
 }
 

@@ -95,13 +95,15 @@ pub struct ChangeSet {
     pub networks: bool,
     /// Compare the node's work on volumes.
     pub volumes: bool,
+    /// Compare the routes and certificates of the node's proxy.
+    pub routes: bool,
 }
 
 impl ChangeSet {
     /// The order to compare everything.
     #[must_use]
     pub const fn all() -> Self {
-        Self { all: true, tasks: BTreeSet::new(), networks: true, volumes: true }
+        Self { all: true, tasks: BTreeSet::new(), networks: true, volumes: true, routes: true }
     }
 
     /// Adds a task. Too many tasks are replaced by the order to compare all.
@@ -182,6 +184,10 @@ impl Session {
 
     fn mark_volumes(&self) {
         lock(&self.queue).mark(|changes| changes.volumes = true);
+    }
+
+    fn mark_routes(&self) {
+        lock(&self.queue).mark(|changes| changes.routes = true);
     }
 
     pub(super) fn mark(&self, task: TaskId) {
@@ -389,6 +395,9 @@ impl SessionRegistry {
     }
 
     fn note(&self, batch: &Batch) {
+        if batch.events.iter().any(super::proxy::changes_routes) {
+            lock(&self.sessions).values().for_each(|live| live.mark_routes());
+        }
         for event in &batch.events {
             match event {
                 Event::Updated { new: Object::Task(task), .. }

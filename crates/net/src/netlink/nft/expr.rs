@@ -186,7 +186,10 @@ impl Expr {
             }
             Self::FramesFrom(links) | Self::FramesTo(links) => {
                 let key = |(mac, ip): &(Mac, Ipv4Addr)| [&mac[..], &[0; 2], &ip.octets()].concat();
-                Inline { key: Type::LINK, elements: Elements::Keys(links.iter().map(key).collect()) }
+                Inline {
+                    key: Type::LINK,
+                    elements: Elements::Keys(links.iter().map(key).collect()),
+                }
             }
             Self::NotFromOneOf(addresses) => {
                 let keys = addresses.iter().map(|ip| ip.octets().to_vec()).collect();

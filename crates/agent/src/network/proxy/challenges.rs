@@ -1,0 +1,123 @@
+//! Answers the HTTP-01 challenges of ACME (RFC 8555, section 8.3), which Traefik passes on.
+//!
+//! The answer is the token of the request and the thumbprint of the cluster's account. So a node needs
+//! no list of pending challenges. The listener is on the loopback of the proxy's own namespace: no
+//! other program reaches it, and no firewall of the host is in the way.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::ready;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use axum::http::{Request, StatusCode};
+use axum::response::IntoResponse;
+use swarm_net::{ClusterNetwork, netns};
+use swarm_types::proxy::CHALLENGE_PATH;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The address of the responder in the namespace of the proxy.
+pub(super) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8402);
+/// Connections at a time. Anybody can cause them, and each takes a descriptor of the daemon.
+const MAX_CONNECTIONS: usize = 256;
+/// Longest token. Those of Let's Encrypt have 43 characters.
+const MAX_TOKEN: usize = 128;
+/// Pause after a connection could not be accepted, for example for lack of descriptors.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The responders of this node, one for each running task of the proxy.
+pub(super) struct Challenges {
+    run_dir: PathBuf,
+    thumbprint: watch::Sender<String>,
+    responders: BTreeMap<String, AbortOnDropHandle<()>>,
+}
+
+impl Challenges {
+    pub(super) fn new(run_dir: &Path) -> Self {
+        let (thumbprint, responders) = (watch::Sender::default(), BTreeMap::new());
+        Self { run_dir: run_dir.to_owned(), thumbprint, responders }
+    }
+
+    /// Starts and ends responders according to the endpoints of the proxy's network.
+    pub(super) fn sync(&mut self, thumbprint: &str, network: &ClusterNetwork) -> io::Result<()> {
+        self.thumbprint.send_replace(thumbprint.to_owned());
+        let running = network.proxies().filter(|(_, endpoint)| endpoint.running);
+        let tasks: Vec<&String> = running.filter_map(|(_, it)| it.task.as_ref()).collect();
+        self.responders.retain(|task, _| tasks.contains(&task));
+        for task in tasks {
+            if self.responders.contains_key(task) {
+                continue;
+            }
+            // A task of another node has no namespace here.
+            if let Some(listener) = netns::listen(&netns::of_task(&self.run_dir, task), ADDRESS)? {
+                listener.set_nonblocking(true)?;
+                let responder =
+                    serve(TcpListener::from_std(listener)?, self.thumbprint.subscribe());
+                let responder = AbortOnDropHandle::new(tokio::spawn(responder));
+                self.responders.insert(task.clone(), responder);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.responders.clear();
+    }
+}
+
+async fn serve(listener: TcpListener, thumbprint: watch::Receiver<String>) {
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.join_next().await;
+        }
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        };
+        let thumbprint = thumbprint.clone();
+        connections.spawn(swarm_http::connections::connection(
+            stream,
+            move |request: Request<_>| {
+                let answer = key_authorization(request.uri().path(), &thumbprint.borrow());
+                ready(Ok::<_, Infallible>(answer.ok_or(StatusCode::NOT_FOUND).into_response()))
+            },
+        ));
+    }
+}
+
+/// The answer repeats the token, so a token may have only the characters of base64url.
+fn key_authorization(path: &str, thumbprint: &str) -> Option<String> {
+    let token = path.strip_prefix(CHALLENGE_PATH)?;
+    let is_token = (1..=MAX_TOKEN).contains(&token.len())
+        && token.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    (is_token && !thumbprint.is_empty()).then(|| format!("{token}.{thumbprint}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_token_gets_an_answer_and_only_with_an_account() {
+        let long = "a".repeat(MAX_TOKEN + 1);
+        for (token, thumbprint, expected) in [
+            ("Ab-_9", "print", Some("Ab-_9.print")),
+            ("Ab-_9", "", None),
+            ("", "print", None),
+            ("<script>", "print", None),
+            ("a/b", "print", None),
+            (long.as_str(), "print", None),
+        ] {
+            let answer = key_authorization(&format!("{CHALLENGE_PATH}{token}"), thumbprint);
+            assert_eq!(answer.as_deref(), expected, "{token}");
+        }
+        assert_eq!(key_authorization("/token", "print"), None);
+    }
+}

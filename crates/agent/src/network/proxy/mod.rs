@@ -1,0 +1,121 @@
+//! The part of the proxy that the agent provides on a node that runs it.
+//!
+//! Traefik watches a folder with one file, which [`traefik`] renders. The file has private keys, so the
+//! folder is on a ramfs, as secrets are. The ramfs outlives the daemon: Traefik keeps its routes until
+//! a manager sends others. [`challenges`] answers the requests of certificate authorities.
+
+mod challenges;
+mod traefik;
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_net::ClusterNetwork;
+use swarm_proto::v1;
+use swarm_types::proxy::FOLDER;
+
+use self::challenges::Challenges;
+use super::Networks;
+use super::model::ClusterNetworks;
+use crate::executor::ExecError;
+use crate::payloads;
+
+/// How long a routed task runs on after all nodes have written a configuration without it. Traefik
+/// reads the file within about 0.3 s, and short requests end in the remaining time.
+pub(crate) const DRAIN: Duration = Duration::from_secs(2);
+
+/// The folder on the ramfs that Traefik sees. It exists only while the ramfs is mounted.
+const WATCHED: &str = "watched";
+/// The file in it. JSON is YAML too.
+const FILE: &str = "routes.yml";
+
+/// The folder and the responder of this node's proxy.
+pub(super) struct Proxy {
+    ramfs: PathBuf,
+    challenges: Challenges,
+    /// The values from which the file was last rendered. Most changes of networks concern neither.
+    rendered: Option<(Arc<v1::ProxyUpdate>, Option<Arc<ClusterNetwork>>)>,
+}
+
+impl Proxy {
+    pub(super) fn new(run_dir: &Path) -> Self {
+        Self { ramfs: ramfs(run_dir), challenges: Challenges::new(run_dir), rendered: None }
+    }
+
+    /// Brings folder and responder to what the managers have sent.
+    pub(super) fn sync(
+        &mut self,
+        update: &Arc<v1::ProxyUpdate>,
+        networks: &ClusterNetworks,
+    ) -> io::Result<()> {
+        let network = networks.values().find(|network| network.is_proxy());
+        let is_rendered = self.rendered.as_ref().is_some_and(|(last, on)| {
+            Arc::ptr_eq(last, update) && on.as_ref().map(Arc::as_ptr) == network.map(Arc::as_ptr)
+        });
+        if is_rendered {
+            return Ok(());
+        }
+        match update.config.as_ref().zip(network) {
+            Some((config, network)) => {
+                self.write(traefik::render(config, network).as_bytes())?;
+                self.challenges.sync(&config.thumbprint, network)?;
+            }
+            None => self.remove()?,
+        }
+        self.rendered = Some((Arc::clone(update), network.cloned()));
+        Ok(())
+    }
+
+    /// Ends the responder, and frees the memory with the keys.
+    pub(super) fn remove(&mut self) -> io::Result<()> {
+        self.rendered = None;
+        self.challenges.stop();
+        if self.ramfs.exists() { payloads::unmount(&self.ramfs) } else { Ok(()) }
+    }
+
+    /// Replaces the file in one step, unless it has this content: each change makes Traefik reload.
+    fn write(&self, content: &[u8]) -> io::Result<()> {
+        let watched = self.ramfs.join(WATCHED);
+        if !watched.exists() {
+            payloads::unmount(&self.ramfs)?;
+            payloads::mount_ramfs(&self.ramfs)?;
+            fs::create_dir(&watched)?;
+        }
+        let (draft, file) = (self.ramfs.join(FILE), watched.join(FILE));
+        if fs::read(&file).is_ok_and(|present| present == content) {
+            return Ok(());
+        }
+        fs::write(&draft, content)?;
+        // Traefik is not root. Other users of the host cannot enter the ramfs.
+        fs::set_permissions(&draft, Permissions::from_mode(0o644))?;
+        if !file.exists() {
+            fs::set_permissions(&watched, Permissions::from_mode(0o755))?;
+        }
+        fs::rename(draft, file)
+    }
+}
+
+impl Networks {
+    /// The folder with the configuration, for the container of the proxy.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Later`] until a manager has sent the routes.
+    pub(crate) fn proxy_folder(&self) -> Result<swarm_runtime::File, ExecError> {
+        let source = ramfs(&self.shared.run_dir).join(WATCHED);
+        if !source.join(FILE).exists() {
+            let source = "the routes have not come from a manager yet".into();
+            return Err(ExecError::Later { verb: "prepare", source });
+        }
+        Ok(swarm_runtime::File { source, target: FOLDER.to_owned() })
+    }
+}
+
+/// It is among the secrets of tasks, so the removal of Swarm from a host unmounts it with them.
+fn ramfs(run_dir: &Path) -> PathBuf {
+    run_dir.join(payloads::DIR).join("proxy")
+}

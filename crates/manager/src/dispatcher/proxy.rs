@@ -1,0 +1,81 @@
+//! What the nodes that run the proxy get: routes, certificates, and the port of each routed task.
+//!
+//! The tasks behind a route are not sent here. They are the serving endpoints of the proxy's network,
+//! so the proxy and the routing mesh follow one rule for health and for stopping tasks.
+
+use std::collections::BTreeMap;
+
+use swarm_proto::{field, v1};
+use swarm_state::{Event, Snapshot};
+use swarm_types::spec::service::PortConfig;
+use swarm_types::{NodeId, Object, Task};
+
+use super::sessions::ChangeSet;
+
+/// The configuration that was sent on one stream of assignments.
+#[derive(Debug, Default)]
+pub(super) struct SentProxy(Option<v1::ProxyConfig>);
+
+impl SentProxy {
+    /// The update that brings the node up to date; `None` without differences.
+    pub(super) fn next(
+        &mut self,
+        view: &Snapshot,
+        node: NodeId,
+        changes: &ChangeSet,
+    ) -> Option<v1::ProxyUpdate> {
+        let runs = view.proxy_network().is_some()
+            && view.tasks_on_node(&node).any(|task| task.template.is_proxy() && task.may_run());
+        if runs == self.0.is_some() && !changes.routes {
+            return None;
+        }
+        let config = runs.then(|| config(view));
+        (config != self.0).then(|| {
+            self.0.clone_from(&config);
+            v1::ProxyUpdate { config }
+        })
+    }
+}
+
+/// Whether an event can change the configuration. A change of the cluster compares everything anyway.
+pub(super) fn changes_routes(event: &Event) -> bool {
+    [event.before(), event.after()].into_iter().flatten().any(|object| match object {
+        Object::Service(service) => service.spec.is_routed(),
+        Object::Certificate(_) => true,
+        _ => false,
+    })
+}
+
+/// It has the keys of routed names only. The key of the page stays on the managers.
+fn config(view: &Snapshot) -> v1::ProxyConfig {
+    let (mut routes, mut certificates) = (Vec::new(), BTreeMap::new());
+    for (service, route) in view.routes() {
+        let host = route.host.as_str().to_owned();
+        if let Some(issued) = view.certificate_by_name(&host).and_then(|it| it.issued.as_ref()) {
+            certificates.insert(host.clone(), &issued.pair);
+        }
+        routes.push(v1::ProxyRoute { host, path: route.path, service: field::put_id(service.id) });
+    }
+    let certificates = certificates.into_values().map(|pair| v1::ProxyCertificate {
+        chain: pair.chain.clone(),
+        key: Some((&pair.key).into()),
+    });
+    let account = view.cluster().and_then(|cluster| cluster.acme_account.as_ref());
+    v1::ProxyConfig {
+        routes,
+        certificates: certificates.collect(),
+        thumbprint: account.map(|it| it.thumbprint.clone()).unwrap_or_default(),
+    }
+}
+
+/// The port to which the proxy sends the requests for a task; `None` while it is not known.
+///
+/// An update can change the port together with the image. So a task that the update has yet to
+/// replace keeps the port of the previous spec.
+pub(super) fn port(view: &Snapshot, task: &Task) -> Option<v1::PortConfig> {
+    let service = view.service(&task.service()?)?;
+    let previous = service.previous.as_ref().filter(|_| !task.is_up_to_date(service));
+    let spec = previous.map(|it| &it.spec).filter(|it| it.is_routed()).unwrap_or(&service.spec);
+    let target = spec.routes().first()?.port_of(task).ok()?;
+    Some((&PortConfig { target, ..PortConfig::default() }).into())
+}
