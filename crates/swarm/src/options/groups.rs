@@ -99,6 +99,7 @@ fn headed(arg: Arg) -> Arg {
 fn heading(id: &str) -> Option<&'static str> {
     let list = id.strip_suffix("_add").or_else(|| id.strip_suffix("_rm")).unwrap_or(id);
     Some(match list {
+        "hostname" if list != id => "HTTPS",
         "workdir"
         | "user"
         | "hostname"

@@ -14,7 +14,6 @@ mod files;
 mod followers;
 mod full_disk;
 mod hostile;
-mod https;
 mod images;
 mod import;
 mod macvlan;
