@@ -20,7 +20,7 @@ pub(crate) struct ListKind {
     pub(crate) headers: &'static [(&'static str, &'static str)],
     /// Key and template of each line in the format `raw`.
     pub(crate) raw: &'static [(&'static str, &'static str)],
-    /// The field that `--quiet` prints.
+    /// Template of the line that `--quiet` prints.
     pub(crate) quiet: &'static str,
     /// Key of the command's default format in `config.json`.
     pub(crate) config_key: &'static str,

@@ -20,7 +20,7 @@ const USERS: ListKind = ListKind {
         ("Login", "LOGIN"),
     ],
     raw: &[("id", "{{.ID}}"), ("name", "{{.Name}}"), ("role", "{{.Role}}")],
-    quiet: "ID",
+    quiet: "{{.ID}}",
     config_key: "usersFormat",
 };
 

@@ -11,7 +11,7 @@ const CONTEXTS: ListKind = ListKind {
     table: "{{.Name}}{{if .Current}} *{{end}}\t{{.User}}\t{{.Endpoint}}",
     headers: &[("Name", "NAME"), ("User", "USER"), ("Endpoint", "ENDPOINT")],
     raw: &[("name", "{{.Name}}"), ("user", "{{.User}}"), ("endpoint", "{{.Endpoint}}")],
-    quiet: "Name",
+    quiet: "{{.Name}}",
     config_key: "contextsFormat",
 };
 
