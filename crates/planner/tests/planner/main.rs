@@ -25,6 +25,7 @@ mod replaced;
 mod replicated;
 mod restart;
 mod rotation;
+mod route_status;
 mod schedule;
 mod scheduled_runs;
 mod sidecars;

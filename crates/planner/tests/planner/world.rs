@@ -487,7 +487,7 @@ impl World {
         self.observe(task, TaskStatus { state, at: self.now, ..TaskStatus::default() })
     }
 
-    fn observe(&mut self, task: TaskId, status: TaskStatus) -> Result<(), Refusal> {
+    pub(crate) fn observe(&mut self, task: TaskId, status: TaskStatus) -> Result<(), Refusal> {
         let view = self.view();
         let node = view.task(&task).and_then(|task| task.node).expect("the task has a node");
         let session = view.node(&node).and_then(|node| node.session.clone()).expect("a session").id;
