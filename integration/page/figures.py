@@ -27,7 +27,7 @@ def main():
     page = log_in()
     print(f"load_average {os.getloadavg()[0]:.1f}")
     # The login page reads nothing of the cluster: it shows what the browser needs by itself.
-    pages = {"login": "/login", "overview": "/", "stack": "/stacks/many", "service": "/services/many_s0"}
+    pages = {"login": "/login", "overview": "/", "nodes": "/nodes", "stack": "/stacks/many", "service": "/services/many_s0"}
     for name, path in pages.items():
         paints, sizes = [], []
         for _ in range(LOADS):
