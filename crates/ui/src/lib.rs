@@ -15,6 +15,7 @@ mod assets;
 mod certificate;
 mod cluster;
 mod csrf;
+mod feed;
 mod limits;
 mod live;
 mod login;

@@ -23,8 +23,6 @@ fn advised_command_does_what_the_typed_one_meant() {
             ("commands for containers", commands_for_containers),
             ("commands for compose files", commands_for_compose_files),
             ("commands for images", commands_for_images),
-            ("page in another network", page_in_another_network),
-            ("page on a used port", page_on_a_used_port),
             ("commands for one node", commands_for_one_node),
         ],
     );
@@ -104,28 +102,6 @@ fn commands_for_images(rig: &Rig) {
 
         assert_eq!(rig.on("m1", "image ls -q busybox:next").ok(), "");
     }
-}
-
-/// The command runs on the machine of the test, whose loopback is not that of m1.
-fn page_in_another_network(rig: &Rig) {
-    let ui = |line: &str| {
-        let mut command = rig.command(HOST, &format!("{line} --no-browser"));
-        output(command.env("SWARM_SOCKET", rig.socket("m1")))
-    };
-
-    let opened = ui(&advised(&ui("ui"), "ui --listen", &[]));
-
-    assert!(opened.ok().starts_with("http://") && opened.advice("ui").is_none(), "{opened}");
-}
-
-fn page_on_a_used_port(rig: &Rig) {
-    let address = rig.0.address("m1");
-    let refused = rig.on("m1", &format!("ui --no-browser --listen {address}:2377"));
-
-    let free = format!("{address}:8080 --no-browser");
-    let opened = rig.run_advised("m1", &refused, "ui --listen", &[("IP:PORT", free.as_str())]);
-
-    assert!(opened.ok().starts_with(&format!("http://{address}:8080/")), "{opened}");
 }
 
 /// Runs a command line with the contexts of [`HOST`], as on the host of w1.

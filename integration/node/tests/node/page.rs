@@ -1,94 +1,153 @@
-//! The web page, as a browser reads it.
+//! The web page, as `curl` reads it: login, rights, forged requests, and the end of sessions.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
-use node_test::{Node, Process};
+use node_test::{Node, Ran, Stream, program, until};
 
-const HOST: &str = "127.0.0.1:2378";
-/// How long the page may be silent.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The address of a node's page within its network.
+const PAGE: &str = "https://127.0.0.1:2378";
 
-/// A browser with a cookie, or without one.
+/// The headers of a browser.
+#[derive(Clone)]
 struct Browser<'a> {
     node: &'a Node,
-    cookie: &'a str,
+    origin: &'a str,
+    cookie: String,
+    csrf: String,
 }
 
-/// The page shows the tasks of the only service `web`: the failure of the task `ends`, and the live log
-/// of the task `writes`.
-pub(crate) fn shows_tasks_as_they_are(node: &Node, ends: Process, writes: &str) {
-    assert!(node.netns().run(|| TcpStream::connect(HOST)).is_err(), "open before it was asked for");
-    let opened = node.swarm(&["ui", "--no-browser"]);
-    let path = opened.ok().strip_prefix("http://127.0.0.1:2378").unwrap();
+impl<'a> Browser<'a> {
+    fn stranger(node: &'a Node) -> Self {
+        Self { node, origin: PAGE, cookie: String::new(), csrf: String::new() }
+    }
 
-    let stranger = Browser { node, cookie: "" };
-    stranger.is_refused("/", "", "401");
-    let entered = stranger.get(path);
-    stranger.is_refused(path, "", "401");
-    let cookie = entered.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
-    let (cookie, rights) = cookie.split_once(';').unwrap();
-    assert_eq!(rights, format!(" Path={path}; HttpOnly; SameSite=Strict"));
+    /// Uses a link up, after the preview of a chat has read it.
+    fn log_in(node: &'a Node, link: &str) -> Self {
+        let stranger = Self::stranger(node);
+        let token = format!("Authorization: Bearer {}", link.split_once('#').unwrap().1);
+        let post = || stranger.run(stranger.command("POST /login").args(["--header", &token]));
+        let _ = stranger.gets("GET /login", 200);
 
-    let browser = Browser { node, cookie };
-    browser.is_refused(path, "Origin: http://evil.example\r\n", "403");
-    let page = browser.get(path);
-    assert!(page.contains("content-security-policy: default-src 'none'; "), "{page}");
-    assert!(page.contains("<h1 id=headline>1 service runs</h1>"), "{page}");
-    assert!(!page.contains("two words"), "an environment variable: {page}");
+        let (first, second) = (post(), post());
 
-    let (_, version) = page.split_once("data-version=").unwrap();
-    let (version, _) = version.split_once('>').unwrap();
-    let changes = browser.open(&format!("{path}live?from={version}"), "");
-    ends.kill();
-    wait_for("</b></a> failed on ", changes);
-    let service = node.swarm(&["service", "inspect", "--format", "{{.ID}}", "web"]);
-    let service = browser.open(&format!("{path}detail/service/{}", service.ok()), "");
-    wait_for("<h3>Last failures</h3>", service);
+        assert!(second.ok().starts_with("HTTP/2 401"), "{second}");
+        let (head, csrf) = first.ok().split_once("\r\n\r\n").unwrap();
+        let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+        let (cookie, attributes) = cookie.split_once("; ").unwrap();
+        assert_eq!(attributes, "Path=/; Max-Age=2592000; Secure; HttpOnly; SameSite=Lax");
+        Self { cookie: cookie.to_owned(), csrf: csrf.to_owned(), ..stranger }
+    }
 
-    let log = browser.open(&format!("{path}detail/task/{writes}"), "");
-    let written = node.swarm(&["exec", writes, "sh", "-c", "echo 'a <line>' >/proc/1/fd/1"]);
-    assert_eq!(written.ok(), "");
-    wait_for("a &lt;line&gt;", log);
-}
-
-/// Reads until a line has the text.
-#[track_caller]
-fn wait_for(text: &str, stream: TcpStream) {
-    let mut read = Vec::new();
-    for line in BufReader::new(stream).lines() {
-        match line {
-            Ok(line) if line.contains(text) => return,
-            Ok(line) => read.push(line),
-            Err(why) => panic!("{why}: no {text} in {read:#?}"),
+    /// `curl` trusts only the internal root.
+    fn command(&self, request: &str) -> Command {
+        let (method, path) = request.split_once(' ').unwrap();
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--show-error", "--include", "--no-buffer", "--noproxy", "*"]);
+        curl.args(["--max-time", "120", "--request", method, "--cacert"]);
+        curl.arg(self.node.dir().join("root.pem")).arg(format!("{PAGE}{path}"));
+        for (name, value) in
+            [("Origin", self.origin), ("Cookie", &self.cookie), ("X-Csrf-Token", &self.csrf)]
+        {
+            curl.arg("--header").arg(format!("{name}: {value}"));
         }
+        curl.stdin(Stdio::null());
+        curl
     }
-    panic!("the stream ended without {text}: {read:#?}");
-}
 
-impl Browser<'_> {
-    #[track_caller]
-    fn is_refused(&self, path: &str, headers: &str, status: &str) {
-        let mut answer = String::new();
-        self.open(path, headers).read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
+    fn run(&self, curl: &mut Command) -> Ran {
+        let output = self.node.netns().run(|| curl.output()).unwrap();
+        Ran::new(format!("{curl:?}"), &output)
     }
 
     #[track_caller]
-    fn get(&self, path: &str) -> String {
-        let mut answer = String::new();
-        self.open(path, "").read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-        answer
+    fn gets(&self, request: &str, status: u16) -> String {
+        let answer = self.run(&mut self.command(request));
+        assert!(answer.ok().starts_with(&format!("HTTP/2 {status}")), "{answer}");
+        answer.stdout
     }
 
-    #[track_caller]
-    fn open(&self, path: &str, headers: &str) -> TcpStream {
-        let mut stream = self.node.netns().run(|| TcpStream::connect(HOST)).unwrap();
-        stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
-        let own = format!("Host: {HOST}\r\nCookie: {}\r\nConnection: close\r\n", self.cookie);
-        stream.write_all(format!("GET {path} HTTP/1.1\r\n{own}{headers}\r\n").as_bytes()).unwrap();
+    /// An open stream of the overview.
+    fn live(&self) -> Stream {
+        let stream = self.node.netns().run(|| Stream::start(self.command("GET /live/")));
+        let _ = stream.until(&["event: tick"]);
         stream
     }
+}
+
+fn swarm(node: &Node, line: &str) -> String {
+    node.swarm(&line.split(' ').collect::<Vec<_>>()).ok().to_owned()
+}
+
+/// Creates the admin ann, and returns the link that `swarm ui` prints on her laptop.
+fn link_of_new_user(node: &Node) -> String {
+    let (token, home) =
+        (swarm(node, "user create -q ann --role admin"), tempfile::tempdir().unwrap());
+    let laptop = |line: &str| {
+        let mut command = Command::new(program());
+        command.args(line.split(' ')).env_clear().env("HOME", home.path());
+        Ran::new(line.to_owned(), &node.netns().run(|| command.output()).unwrap()).ok().to_owned()
+    };
+    laptop(&format!("context create prod --token {token} 127.0.0.1:2377"));
+    laptop("--context prod ui --print")
+}
+
+#[test]
+fn browser_has_the_rights_of_its_user_until_the_session_ends() {
+    let node = Node::ready();
+    node.serve("web", &["--replicas", "0", "--env", "WORD=hidden"], &["sleep", "100000"]);
+    let root = until("the internal root", || {
+        let root = node.swarm(&["route", "ca"]);
+        if root.code == Some(0) { Ok(root.stdout) } else { Err(root.to_string()) }
+    });
+    std::fs::write(node.dir().join("root.pem"), root).unwrap();
+    let _ = Browser::stranger(&node).gets("GET /services/web", 401);
+    let ann = Browser::log_in(&node, &link_of_new_user(&node));
+    let admin = Browser::log_in(&node, &swarm(&node, "ui"));
+    assert!(ann.gets("GET /services/web", 200).contains("content-security-policy: default-src"));
+
+    let id = swarm(&node, "service inspect --format {{.ID}} web");
+    let confirmed = |browser: &Browser<'_>, replicas: u32| {
+        let question =
+            browser.gets(&format!("GET /actions/scale?target={id}&replicas={replicas}"), 200);
+        let address = question.split("data-run=\"").nth(1).unwrap().split('"').next().unwrap();
+        format!("POST {}", address.replace("&amp;", "&"))
+    };
+    let (scale, outdated) = (confirmed(&ann, 1), confirmed(&ann, 2));
+    for forged in [
+        Browser { origin: "https://127.0.0.1:8443", ..ann.clone() },
+        Browser { origin: "", ..ann.clone() },
+        Browser { csrf: String::new(), ..ann.clone() },
+        Browser { csrf: admin.csrf.clone(), ..ann.clone() },
+    ] {
+        let _ = forged.gets(&scale, 403);
+    }
+    let _ = ann.gets(&scale, 200);
+    let _ = ann.gets(&outdated, 409);
+    let history = swarm(&node, "history");
+    assert!(history.contains("user ann") && history.contains("page scale"), "{history}");
+
+    let stream = ann.live();
+    swarm(&node, "user update ann --role viewer");
+    assert!(stream.ended().success());
+    let page = ann.gets("GET /services/web", 200);
+    assert!(!page.contains("data-ask") && !page.contains("WORD=hidden"), "{page}");
+    let _ = ann.gets(&confirmed(&ann, 2), 403);
+    assert_eq!(
+        swarm(&node, "service inspect --format {{.Spec.Mode.Replicated.Replicas}} web"),
+        "1"
+    );
+
+    node.kill_daemon();
+    node.start_daemon();
+    until("the page answers", || {
+        let answer = ann.run(&mut ann.command("GET /"));
+        if answer.stdout.starts_with("HTTP/2 200") { Ok(()) } else { Err(answer.to_string()) }
+    });
+    let stream = ann.live();
+    swarm(&node, "user rm ann");
+    assert!(stream.ended().success());
+    link_of_new_user(&node);
+    let _ = ann.gets("GET /", 401);
+    let _ = admin.gets("POST /logout", 200);
+    let _ = admin.gets("GET /", 401);
 }

@@ -4,8 +4,6 @@ use node_test::{Node, until};
 use serde_json::Value;
 use testbed::Format;
 
-use crate::page;
-
 /// Characters of an id.
 const ID: usize = 25;
 
@@ -97,9 +95,7 @@ fn create_and_show(node: &Node) {
     assert_eq!(node.swarm(&["service", "scale", "web=5"]).ok(), "web scaled to 5");
     assert_eq!(node.running("web", 5).len(), 5);
     assert_eq!(node.swarm(&["ps"]).rows().len(), 5);
-    let processes = node.processes();
-    assert_eq!(processes.len(), 5);
-    page::shows_tasks_as_they_are(node, processes[0].1, &processes[1].0);
+    assert_eq!(node.processes().len(), 5);
 }
 
 #[test]

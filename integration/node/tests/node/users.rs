@@ -144,9 +144,7 @@ volumes: {{data: }}"
     assert!(ann.swarm("volume export shop_data").ok().contains("typed"));
     let checked = ann.swarm("doctor").to_string();
     assert!(checked.contains("3 nodes checked"), "{checked}");
-    let page = ann.stream("ui --no-browser");
-    let _ = page.until(&["http://127.0.0.1:2378/"]);
-    assert!(ann.netns.run(|| TcpStream::connect("127.0.0.1:2378")).is_ok());
+    assert!(ann.swarm("ui --print").ok().starts_with("https://10.77.0."));
     port_is_forwarded(ann);
 }
 
@@ -247,19 +245,16 @@ fn old_keys_are_locked_out(manager: &Node, netns: &Netns) {
     let logs = new.stream("--context prod logs -f shop_echo");
     let _ = logs.until(&["started"]);
 
-    let servers = ["ui --no-browser --listen 127.0.0.1:7008", "port-forward shop_echo 7009:7"];
-    let servers = servers.map(|line| new.server(&format!("--context prod {line}")));
+    let (server, errors) = new.server("--context prod port-forward shop_echo 7009:7");
 
     let _ = manager.swarm(&words("user rm bob")).ok();
     let _ = manager.swarm(&words("user create bob --role admin")).ok();
 
     assert!(!logs.ended().success());
     new.is_refused("--context prod node ls", "the user was removed");
-    for (server, errors) in servers {
-        assert!(!server.ended().success());
-        let errors = fs::read_to_string(errors).unwrap();
-        assert!(errors.contains(": the user was removed"), "{errors}");
-    }
+    assert!(!server.ended().success());
+    let errors = fs::read_to_string(errors).unwrap();
+    assert!(errors.contains(": the user was removed"), "{errors}");
 }
 
 fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {

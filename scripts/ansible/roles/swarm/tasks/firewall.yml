@@ -1,6 +1,6 @@
 # Opens the ports of Swarm to the other hosts of the inventory, in the firewalls that are active: 2377/tcp
 # (managers and copies of volumes), 4789/udp (networks), 4790/udp and ESP (encrypted networks). Rules for hosts
-# that left the inventory stay until you delete them.
+# that left the inventory stay until you delete them. Managers also open 2378/tcp (web page) to `swarm_page_sources`.
 - name: Tell the other hosts the address of this one
   ansible.builtin.set_fact:
     swarm_peer: "{{ swarm_address }}"
@@ -8,6 +8,7 @@
 - name: List the addresses of the other hosts
   ansible.builtin.set_fact:
     swarm_peers: "{{ ansible_play_hosts | map('extract', hostvars, 'swarm_peer') | difference([swarm_peer]) | sort }}"
+    swarm_browsers: "{{ swarm_page_sources if inventory_hostname in groups.managers else [] }}"
 
 - name: Find the active firewalls
   ansible.builtin.shell: |
@@ -21,4 +22,4 @@
 - name: Open the active firewalls
   ansible.builtin.include_tasks: firewall/{{ item }}.yml
   loop: "{{ swarm_firewalls.stdout_lines }}"
-  when: swarm_peers | length > 0
+  when: (swarm_peers + swarm_browsers) | length > 0

@@ -6,16 +6,24 @@ swarm_ufw: |
     {{ swarm_ufw_command }} allow from $address to any port 4789,4790 proto udp
     {{ swarm_ufw_command }} allow proto esp from $address
   done
+  for address in {{ swarm_browsers | join(' ') }}; do
+    {{ swarm_ufw_command }} allow from $address to any port 2378 proto tcp
+  done
 
 # Rules at the head of each chain that filters packets to this host or between links.
 swarm_nftables_rules: |
   {% for hook, family, table, chain in swarm_nftables_chains.stdout_lines | map('split') %}
   {% set rule = 'insert rule ' ~ family ~ ' ' ~ table ~ ' ' ~ chain %}
   {% if hook == 'input' %}
+  {% for source in swarm_browsers %}
+  {{ rule }} ip saddr {{ source }} tcp dport 2378 accept
+  {% endfor %}
+  {% if swarm_peers %}
   {% set source = 'ip saddr { ' ~ swarm_peers | join(', ') ~ ' }' %}
   {{ rule }} {{ source }} tcp dport 2377 accept
   {{ rule }} {{ source }} udp dport { 4789, 4790 } accept
   {{ rule }} {{ source }} ip protocol esp accept
+  {% endif %}
   {% else %}
   {% for link in ['swarm0', 'sw-ing'] %}
   {{ rule }} iifname {{ link }} accept

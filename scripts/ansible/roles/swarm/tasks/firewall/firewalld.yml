@@ -20,8 +20,10 @@
       - port port="2377" protocol="tcp"
       - port port="4789-4790" protocol="udp"
       - protocol value="esp"
+    swarm_page: port port="2378" protocol="tcp"
     swarm_missing: >-
-      {{ swarm_peers | product(swarm_allowed) | map('join', '" ') | map('regex_replace', '^(.*)$',
+      {{ (swarm_peers | product(swarm_allowed) | list + swarm_browsers | product([swarm_page]) | list)
+      | map('join', '" ') | map('regex_replace', '^(.*)$',
       'rule family="ipv4" source address="\1 accept') | difference(swarm_firewalld_rules.stdout_lines) }}
 
 - name: Let firewalld forward the packets of containers

@@ -9,4 +9,6 @@
 - name: Add the rules to ufw
   ansible.builtin.shell: "{{ swarm_ufw }}"
   vars: { swarm_ufw_command: ufw }
-  when: swarm_ufw_tried.stdout_lines | select('match', 'Skipping adding existing rule$') | length < 3 * swarm_peers | length
+  when: >-
+    swarm_ufw_tried.stdout_lines | select('match', 'Skipping adding existing rule$') | length
+    < 3 * swarm_peers | length + swarm_browsers | length
