@@ -151,7 +151,7 @@ impl<'a> Leader<'a> {
 
     async fn order(self, cluster: Arc<Cluster>, certificate: Certificate, wanted: Wanted) {
         let host = certificate.host().to_owned();
-        let client = match acme::Client::prepare(&cluster, &host, self.http_port).await {
+        let client = match acme::Client::prepare(&cluster, &certificate, self.http_port).await {
             Ok(client) => client,
             Err(failure) => return self.record(certificate, wanted, Err(failure)).await,
         };

@@ -10,11 +10,11 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use swarm_crypto::https;
 use swarm_types::object::certificate::{CertificateSource, Issued};
 use swarm_types::text::with_causes;
-use swarm_types::{Cluster, Sensitive};
+use swarm_types::{Certificate, Cluster, Sensitive};
 use tokio::time::timeout;
 
 use super::dns_check;
-use super::schedule::{Failure, Stage};
+use super::schedule::{self, Failure, Stage};
 use super::transport::Transport;
 
 /// How long an order may take.
@@ -41,7 +41,7 @@ impl Client {
     ///
     /// The account's URL is not stored. So another server, another email address and a server that
     /// has lost its data need no handling of their own.
-    pub(super) async fn prepare(cluster: &Cluster, host: &str, port: u16) -> Result<Self, Failure> {
+    pub(super) async fn prepare(cluster: &Cluster, certificate: &Certificate, port: u16) -> Result<Self, Failure> {
         let config = &cluster.spec.https;
         let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
         else {
@@ -50,7 +50,8 @@ impl Client {
             ));
         };
         if !config.acme_skip_check {
-            let checked = dns_check::leads_here(host, port, &key.thumbprint).await;
+            let (host, required) = (certificate.host(), schedule::required_addresses(certificate));
+            let checked = dns_check::leads_here(host, port, &key.thumbprint, required).await;
             checked.map_err(|error| Stage::Check.failure(error))?;
         }
         let transport = Transport::new(&config.acme_ca).await;

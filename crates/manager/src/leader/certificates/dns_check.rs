@@ -36,8 +36,22 @@ enum Probe {
     Silent(String),
 }
 
-/// Succeeds if the proxy answers at an address of `host`, and no other server answers at any.
-pub(super) async fn leads_here(host: &str, port: u16, thumbprint: &str) -> Result<(), String> {
+/// At how many addresses of a name the proxy must answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Required {
+    /// At all IPv4 addresses, and at least one address. The leader may have no route for IPv6.
+    All,
+    /// At one address: a node may be down.
+    One,
+}
+
+/// Succeeds if the proxy answers at the required addresses of `host`, and no other server at any.
+pub(super) async fn leads_here(
+    host: &str,
+    port: u16,
+    thumbprint: &str,
+    required: Required,
+) -> Result<(), String> {
     let addresses: BTreeSet<SocketAddr> =
         match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port))).await {
             Ok(Ok(found)) => found.take(MAX_ADDRESSES).collect(),
@@ -50,7 +64,7 @@ pub(super) async fn leads_here(host: &str, port: u16, thumbprint: &str) -> Resul
         probes.push(probe(&client, host, *address, thumbprint));
     }
     let probes = join_all(probes).await;
-    verdict(host, &addresses.into_iter().zip(probes).collect::<Vec<_>>())
+    verdict(host, &addresses.into_iter().zip(probes).collect::<Vec<_>>(), required)
 }
 
 async fn probe(client: &reqwest::Client, host: &str, to: SocketAddr, thumbprint: &str) -> Probe {
@@ -71,8 +85,8 @@ async fn probe(client: &reqwest::Client, host: &str, to: SocketAddr, thumbprint:
     }
 }
 
-/// A silent address alone is no failure: one node may be down, or the leader may have no IPv6.
-fn verdict(host: &str, probes: &[(SocketAddr, Probe)]) -> Result<(), String> {
+/// `probes` are sorted, with IPv4 first.
+fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Result<(), String> {
     let mut silent = None;
     for (address, probe) in probes {
         match probe {
@@ -87,8 +101,9 @@ fn verdict(host: &str, probes: &[(SocketAddr, Probe)]) -> Result<(), String> {
             }
         }
     }
+    let is_enough = required == Required::One || silent.is_none_or(|(address, _)| address.is_ipv6());
     match silent {
-        _ if probes.iter().any(|(_, probe)| *probe == Probe::Proxy) => Ok(()),
+        _ if is_enough && probes.iter().any(|(_, probe)| *probe == Probe::Proxy) => Ok(()),
         Some((address, cause)) => Err(format!(
             "{host} does not lead to this cluster: {address} does not answer ({cause}); check its \
              DNS record, and open port 80 of the proxy nodes. {WAY_OUT}"
@@ -109,17 +124,18 @@ mod tests {
     #[test]
     fn name_passes_if_the_proxy_answers_and_no_other_server_does() {
         let silent = || Probe::Silent("refused".to_owned());
-        for (probes, error) in [
-            (vec![Probe::Proxy], None),
-            (vec![silent(), Probe::Proxy], None),
-            (vec![], Some("a.example does not resolve")),
-            (vec![silent(), silent()], Some("192.0.2.1:80 does not answer (refused)")),
-            (vec![Probe::Proxy, Probe::Other(404)], Some("192.0.2.2:80 with HTTP status 404")),
+        for (probes, required, error) in [
+            (vec![Probe::Proxy], Required::All, None),
+            (vec![silent(), Probe::Proxy], Required::One, None),
+            (vec![Probe::Proxy, silent()], Required::All, Some("192.0.2.2:80 does not answer")),
+            (vec![], Required::One, Some("a.example does not resolve")),
+            (vec![silent(), silent()], Required::One, Some("2.1:80 does not answer (refused)")),
+            (vec![Probe::Proxy, Probe::Other(404)], Required::One, Some("with HTTP status 404")),
         ] {
             let addresses = (1..=2).map(|last| SocketAddr::from(([192, 0, 2, last], 80)));
             let probes: Vec<_> = addresses.zip(probes).collect();
 
-            let found = verdict("a.example", &probes).err();
+            let found = verdict("a.example", &probes, required).err();
 
             assert_eq!(found.is_some(), error.is_some(), "{probes:?}");
             assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{probes:?}");

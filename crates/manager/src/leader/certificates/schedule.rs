@@ -12,6 +12,8 @@ use swarm_types::route::{HostName, OwnCertificate};
 use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::{Certificate, TaskState, Timestamp};
 
+use super::dns_check::Required;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long the certificate of a removed route is kept. Let's Encrypt issues only 5 certificates a
 /// week for one name, so `swarm down` and `swarm up` must not order again.
@@ -232,6 +234,13 @@ pub(super) fn with_result(
     let printable = failure.error.chars().map(|it| if it.is_control() { ' ' } else { it });
     attempts.error = printable.take(MAX_ERROR).collect();
     Certificate { attempts: Some(attempts), ..certificate }
+}
+
+/// The server may validate at any address, so a new name waits about a minute for proxies that start
+/// later than the first.
+pub(super) fn required_addresses(certificate: &Certificate) -> Required {
+    let checks = certificate.attempts.as_ref().map_or(0, |it| it.checks);
+    if certificate.issued.is_none() && checks < 20 { Required::All } else { Required::One }
 }
 
 /// The wait after that many failed checks. At first the proxy may be starting, and then a user may
