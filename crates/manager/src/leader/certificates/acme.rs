@@ -41,7 +41,11 @@ impl Client {
     ///
     /// The account's URL is not stored. So another server, another email address and a server that
     /// has lost its data need no handling of their own.
-    pub(super) async fn prepare(cluster: &Cluster, certificate: &Certificate, port: u16) -> Result<Self, Failure> {
+    pub(super) async fn prepare(
+        cluster: &Cluster,
+        certificate: &Certificate,
+        port: u16,
+    ) -> Result<Self, Failure> {
         let config = &cluster.spec.https;
         let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
         else {

@@ -101,7 +101,8 @@ fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Re
             }
         }
     }
-    let is_enough = required == Required::One || silent.is_none_or(|(address, _)| address.is_ipv6());
+    let is_enough =
+        required == Required::One || silent.is_none_or(|(address, _)| address.is_ipv6());
     match silent {
         _ if is_enough && probes.iter().any(|(_, probe)| *probe == Probe::Proxy) => Ok(()),
         Some((address, cause)) => Err(format!(
