@@ -19,6 +19,7 @@
 //! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
 //! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
+//! - `kill_switch`: blocks the traffic of sidecars when their primary has ended.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.
 //! - `host` combines the steps on one thread, and `net` starts threads; `on_demand` opens the network;
@@ -44,6 +45,7 @@ mod host_port;
 mod host_settings;
 mod icmp;
 mod ipv6;
+pub mod kill_switch;
 mod lease;
 mod links;
 mod listening_ports;

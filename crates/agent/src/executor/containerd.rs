@@ -230,7 +230,7 @@ impl Executor for Containerd {
             // Another program starts the container of an attachment.
             return Ok(0);
         }
-        self.check_primary(task).await?;
+        self.watch_primary(task).await?;
         if let Some(volumes) = &self.volumes {
             let config = config::container(task, &self.node)?;
             volumes.before_start(task, &config, self.others.as_ref()).await?;

@@ -2,7 +2,7 @@
 //!
 //! A sidecar that shares a network never gets links of its own. It joins the file of the primary's namespace,
 //! whose name has the id of that task. The primary's links and that file go when it ends, so the sidecar
-//! then has no way out, and cannot start.
+//! then has no way out, and cannot start. [`swarm_net::kill_switch`] closes the way while the daemon is stopped.
 //!
 //! A VPN removes its tunnel when it stops, and the sidecar's packets would then take the primary's link. So
 //! a primary gets its stop signal only after its sidecars have ended, or after it has lost its links.
@@ -64,15 +64,19 @@ impl Containerd {
         listed.map_err(local("prepare"))
     }
 
-    /// Checks that a sidecar can start.
+    /// Checks that a sidecar can start, and arms the kill switch of the network that it shares.
     ///
     /// # Errors
     ///
     /// [`ExecError::Waits`] unless its primary runs. If that task has ended, the managers stop the sidecar.
-    pub(super) async fn check_primary(&self, task: &Task) -> Result<(), ExecError> {
-        match primary_of(task)? {
-            Some(primary) if !self.has_process(primary).await? => Err(waits_for(primary)),
-            _ => Ok(()),
+    pub(super) async fn watch_primary(&self, task: &Task) -> Result<(), ExecError> {
+        let Some(primary) = primary_of(task)? else { return Ok(()) };
+        let pid = self.pid(primary).await?.ok_or_else(|| waits_for(primary))?;
+        match self.networks.as_ref().filter(|_| task.spec().shares_network()) {
+            Some(networks) => {
+                networks.arm_kill_switch(primary, pid).map_err(local("watch the primary of"))
+            }
+            None => Ok(()),
         }
     }
 
@@ -109,9 +113,13 @@ impl Containerd {
     }
 
     async fn has_process(&self, task: TaskId) -> Result<bool, ExecError> {
+        Ok(self.pid(task).await?.is_some())
+    }
+
+    async fn pid(&self, task: TaskId) -> Result<Option<u32>, ExecError> {
         match self.runtime.status(task.as_str()).await {
-            Ok(Status::Running { .. } | Status::Paused { .. }) => Ok(true),
-            Ok(_) | Err(Error::NotFound { .. }) => Ok(false),
+            Ok(Status::Running { pid } | Status::Paused { pid }) => Ok(Some(pid)),
+            Ok(_) | Err(Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(read("look for", error)),
         }
     }

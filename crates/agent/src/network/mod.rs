@@ -101,6 +101,7 @@ impl std::fmt::Debug for Networks {
 
 struct Shared {
     net: NetOnDemand,
+    program: PathBuf,
     run_dir: PathBuf,
     local: LocalNetworks,
     received: Mutex<Received>,
@@ -153,6 +154,7 @@ impl Networks {
         networks.retain(|_, network| !network.is_local());
         let shared = Arc::new(Shared {
             net,
+            program: program.clone(),
             records: Records::new(&run_dir),
             proxy: Mutex::new(Proxy::new(&run_dir)),
             run_dir: run_dir.clone(),
@@ -271,6 +273,11 @@ impl Networks {
     /// The file of a container's namespace, also before it is attached.
     pub(crate) fn netns(&self, task: TaskId) -> PathBuf {
         swarm_net::netns::of_task(&self.shared.run_dir, task.as_str())
+    }
+
+    /// Blocks the traffic in a task's namespace as soon as its process `pid` ends, also without the daemon.
+    pub(crate) fn arm_kill_switch(&self, task: TaskId, pid: u32) -> io::Result<()> {
+        swarm_net::kill_switch::arm(&self.shared.program, &self.netns(task), pid)
     }
 
     /// Resolves when no node sends new connections to a task that the managers stopped at log index

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 
 /// Runs the helper that `args` name, which start with the program. `None` for any other command.
 ///
-/// Three helpers outlive the daemon: `log-writer DIR`, which containerd calls for a container's output,
-/// `dns RUN_DIR`, and `socket-holder PATH`.
+/// Four helpers outlive the daemon: `log-writer DIR`, which containerd calls for a container's output,
+/// `dns RUN_DIR`, `kill-switch`, and `socket-holder PATH`.
 pub(crate) fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let program = args.next()?;
     if Path::new(&program).ends_with(swarm_cni::PROGRAM) {
@@ -31,6 +31,8 @@ pub(crate) fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> 
     // The resolver logs its own errors. The daemon notices when no process holds the socket.
     let ended = if name == swarm_net::dns::COMMAND {
         swarm_net::dns::run(args)
+    } else if name == swarm_net::kill_switch::COMMAND {
+        swarm_net::kill_switch::run()
     } else if name == swarm_runtime::sockets::holder::COMMAND {
         swarm_runtime::sockets::holder::run(args)
     } else {

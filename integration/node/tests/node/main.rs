@@ -33,6 +33,7 @@ mod roles;
 mod rollback;
 mod scale;
 mod services;
+mod sidecars;
 mod storms;
 mod story;
 mod tasks;
