@@ -70,7 +70,7 @@ fn start(node: &LocalNode, build: Build) -> Answers {
             () = stopping.cancelled() => Err(stopped()),
         };
         build.finish().await;
-        let _ = end.send(built.map(|image| What::Digest(image.digest)));
+        let _ = end.send(built.map(What::Digest));
     });
     let last = futures::stream::once(async move { ended.await.unwrap_or_else(|_| Err(stopped())) });
     let all = ReceiverStream::new(output).map(|line| Ok(What::Output(line))).chain(last);

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::BuildError;
-use crate::{Error, Image, Runtime};
+use crate::Error;
 
 /// An empty file in the directory of a build. It replaces the host's settings for buildah.
 const EMPTY: &str = "empty";
@@ -125,29 +125,6 @@ impl Buildah {
             return Ok(());
         }
         Err(failure(&cause.unwrap_or_else(|| format!("buildah failed: {status}"))))
-    }
-
-    /// Loads an image of the store into containerd.
-    pub(super) async fn export(
-        &self,
-        id: &str,
-        name: Option<&str>,
-        runtime: &Runtime,
-    ) -> Result<Image, BuildError> {
-        let mut command = self.command();
-        command.args(["push", "--quiet", id, "docker-archive:/dev/stdout"]);
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut child = child.map_err(Error::io("run buildah"))?;
-        let lost = || failure("buildah exported no image");
-        let archive = child.stdout.take().ok_or_else(lost)?;
-        let (loaded, ended) = tokio::join!(runtime.load(archive, name), child.wait_with_output());
-        match (loaded, ended) {
-            (Ok(mut images), _) => images.pop().ok_or_else(lost),
-            (Err(Error::BadArchive(_)), Ok(ended)) if !ended.stderr.is_empty() => {
-                Err(failure(&String::from_utf8_lossy(&ended.stderr)))
-            }
-            (Err(error), _) => Err(error.into()),
-        }
     }
 }
 

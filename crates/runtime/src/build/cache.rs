@@ -128,7 +128,7 @@ pub(super) fn has_image(store: &Path, id: &str) -> bool {
 
 /// The store's list of its `layers`, `images` or `containers`; empty if it cannot be read. Reading the file
 /// saves a start of buildah, and works after buildah was uninstalled.
-fn list(store: &Path, kind: &str) -> Vec<Value> {
+pub(super) fn list(store: &Path, kind: &str) -> Vec<Value> {
     let text = fs::read(store.join(format!("overlay-{kind}/{kind}.json"))).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
 }

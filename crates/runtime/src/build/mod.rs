@@ -1,17 +1,19 @@
 //! Builds images with the program `buildah`.
 //!
 //! [`Runtime::prepare_build`] receives the context. [`Build::run`] copies the base images from containerd to
-//! buildah's store, runs buildah, and loads the result like any archive. buildah never calls a registry.
+//! buildah's store, runs buildah, and copies the new layers back. buildah never calls a registry.
 //!
 //! - `options`: checks what the caller asks for, and makes buildah's arguments.
 //! - `context`: unpacks the context and finds the Dockerfile.
 //! - `buildah`: starts the program so that it ends with its caller.
+//! - `result`: reads the built image from the store.
 //! - `cache`: buildah's store, which is only a cache, and what builds leave behind.
 
 mod buildah;
 mod cache;
 mod context;
 mod options;
+mod result;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -111,8 +113,8 @@ impl Runtime {
 }
 
 impl Build {
-    /// Builds the image and gives it its tags. `output` receives lines for the user. A build has no deadline:
-    /// dropping the future kills its processes.
+    /// Builds the image, gives it its tags, and returns its digest. `output` receives lines for the user. A build
+    /// has no deadline: dropping the future kills its processes.
     ///
     /// # Errors
     ///
@@ -120,7 +122,7 @@ impl Build {
     pub fn run<'a>(
         &'a self,
         output: &'a mpsc::Sender<String>,
-    ) -> BoxFuture<'a, Result<Image, BuildError>> {
+    ) -> BoxFuture<'a, Result<String, BuildError>> {
         Box::pin(async move {
             tokio::select! {
                 built = self.steps(output) => built,
@@ -138,12 +140,14 @@ impl Build {
         runtime.tidy_builds().await;
     }
 
-    async fn steps(&self, output: &mpsc::Sender<String>) -> Result<Image, BuildError> {
-        let buildah = Buildah::new(&self.runtime.build_store(), self.dir.path())?;
-        let mut ids = BTreeMap::new();
+    async fn steps(&self, output: &mpsc::Sender<String>) -> Result<String, BuildError> {
+        let store = self.runtime.build_store();
+        let buildah = Buildah::new(&store, self.dir.path())?;
+        let (mut ids, mut bases) = (BTreeMap::new(), Vec::new());
         for BaseImage { name, .. } in &self.bases {
             let image = self.base(name, output).await?;
             ids.insert(name.clone(), self.provide(&image, &buildah).await?);
+            bases.push(image.digest);
         }
         let written = tokio::fs::write(self.path("Dockerfile"), self.dockerfile.with_ids(&ids));
         written.await.map_err(Error::io("write the Dockerfile"))?;
@@ -158,14 +162,10 @@ impl Build {
         buildah.run(self.command(&buildah), with_names, output).await?;
         let id = tokio::fs::read_to_string(self.path("id")).await;
         let id = id.map_err(Error::io("read the id of the built image"))?;
-        let tags = &self.options.tags;
-        let (id, name) =
-            (id.trim().trim_start_matches("sha256:"), tags.first().map(String::as_str));
-        let image = buildah.export(id, name, &self.runtime).await?;
-        for tag in tags {
-            self.runtime.tag_image(&image.digest, tag).await?;
-        }
-        Ok(image)
+        let config = result::config(&store, id.trim());
+        let config = config.map_err(Error::io("read the built image from the store of buildah"))?;
+        let layer = |digest: &str| result::layer(&store, digest);
+        Ok(self.runtime.store_built(&config, &bases, layer, &self.options.tags).await?)
     }
 
     fn command(&self, buildah: &Buildah) -> tokio::process::Command {

@@ -13,6 +13,7 @@
 //! - `held`: finds images for other nodes and reads their blobs. `pull::peer` copies an image from a node.
 //! - `omitted`: completes an archive with layers that the node has.
 //! - `push`: uploads an image to a registry.
+//! - `built`: stores the result of a build.
 //! - `commit`: makes an image of a container.
 //! - `digest`: looks up a tag in its registry.
 //! - `unused`: finds unused images.
@@ -20,6 +21,7 @@
 //! - `save`: writes archives and adds names.
 //! - `shared`: the locks that these functions share.
 
+mod built;
 mod by_digest;
 mod commit;
 pub(crate) mod config;
@@ -53,6 +55,7 @@ use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
 
 pub use crate::archive::import::Import;
+pub(crate) use built::NewLayer;
 pub use commit::Commit;
 pub use config::{Healthcheck, ImageConfig};
 pub use digest::{Origin, Resolved};
