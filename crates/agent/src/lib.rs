@@ -56,7 +56,7 @@ use crate::image_cleanup::ImageCleanup;
 pub use crate::lease::LEASE_FILE;
 use crate::lease::Lease;
 use crate::managers::Managers;
-pub use crate::network::{LocalNetworkError, NetworkOptions, Networks};
+pub use crate::network::{BuildNetwork, LocalNetworkError, NetworkOptions, Networks};
 use crate::payloads::Payloads;
 pub use crate::payloads::release_payloads;
 pub use crate::peer_images::PeerImages;

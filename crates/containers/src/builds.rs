@@ -1,9 +1,12 @@
 //! `Images/Build` and `Images/BuildCache`.
 
 use std::io;
+use std::path::PathBuf;
 
 use futures::stream::BoxStream;
+use swarm_agent::BuildNetwork;
 use swarm_manager::Audit;
+use swarm_net::Mode;
 use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
@@ -38,8 +41,13 @@ pub(crate) async fn build(
     Audit::local("BuildImage", &wanted.tags.join(", "))
         .end(async {
             let context = StreamReader::new(Box::pin(parts.map(chunk)));
+            let mode = match wanted.network.as_str() {
+                "host" => None,
+                "none" => Some(Mode::None),
+                _ => Some(Mode::Gateway),
+            };
             let build = node.runtime.prepare_build(options(wanted)?, context).await;
-            Ok(start(node, build.map_err(|error| failure(&error))?))
+            Ok(start(node, build.map_err(|error| failure(&error))?, mode))
         })
         .await
 }
@@ -59,22 +67,44 @@ pub(crate) async fn cache(
     Audit::local("PruneBuilds", "").end(prune).await
 }
 
-/// The build has a task of its own, which also cleans up after the caller has left.
-fn start(node: &LocalNode, build: Build) -> Answers {
+/// The build has a task of its own, which also cleans up after the caller has left. Without a `mode`, its
+/// steps use the network of the host.
+fn start(node: &LocalNode, build: Build, mode: Option<Mode>) -> Answers {
     let ((lines, output), (end, ended)) = (mpsc::channel(BACKLOG), oneshot::channel());
     let (stopping, stopped) = (node.stopping.clone(), || Status::aborted("the daemon stops"));
+    let network = mode.map(|mode| (node.containers.networks().for_build(), mode));
     node.tracker.spawn(async move {
+        // Not cancelled: an attachment that goes on in its thread could end after the removal.
+        let netns = attach(network.as_ref()).await;
+        let run = async {
+            let netns = netns?;
+            build.run(netns.as_deref(), &lines).await.map_err(|error| failure(&error))
+        };
         let built = tokio::select! {
-            built = build.run(&lines) => built.map_err(|error| failure(&error)),
+            built = run => built,
             () = lines.closed() => Err(Status::cancelled("the caller has left")),
             () = stopping.cancelled() => Err(stopped()),
         };
         build.finish().await;
         let _ = end.send(built.map(What::Digest));
+        drop(lines);
+        if let Some((network, _)) = network {
+            network.detach().await;
+        }
     });
     let last = futures::stream::once(async move { ended.await.unwrap_or_else(|_| Err(stopped())) });
     let all = ReceiverStream::new(output).map(|line| Ok(What::Output(line))).chain(last);
     Box::pin(all.map(|what| what.map(|what| v1::BuildResponse { what: Some(what) })))
+}
+
+async fn attach(network: Option<&(BuildNetwork, Mode)>) -> Result<Option<PathBuf>, Status> {
+    let Some((network, mode)) = network else { return Ok(None) };
+    network.attach(*mode).await.map(Some).map_err(|error| {
+        let cause = with_causes(&error);
+        Status::failed_precondition(format!(
+            "cannot connect the build: {cause}; --network host needs no connection"
+        ))
+    })
 }
 
 fn options(wanted: v1::BuildOptions) -> Result<BuildOptions, Status> {

@@ -82,7 +82,12 @@ impl LocalNode {
     /// Removes what the builds of a killed daemon left behind.
     pub fn tidy_builds(&self) {
         let (runtime, stopping) = (self.runtime.clone(), self.stopping.clone());
+        let networks = self.containers.networks().clone();
         self.tracker.spawn(async move {
+            // A node that has never built need not open its network.
+            if runtime.has_built() {
+                stopping.run_until_cancelled(networks.tidy_builds()).await;
+            }
             stopping.run_until_cancelled(runtime.tidy_builds()).await;
         });
     }

@@ -327,6 +327,12 @@ impl Containers {
         Ok(CreateContainerResponse { container: field::put_id(id), name: request.name, warnings })
     }
 
+    /// The networks of this node.
+    #[must_use]
+    pub fn networks(&self) -> &Networks {
+        &self.0.parts.networks
+    }
+
     /// Fails if another container has the name, or is about to get it.
     fn reserve(&self, name: &str, id: TaskId) -> Result<Reserved, ContainerError> {
         let is_plain =

@@ -10,6 +10,7 @@
 
 mod addresses;
 mod attach;
+mod builds;
 pub(crate) mod held_ports;
 mod join;
 mod local;
@@ -35,6 +36,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
+pub use self::builds::BuildNetwork;
 use self::held_ports::HeldPorts;
 pub(crate) use self::join::{Member, mac_of};
 pub use self::local::LocalNetworkError;

@@ -32,6 +32,12 @@ impl Runtime {
         layers.iter().filter_map(|layer| layer["diff-size"].as_u64()).sum()
     }
 
+    /// Whether a build has ever begun on this node.
+    #[must_use]
+    pub fn has_built(&self) -> bool {
+        self.options.build_dir.exists()
+    }
+
     /// Removes the build cache, unless a build runs. Returns the freed bytes.
     ///
     /// # Errors
@@ -48,7 +54,7 @@ impl Runtime {
     /// the last build calls it again.
     pub async fn tidy_builds(&self) {
         let Ok(_alone) = self.builds.try_write() else { return };
-        if !self.options.build_dir.exists() {
+        if !self.has_built() {
             return;
         }
         let has_leftovers = self.remove_build_containers().await.is_err();

@@ -16,7 +16,7 @@ mod options;
 mod result;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -116,16 +116,19 @@ impl Build {
     /// Builds the image, gives it its tags, and returns its digest. `output` receives lines for the user. A build
     /// has no deadline: dropping the future kills its processes.
     ///
+    /// Its steps run in the network namespace at `netns`; without one, in that of the host.
+    ///
     /// # Errors
     ///
     /// [`BuildError::Failed`], [`BuildError::Pull`], or [`Error::DiskFull`].
     pub fn run<'a>(
         &'a self,
+        netns: Option<&'a Path>,
         output: &'a mpsc::Sender<String>,
     ) -> BoxFuture<'a, Result<String, BuildError>> {
         Box::pin(async move {
             tokio::select! {
-                built = self.steps(output) => built,
+                built = self.steps(netns, output) => built,
                 full = self.disk_full() => Err(full.into()),
             }
         })
@@ -140,7 +143,7 @@ impl Build {
         runtime.tidy_builds().await;
     }
 
-    async fn steps(&self, output: &mpsc::Sender<String>) -> Result<String, BuildError> {
+    async fn steps(&self, netns: Option<&Path>, output: &mpsc::Sender<String>) -> Result<String, BuildError> {
         let store = self.runtime.build_store();
         let buildah = Buildah::new(&store, self.dir.path())?;
         let (mut ids, mut bases) = (BTreeMap::new(), Vec::new());
@@ -159,7 +162,7 @@ impl Build {
         written.await.map_err(Error::io("write the list of ignored files"))?;
         let with_names =
             |line: String| ids.iter().fold(line, |line, (name, id)| line.replace(id, name));
-        buildah.run(self.command(&buildah), with_names, output).await?;
+        buildah.run(self.command(&buildah, netns), with_names, output).await?;
         let id = tokio::fs::read_to_string(self.path("id")).await;
         let id = id.map_err(Error::io("read the id of the built image"))?;
         let config = result::config(&store, id.trim());
@@ -168,11 +171,13 @@ impl Build {
         Ok(self.runtime.store_built(&config, &bases, layer, &self.options.tags).await?)
     }
 
-    fn command(&self, buildah: &Buildah) -> tokio::process::Command {
+    fn command(&self, buildah: &Buildah, netns: Option<&Path>) -> tokio::process::Command {
         let context = self.path(context::DIR);
         let name = self.dir.path().file_name().unwrap_or_default().to_string_lossy();
         let mut command = buildah.command();
         command.arg("build").args(self.options.arguments());
+        // buildah's own bridge would change the firewall of the host.
+        command.arg("--network").arg(netns.unwrap_or(Path::new("host")));
         command.arg(format!("--cgroup-parent={}/{name}", self.runtime.options.cgroup_parent));
         command.arg(format!("--runtime-flag=root={}", self.path("runc").display()));
         command.arg("--ignorefile").arg(self.path("ignore"));

@@ -48,7 +48,7 @@ pub struct BuildOptions {
     pub no_cache: bool,
     /// Also pulls the base images that the node has.
     pub pull: bool,
-    /// Of `RUN`: `none`, or `host`, which is also the default.
+    /// Of `RUN`: `bridge`, which is the default, `host` or `none`. The caller provides that network.
     pub network: String,
     /// `HOST:ADDRESS`
     pub extra_hosts: Vec<String>,
@@ -74,16 +74,11 @@ impl BuildOptions {
                 return invalid(format!("build tag cannot contain a digest: {tag}"));
             }
         }
-        if !matches!(self.network.as_str(), "" | "default" | "host" | "none") {
+        if !matches!(self.network.as_str(), "" | "default" | "bridge" | "host" | "none") {
             let network = &self.network;
             return invalid(format!(
-                "not supported yet: network {network} in a build; use host or none"
+                "not supported yet: network {network} in a build; use bridge, host or none"
             ));
-        }
-        if self.network == "none" && !self.extra_hosts.is_empty() {
-            return invalid(
-                "not supported yet: extra hosts in a build with the network none".into(),
-            );
         }
         let is_known = |it: &str| it.split_once('=').is_some_and(|it| LIMITS.contains(&it.0));
         if let Some(limit) = self.limits.iter().find(|it| !is_known(it)) {
@@ -95,8 +90,6 @@ impl BuildOptions {
     /// The arguments of `buildah build` that name no path.
     pub(super) fn arguments(&self) -> Vec<String> {
         let mut all = FIXED.map(str::to_owned).to_vec();
-        // buildah's own bridge would change the firewall of the host.
-        all.push(format!("--network={}", if self.network == "none" { "none" } else { "host" }));
         all.extend(self.no_cache.then(|| "--no-cache".to_owned()));
         if !self.target.is_empty() {
             all.push(format!("--target={}", self.target.to_ascii_lowercase()));

@@ -43,6 +43,7 @@ fn node_builds_images_and_keeps_nothing_of_ended_builds() {
     }
 
     by_docker(&docker, &app);
+    networks(&node, &docker, &app);
     by_up(&node, &docker, dir.path());
     interrupted(&node, &docker, &app);
 
@@ -79,6 +80,26 @@ fn by_docker(docker: &Docker, app: &Path) {
     let failed = classic("-t app");
     assert!(failed.refusal().contains("RUN false"), "{failed}");
     assert_eq!(id("app"), before);
+}
+
+/// Also builds an image without files.
+fn networks(node: &Node, docker: &Docker, app: &Path) {
+    let dir = app.with_file_name("other");
+    fs::create_dir(&dir).unwrap();
+    let build = |text: &str, network: &str| {
+        fs::write(dir.join("Dockerfile"), text).unwrap();
+        let mut command = docker.command(&["build", "--no-cache", "--network", network, "."]);
+        let output = command.current_dir(&dir).env("DOCKER_BUILDKIT", "0").output().unwrap();
+        Ran::new(format!("build on {network}"), &output).ok().to_owned()
+    };
+    let host = fs::read_link(format!("/proc/{}/ns/net", node.pid())).unwrap();
+    for (network, is_host, has_route) in [("default", false, true), ("host", true, false), ("none", false, false)] {
+        let seen = build("FROM base:1\nRUN readlink /proc/self/ns/net; ip route", network);
+
+        assert_eq!(seen.contains(host.to_str().unwrap()), is_host, "{seen}");
+        assert!(is_host || seen.contains("default via") == has_route, "{seen}");
+    }
+    build("FROM scratch\nLABEL a=b", "none");
 }
 
 fn by_up(node: &Node, docker: &Docker, dir: &Path) {
@@ -118,6 +139,8 @@ fn interrupted(node: &Node, docker: &Docker, app: &Path) {
             let mut left = entries(&state.join("spool"));
             left.extend(entries(&state.join("build/store/overlay-containers")));
             left.retain(|name| !name.contains("containers."));
+            let namespaces = entries(&node.dir().join("run/netns"));
+            left.extend(namespaces.into_iter().filter(|name| name.contains("build-")));
             if runs || !left.is_empty() { Err(format!("runs: {runs}, {left:?}")) } else { Ok(()) }
         });
     }
