@@ -68,6 +68,18 @@ impl Client {
         })
     }
 
+    /// The platform for which the node builds, such as `linux/amd64`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::build_cache_size`].
+    pub fn build_platform(&self) -> BoxFuture<'_, Result<String, ClientError>> {
+        Box::pin(async move {
+            let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: false });
+            Ok(self.call_once(store.build_cache(request), crate::CALL_DEADLINE).await?.platform)
+        })
+    }
+
     /// Removes the node's build cache, unless a build runs. Returns the freed bytes.
     ///
     /// # Errors

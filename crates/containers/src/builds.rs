@@ -10,7 +10,7 @@ use swarm_net::Mode;
 use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
-use swarm_runtime::{Build, BuildError, BuildOptions};
+use swarm_runtime::{Build, BuildError, BuildOptions, Platform};
 use swarm_types::text::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -59,6 +59,7 @@ pub(crate) async fn cache(
     let answer = |freed_bytes| v1::BuildCacheResponse {
         size_bytes: node.runtime.build_cache_size(),
         freed_bytes,
+        platform: Platform::here().to_string(),
     };
     if !request.prune {
         return Ok(Response::new(answer(0)));

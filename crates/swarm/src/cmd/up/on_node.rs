@@ -33,6 +33,7 @@ struct Definition {
     tags: Vec<String>,
     no_cache: bool,
     pull: bool,
+    platforms: Vec<String>,
     #[serde(flatten)]
     others: BTreeMap<String, serde_json::Value>,
 }
@@ -56,7 +57,7 @@ pub(super) async fn build(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Vec<Build>> {
-    match client.build_cache_size().await {
+    let platform = match client.build_platform().await {
         Err(error) if error.is_denied() => {
             out.note("Only admins build on a node: building with docker buildx on this machine.");
             return Ok(builds.to_vec());
@@ -69,7 +70,7 @@ pub(super) async fn build(
         let service = &build.service;
         let definition: Definition = serde_json::from_value(build.definition.clone())
             .with_context(|| format!("read services.{service}.build"))?;
-        if let Some(key) = definition.unsupported() {
+        if let Some(key) = definition.unsupported(&platform) {
             out.note(format_args!(
                 "The node cannot serve build.{key} of {service}: building with docker buildx on this machine."
             ));
@@ -80,6 +81,9 @@ pub(super) async fn build(
             out.warn(format_args!(
                 "build.cache_from of {service} is not used: the node has its own cache"
             ));
+        }
+        if definition.platforms.len() > 1 {
+            out.warn(format_args!("{service} is built only for {platform}, the platform of the node"));
         }
         let plan = Plan::new(build, definition, &Path::new(".").join(folder), host);
         plans.push(plan.with_context(|| format!("build service {service}"))?);
@@ -102,12 +106,15 @@ pub(super) async fn build(
 }
 
 impl Definition {
-    /// The first key that the node cannot serve. The Compose Specification lets builders skip `cache_from`.
-    fn unsupported(&self) -> Option<&str> {
+    /// The first key that a node of `platform` cannot serve. The Compose Specification lets builders skip `cache_from`.
+    fn unsupported(&self, platform: &str) -> Option<&str> {
         let is_remote = !self.context.is_empty() && !Path::new(&self.context).is_absolute();
         let mut others = self.others.keys().map(String::as_str);
         let other = others.find(|key| !key.starts_with("x-") && *key != "cache_from");
-        other.or(is_remote.then_some("context"))
+        // Every machine of an architecture runs its basic variant.
+        let is_own = |it: &String| matches!(it.strip_prefix(platform), Some("" | "/v1" | "/v8"));
+        let is_foreign = !self.platforms.is_empty() && !self.platforms.iter().any(is_own);
+        other.or(is_remote.then_some("context")).or(is_foreign.then_some("platforms"))
     }
 }
 
@@ -176,5 +183,26 @@ impl Plan {
             out.note(line.trim_end());
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_builds_if_its_platform_is_among_the_platforms() {
+        for (platforms, expected) in [
+            (vec![], None),
+            (vec!["linux/arm64"], None),
+            (vec!["linux/amd64", "linux/arm64/v8"], None),
+            (vec!["linux/amd64"], Some("platforms")),
+        ] {
+            let json = serde_json::json!({ "platforms": platforms });
+
+            let definition: Definition = serde_json::from_value(json).unwrap();
+
+            assert_eq!(definition.unsupported("linux/arm64"), expected, "{platforms:?}");
+        }
     }
 }
