@@ -4,32 +4,42 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::{Context, service};
+use super::{Context, empty, service};
 use crate::error::{Fault, Path};
 use crate::fields::{Item, Read};
 use crate::merge;
 use crate::model::Service;
-use crate::tags;
+use crate::{Dialect, tags};
 
 /// Longest chain of services that extend each other.
 const MAX_DEPTH: usize = 16;
 
 pub(super) fn services(item: Item, context: &mut Context<'_>) -> Read<BTreeMap<String, Service>> {
     let all = item.fields()?;
-    let names = all.map.keys();
-    let services = names.map(|name| {
-        let service = resolved(name, &all.map, &all.path, context, MAX_DEPTH)?;
-        Ok((name.clone(), service))
-    });
-    services.collect()
+    let (mut services, mut cleared) = (BTreeMap::new(), Vec::new());
+    for name in all.map.keys() {
+        let mut empty = Vec::new();
+        let service = resolved(name, &all.map, &all.path, context, MAX_DEPTH, &mut empty)?;
+        services.insert(name.clone(), service);
+        // An inherited `false` replaces the value of an earlier file, as an own one does.
+        let own = |place: &Path| {
+            place.keys().into_iter().skip(2).fold(all.path.child(name), |at, key| at.child(key))
+        };
+        cleared.extend(empty.iter().map(own));
+    }
+    // Not earlier: within this file, these places must not clear what a nearer base sets.
+    context.cleared.extend(cleared);
+    Ok(services)
 }
 
+/// `empty` gets the places of the empty values of the service and of all its bases.
 fn resolved(
     name: &str,
     all: &Map<String, Value>,
     path: &Path,
     context: &mut Context<'_>,
     depth: usize,
+    empty: &mut Vec<Path>,
 ) -> Read<Service> {
     let path_here = path.child(name);
     let value = all.get(name).cloned().unwrap_or_default();
@@ -43,15 +53,18 @@ fn resolved(
         fields.finish()?;
         Ok(base)
     })?;
+    if context.dialect == Dialect::Compose {
+        empty.extend(empty::places(&fields));
+    }
     let own = service::service(fields, context)?;
     let Some((file, base)) = base else { return Ok(own) };
     let here = path_here.child("extends");
     let depth =
         depth.checked_sub(1).ok_or_else(|| here.fault("the chain of extends is too long"))?;
     let mut base = match file {
-        Some(file) => from_file(&file, &base, context, &here, depth)?,
+        Some(file) => from_file(&file, &base, context, &here, depth, empty)?,
         None if all.contains_key(&base) => {
-            let found = resolved(&base, all, path, context, depth)?;
+            let found = resolved(&base, all, path, context, depth, empty)?;
             // The profiles may leave the base out, and then its refusals do not count.
             let inherited = refusals_of(&base, &context.refused);
             context.refused.extend(inherited.into_iter().map(|reason| here.fault(reason)));
@@ -71,6 +84,7 @@ fn from_file(
     context: &mut Context<'_>,
     here: &Path,
     depth: usize,
+    empty: &mut Vec<Path>,
 ) -> Read<Service> {
     let path = context.absolute(file);
     let fail = |reason: String| here.fault(format!("{path}: {reason}"));
@@ -86,7 +100,7 @@ fn from_file(
     }
     let folder = std::path::Path::new(&path).parent().map(Into::into).unwrap_or_default();
     let outer = std::mem::replace(&mut context.dir, folder);
-    let found = resolved(service, &all, &Path::of(&["services"]), context, depth);
+    let found = resolved(service, &all, &Path::of(&["services"]), context, depth, empty);
     (context.dir, context.cleared) = (outer, cleared);
     let inner = std::mem::replace(&mut context.refused, refused);
     let inherited = refusals_of(service, &inner);

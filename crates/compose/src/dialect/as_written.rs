@@ -138,8 +138,17 @@ fn later_files_and_extends_merge_as_in_compose() {
             "services: {{a: {{extends: b, profiles: !reset [], {over}}},
                          b: {{image: a, profiles: [off], {base}}}}}"
         );
-        [(files, expected), (extended, expected)]
+        let inherited = format!(
+            "services: {{a: {{image: a, {base}}}}}---services: {{
+                a: {{extends: b, profiles: !reset []}}, b: {{image: a, profiles: [off], {over}}}}}"
+        );
+        [(files, expected), (extended, expected), (inherited, expected)]
     }));
+    let nearer = "services: {a: {extends: b}, b: {extends: c, privileged: true},
+                             c: {image: a, privileged: false}}";
+    let stack = crate::tests::read_as(nearer, Dialect::Compose).unwrap();
+    let stack = stack.stack("s", &crate::tests::client()).unwrap();
+    assert!(stack.services[0].spec.task.container().unwrap().privileged);
 }
 
 #[test]
