@@ -54,7 +54,9 @@ fn resolved(
         Ok(base)
     })?;
     if context.dialect == Dialect::Compose {
-        empty.extend(empty::places(&fields));
+        let places = empty::places(&fields);
+        context.cleared.extend(places.iter().cloned());
+        empty.extend(places);
     }
     let own = service::service(fields, context)?;
     let Some((file, base)) = base else { return Ok(own) };

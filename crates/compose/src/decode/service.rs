@@ -24,9 +24,6 @@ pub(super) fn service(mut fields: Fields, context: &mut Context<'_>) -> Read<Ser
         }
     }
     let has_entrypoint = fields.map.get("entrypoint").is_some_and(|it| !it.is_null());
-    if is_compose {
-        context.cleared.extend(empty::places(&fields));
-    }
     let mut service = Service::default();
     process_keys(&mut fields, &mut service, context)?;
     file_keys(&mut fields, &mut service, context)?;
