@@ -18,9 +18,6 @@ use crate::denied::{ADMIN, Grant};
 use crate::ownership::{Ownership, check_stack, deploys};
 use crate::{Denied, registry};
 
-/// Shortest container name that counts as the start of an id.
-const MIN_ID_START: usize = 6;
-
 /// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
 /// other objects of the same write.
 pub(crate) fn check_write(
@@ -74,25 +71,18 @@ fn check_container_labels(
             check_stack(own.caller, &format!("the label {label}"), other)?;
         }
     }
-    let added = container_name(new).filter(|it| old.and_then(container_name) != Some(*it));
+    let added = new.container_name().filter(|it| old.and_then(ServiceSpec::container_name) != Some(*it));
     let Some(name) = added else { return Ok(()) };
-    // A name wins over the start of an id. Shorter starts are too often words.
-    let is_id = |id: &str| name.len() >= MIN_ID_START && id.starts_with(name);
-    let services = own.state.services().filter(|it| {
-        let rest = name.strip_prefix(it.spec.annotations.name.as_str());
-        let is_its_name = rest.is_some_and(|slot| slot.is_empty() || slot.starts_with('.'));
-        is_its_name || container_name(&it.spec) == Some(name) || is_id(it.id.as_str())
+    // An admin's `docker exec db` must not enter the container of a deployer.
+    own.check_name("a container with the container_name", name, new.annotations.stack())?;
+    let namesakes = own.state.services().map(|it| &it.spec.annotations).filter(|it| {
+        let rest = name.strip_prefix(it.name.as_str());
+        rest.is_some_and(|slot| slot.is_empty() || slot.starts_with('.'))
     });
-    let tasks = own.state.tasks().filter(|it| is_id(it.id.as_str()) || is_id(&it.id.to_hex()));
-    let owners = services.map(|it| &it.spec.annotations);
-    for owner in owners.chain(tasks.map(|it| &it.template.service_annotations)) {
+    for owner in namesakes {
         check_stack(own.caller, &format!("the container name {name}"), owner.stack())?;
     }
     Ok(())
-}
-
-fn container_name(spec: &ServiceSpec) -> Option<&str> {
-    spec.task.container()?.container_name()
 }
 
 /// Refuses labels that only an admin may add.

@@ -22,7 +22,6 @@
 
 mod allocate;
 mod comparison;
-mod container_names;
 mod deployment;
 mod dirty;
 mod ended;
@@ -41,7 +40,6 @@ mod sidecars;
 mod versions;
 mod volumes;
 
-pub use container_names::check_container_name;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
     deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,

@@ -7,6 +7,7 @@
 
 use crate::names::is_compose_name;
 use crate::spec::container::ContainerSpec;
+use crate::spec::service::ServiceSpec;
 
 /// The name of the stack.
 pub const PROJECT: &str = "com.docker.compose.project";
@@ -30,6 +31,14 @@ const SHORT_ID_LEN: usize = 12;
 pub fn is_container_name(name: &str) -> bool {
     let is_id = name.len() >= SHORT_ID_LEN && name.chars().all(|it| it.is_ascii_hexdigit());
     is_compose_name(name) && !is_id
+}
+
+impl ServiceSpec {
+    /// The value of [`CONTAINER_NAME`] in its containers.
+    #[must_use]
+    pub fn container_name(&self) -> Option<&str> {
+        self.task.container()?.container_name()
+    }
 }
 
 impl ContainerSpec {

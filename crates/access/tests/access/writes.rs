@@ -24,17 +24,15 @@ fn deployer_cannot_pass_a_container_off_as_one_of_another_stack() {
         container(spec).labels.insert(key.to_owned(), value.to_owned());
     };
     let mut world = World::new();
-    let mut mail = spec("mail_db", "mail");
-    label(&mut mail, CONTAINER_NAME, "postbox");
-    world.apply(&[create(mail)]);
+    world.apply(&[create(spec("shop_db", ""))]);
     for (key, value, expected) in [
         (PROJECT, "shop", ""),
         (PROJECT, "mail", PROJECT),
-        (CONTAINER_NAME, "till", ""),
-        (CONTAINER_NAME, "postbox", "the container name postbox"),
-        (CONTAINER_NAME, "mail_db", "the container name mail_db"),
-        (CONTAINER_NAME, "mail_db.2", "the container name mail_db.2"),
-        (CONTAINER_NAME, &world.service("mail_db").id.as_str()[..12], "the container name"),
+        (CONTAINER_NAME, "shop_till", ""),
+        (CONTAINER_NAME, "till", "use a name that begins with shop_"),
+        (CONTAINER_NAME, "shop_admin_db", "--stack-add shop_admin"),
+        (CONTAINER_NAME, "shop_db", "the container name shop_db"),
+        (CONTAINER_NAME, "shop_db.2", "the container name shop_db.2"),
     ] {
         assert_spec(&world, |it| label(it, key, value), expected, value);
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    VolumeReview, check_container_name, check_scheduled_job, review_sidecars, review_volumes,
+    VolumeReview, check_scheduled_job, review_sidecars, review_volumes,
     service_progress, update_service,
 };
 use swarm_proto::{field, v1};
@@ -290,7 +290,7 @@ impl Control {
     }
 }
 
-/// Checks the container name, volumes and sidecars of a spec. A repeated request gets the first answer, so
+/// Checks the volumes and sidecars of a spec. A repeated request gets the first answer, so
 /// it is not checked.
 fn reviewed(
     snapshot: &Snapshot,
@@ -302,7 +302,6 @@ fn reviewed(
         return Ok(VolumeReview::default());
     }
     let old = snapshot.service(&id).map(|it| &it.spec);
-    check_container_name(snapshot.services().map(|it| &it.spec), old, spec).map_err(invalid)?;
     super::route::check_issuers(snapshot, &[spec])?;
     let warnings = review_sidecars(snapshot, old, spec).map_err(invalid)?;
     let mut review = review_volumes(snapshot, id, old, spec).map_err(invalid)?;

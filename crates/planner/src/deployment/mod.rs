@@ -108,8 +108,7 @@ pub enum DeployError {
         /// The part that may not change.
         reason: NotUpdatable,
     },
-    /// The tasks of a service could never run where their data or their primary is, or its container name
-    /// is taken.
+    /// The tasks of a service could never run where their data or their primary is.
     #[error("service {service}: {message}")]
     Placement {
         /// Its name.

@@ -22,7 +22,6 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release,
     is_unfinished, jobs, newest, services_of,
 };
-use crate::container_names::check_container_name;
 use crate::orchestrate::replaced_tasks;
 use crate::sidecars::{chain, review_sidecars};
 use crate::volumes::review_volumes;
@@ -160,23 +159,6 @@ impl<'v> Release<'v> {
         Ok((plan, after))
     }
 
-    /// Compares with the state `after` the changes, so that a name can move within the stack.
-    fn check_container_names(&self, after: &Snapshot) -> Result<(), DeployError> {
-        let stays = |spec: &&ServiceSpec| {
-            let entry = self.services.get(&spec.annotations.name);
-            entry.is_none_or(|(it, _)| it.action != DeployAction::Remove)
-        };
-        for id in written(&self.changes) {
-            let Some(new) = after.service(&id) else { continue };
-            let old = self.view.service(&id).map(|it| &it.spec);
-            let services = after.services().map(|it| &it.spec).filter(stays);
-            check_container_name(services, old, &new.spec).map_err(|message| {
-                DeployError::Placement { service: new.spec.annotations.name.clone(), message }
-            })?;
-        }
-        Ok(())
-    }
-
     /// The whole plan. It has no deployment if nothing changes and the last one completed. A rollback
     /// needs none either if the automatic one has done its work.
     pub(super) fn finish(mut self, header: Header) -> Result<DeployPlan, DeployError> {
@@ -187,9 +169,6 @@ impl<'v> Release<'v> {
             }
         }
         let (mut plan, after) = self.check()?;
-        if header.target_revision.is_none() {
-            self.check_container_names(&after)?;
-        }
         self.await_sidecars(&after);
         for (entry, _) in self.services.values_mut() {
             let Some(service) = after.service_by_name(&entry.name) else { continue };
@@ -228,6 +207,8 @@ impl<'v> Release<'v> {
         changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
         let unused = remove_unused_versions(&after.after(&changes)?, stack);
         plan.changes.extend(changes.into_iter().chain(unused));
+        // The state checks container names only together with the deployment.
+        view.after(&plan.changes)?;
         Ok(plan)
     }
 

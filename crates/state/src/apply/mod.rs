@@ -5,6 +5,7 @@
 
 mod certificate;
 mod cluster;
+mod container_names;
 mod deployment;
 mod hostname;
 mod network;
@@ -84,6 +85,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     if txn.defers_ports {
         txn.check_deferred_ports(first)?;
     }
+    txn.check_container_names(changes, first)?;
     txn.remove_empty_stacks(first)
 }
 
