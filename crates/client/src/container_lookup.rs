@@ -86,6 +86,24 @@ impl Client {
         Ok(())
     }
 
+    /// Refuses the `container_name` of a task on the node. The node itself compares only its other containers.
+    pub(crate) async fn check_name_is_free(&self, name: &str) -> Result<(), ClientError> {
+        if name.is_empty() {
+            return Ok(());
+        }
+        let tasks = self.local_tasks().await?;
+        let mut wanted = tasks.iter().map(|it| &it.task).filter(|task| task.wanted());
+        let Some(holder) = wanted.find(|task| task.container_name() == Some(name)) else {
+            return Ok(());
+        };
+        let (id, service) = (holder.id.to_hex(), &holder.template.service_annotations.name);
+        let status = tonic::Status::already_exists(format!(
+            "Conflict. The container name \"/{name}\" is already in use by container \"{id}\" of \
+             service {service}: choose another name, or remove that service"
+        ));
+        Err(ClientError::of(&self.target, status))
+    }
+
     async fn container_of_mode(&self, mode: &str) -> Result<Option<Task>, ClientError> {
         let Some(name) = mode.strip_prefix("container:") else { return Ok(None) };
         let all = self.local_containers().await?;

@@ -118,6 +118,7 @@ impl Client {
         request: v1::CreateContainerRequest,
     ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ClientError>> {
         Box::pin(async move {
+            self.check_name_is_free(&request.name).await?;
             let mut service = self.container_service();
             // A second call would make a second container.
             let answer = self.call_once(service.create(request), CALL_DEADLINE).await?;
@@ -159,7 +160,10 @@ impl Client {
                 ContainerChange::Kill(signal) => Change::Kill(signal),
                 ContainerChange::Pause => Change::Pause(Pause {}),
                 ContainerChange::Resume => Change::Resume(Resume {}),
-                ContainerChange::Rename(name) => Change::Rename(name),
+                ContainerChange::Rename(name) => {
+                    self.check_name_is_free(&name).await?;
+                    Change::Rename(name)
+                }
                 ContainerChange::Remove { force, keep_volumes } => {
                     Change::Remove(Remove { force, keep_volumes })
                 }

@@ -36,7 +36,8 @@ says how to run these.
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
 - Containers of services are tasks.
   `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is
-  `none`. On a manager this counts as no attempt; on a worker the restart policy decides.
+  `none`. On a manager this counts as no attempt; on a worker the restart policy decides. For such a service of
+  `swarm up` both are refused, because Compose would leave the container stopped.
   `docker kill` sends the signal. On a manager, `docker restart` replaces the container under every policy, except in
   jobs. On a worker, it needs the restart condition `any` without a limit of attempts.
 - `docker version` shows the engine version 29.0.0, which belongs to API 1.52, and the version of Swarm beside it.

@@ -7,6 +7,7 @@ use axum::response::Response;
 use swarm_client::ContainerChange;
 use swarm_proto::v1::change_container_request::Stop;
 use swarm_types::Task;
+use swarm_types::compose_labels::SERVICE;
 use swarm_types::spec::task::RestartCondition;
 use tokio::time::{Instant, sleep};
 
@@ -130,10 +131,20 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
 }
 
 /// Ends a container. A service that restarts no tasks, such as a migration, does not run again.
+///
+/// Compose leaves a stopped container stopped, and a service of `swarm up` cannot do that.
 async fn end(api: &Api, task: &Task, query: &Query) -> Result<(), ApiError> {
     let grace = time_to_end(task, query)?;
+    let is_of_compose = task.spec().container().is_some_and(|it| it.labels.contains_key(SERVICE));
     match task.spec().restart.condition {
         RestartCondition::None => signal(api, task, grace).await,
+        _ if is_of_compose => {
+            let service = &task.template.service_annotations.name;
+            Err(ApiError::not_supported(format!(
+                "service {service} would start another container at once: stop the service with \
+                 `swarm service scale {service}=0`, or replace the container with `docker restart`"
+            )))
+        }
         _ => replace(api, task, grace, true).await,
     }
 }
