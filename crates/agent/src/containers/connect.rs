@@ -99,7 +99,7 @@ impl Owner {
             aliases: self.aliases_of_links(),
             is_starting: phase == Phase::Created,
         };
-        let task = host_binding::apply(&self.task, &request, &networks.local(), !bridge.is_empty());
+        let task = host_binding::apply(&self.task, &networks.local(), !bridge.is_empty());
         let attached = executor.connect_plain(&task, options).await?;
         networks.leave(self.id(), &self.task.networks)?;
         self.live.endpoints = self.endpoints(attached.as_ref()).await?;

@@ -3,16 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use swarm_proto::v1::CreateContainerRequest;
 use swarm_types::spec::network::HOST_BINDING;
-use swarm_types::spec::service::PortConfig;
 use swarm_types::{Network, Task};
 
 /// The task of a container, with the [`HOST_BINDING`] of its networks in each port without an address.
 /// As in Docker, a container with only internal networks publishes no port.
 pub(super) fn apply(
     task: &Task,
-    request: &CreateContainerRequest,
     local: &[Network],
     is_on_bridge: bool,
 ) -> Task {
@@ -28,16 +25,8 @@ pub(super) fn apply(
     let address =
         options.filter_map(|it| it.parse::<IpAddr>().ok()).find(|it| !it.is_unspecified());
     let Some(address) = address else { return task };
-    // The task does not record whether a port had an explicit `0.0.0.0`, so this reads the request.
-    // The request's ports come first in the task, in the same order.
-    let has_address = |index: usize| {
-        let port = request.ports.get(index).and_then(|it| PortConfig::try_from(it.clone()).ok());
-        port.is_some_and(|it| it.host_ip.is_some())
-    };
-    for (index, port) in Arc::make_mut(&mut task.template).endpoint.ports.iter_mut().enumerate() {
-        if !has_address(index) {
-            port.host_ip = Some(address);
-        }
+    for port in &mut Arc::make_mut(&mut task.template).endpoint.ports {
+        port.host_ip = port.host_ip.or(Some(address));
     }
     task
 }
