@@ -132,6 +132,16 @@ pub(super) fn must_keep(
             && keepers(snapshot, node, image).into_iter().find(|it| !holds(it)) == Some(node)
 }
 
+/// Whether each image of a survey came from a registry, or is on none of the nodes that are not down.
+pub(super) fn needs_no_keeper(snapshot: &Snapshot, survey: &Survey) -> bool {
+    let is_known = |node: NodeId| snapshot.is_down(node) || survey.responsive.contains(&node);
+    let is_complete = snapshot.nodes().all(|node| is_known(node.id));
+    survey.holders.iter().all(|holders| match holders.is_empty() {
+        true => is_complete,
+        false => holders.iter().all(|it| !it.image.is_loaded),
+    })
+}
+
 /// Where a node gets an image. `survey` is about this image only, and began after `snapshot` was taken.
 pub(super) fn locate(
     snapshot: &Snapshot,

@@ -32,6 +32,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCATE_MAX_AGE: Duration = Duration::from_millis(500);
 /// Age up to which a survey serves the check of copies. Older surveys are dropped.
 const KEEP_MAX_AGE: Duration = Duration::from_secs(10);
+/// Age up to which a survey that found no loaded image spares further ones. A user may load an image later.
+const IDLE_MAX_AGE: Duration = Duration::from_secs(600);
 /// How long this replica may take to get an assignment that another manager has sent.
 const REPLICA_LAG: Duration = Duration::from_secs(2);
 
@@ -62,11 +64,20 @@ pub(crate) struct ImageSources {
     core: Arc<Core>,
     credentials: Credentials,
     surveys: Mutex<BTreeMap<Vec<String>, Slot>>,
+    idle: Mutex<Option<IdleSurvey>>,
+}
+
+/// The last survey that found no image which nodes must keep.
+#[derive(Debug)]
+struct IdleSurvey {
+    images: Vec<String>,
+    at: Instant,
+    survey: Arc<Survey>,
 }
 
 impl ImageSources {
     pub(crate) fn new(core: Arc<Core>, credentials: Credentials) -> Self {
-        Self { core, credentials, surveys: Mutex::default() }
+        Self { core, credentials, surveys: Mutex::default(), idle: Mutex::default() }
     }
 
     pub(crate) async fn locate(
@@ -110,10 +121,20 @@ impl ImageSources {
     pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
         let snapshot = self.core.raft.snapshot();
         let images: Vec<String> = pinned_images(&snapshot).into_keys().collect();
-        if images.is_empty() {
-            return images;
+        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_idle = idle().as_ref().is_some_and(|it| {
+            it.images == images
+                && it.at.elapsed() < IDLE_MAX_AGE
+                && decide::needs_no_keeper(&snapshot, &it.survey)
+        });
+        if images.is_empty() || is_idle {
+            return Vec::new();
         }
         let survey = self.recent(&images, KEEP_MAX_AGE).await;
+        if decide::needs_no_keeper(&snapshot, &survey) {
+            *idle() = Some(IdleSurvey { images, at: Instant::now(), survey });
+            return Vec::new();
+        }
         let mut kept = Vec::new();
         for (image, holders) in images.into_iter().zip(&survey.holders) {
             if decide::must_keep(&snapshot, node, &image, holders) {

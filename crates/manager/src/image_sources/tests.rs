@@ -92,3 +92,22 @@ async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
         );
     }
 }
+
+#[tokio::test]
+async fn surveys_rest_unless_a_node_may_have_a_loaded_image() {
+    let (world, nodes) = cluster().await;
+    let (pulled, loaded) = (holder(nodes[0], false, true), holder(nodes[1], true, false));
+    for (holders, answers, expected) in [
+        (vec![pulled.clone()], 1, true),
+        (vec![pulled, loaded], 5, false),
+        (vec![], 5, true),
+        (vec![], 4, false),
+    ] {
+        let responsive = nodes.iter().copied().take(answers).collect();
+        let survey = Survey { responsive, holders: vec![holders] };
+
+        let rests = decide::needs_no_keeper(&world.core.raft.snapshot(), &survey);
+
+        assert_eq!(rests, expected, "{survey:?}");
+    }
+}
