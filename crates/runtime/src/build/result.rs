@@ -47,10 +47,11 @@ struct Entry {
 /// The kind of an [`Entry`] for a file.
 const FILE: u8 = 1;
 
-/// The configuration of the image with this id, which is `sha256:...`.
+/// The configuration of the image with this id.
 pub(super) fn config(store: &Path, id: &str) -> io::Result<Vec<u8>> {
-    let dir = store.join("overlay-images").join(id.trim_start_matches("sha256:"));
-    let config = fs::read(dir.join(format!("={}", STANDARD.encode(id))))?;
+    let id = id.trim_start_matches("sha256:");
+    let name = STANDARD.encode(format!("sha256:{id}"));
+    let config = fs::read(store.join(format!("overlay-images/{id}/={name}")))?;
     Ok(with_layer(&config).unwrap_or(config))
 }
 
