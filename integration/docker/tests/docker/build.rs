@@ -150,3 +150,42 @@ fn entries(dir: &Path) -> Vec<String> {
     let all = fs::read_dir(dir).unwrap().flatten();
     all.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
+
+mod long {
+    use testbed::{Front, Registry};
+
+    use super::*;
+
+    #[test]
+    fn build_pulls_a_private_base_with_the_login_of_its_client() {
+        let (node, dir) = (Node::ready(), tempfile::tempdir().unwrap());
+        let login = Front { login: Some(("ann".into(), "hunter2".into())), ..Front::default() };
+        let registry = node.netns().run(|| {
+            let open = Registry::start(dir.path(), &Front::default());
+            let image = testbed::busybox("base:1", &Config::default(), Layers::Gzip);
+            image.push(&open.host(), "base", "1").unwrap();
+            Registry::start(dir.path(), &login)
+        });
+        let (host, app) = (registry.host(), dir.path().join("app"));
+        fs::create_dir(&app).unwrap();
+        fs::write(app.join("Dockerfile"), format!("FROM {host}/base:1\nRUN touch /built")).unwrap();
+        let compose = "services: {app: {build: {context: ., pull: true}, deploy: {replicas: 0}}}";
+        fs::write(app.join("compose.yaml"), compose).unwrap();
+        let docker = Docker::at(&node.dir().join("run/docker.sock"));
+
+        // "ann:wrong" and "ann:hunter2"
+        for (auth, is_accepted) in [("YW5uOndyb25n", false), ("YW5uOmh1bnRlcjI=", true)] {
+            let config = format!(r#"{{"auths":{{"{host}":{{"auth":"{auth}"}}}}}}"#);
+            fs::write(dir.path().join("config.json"), config).unwrap();
+            for mut command in [docker.command(&["build", "--pull", "."]), node.command(&["up", "--build", "--detach"])] {
+                command.current_dir(&app).env("DOCKER_CONFIG", dir.path()).env("DOCKER_BUILDKIT", "0");
+
+                let ran = Ran::new(format!("{command:?}"), &command.output().unwrap());
+
+                assert_eq!(ran.code == Some(0), is_accepted, "{ran}");
+                assert!(is_accepted || ran.stderr.contains(&format!("pull {host}/base:1")), "{ran}");
+            }
+        }
+        assert!(!node.log().contains("hunter2"), "{}", node.log());
+    }
+}

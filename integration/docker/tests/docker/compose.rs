@@ -74,3 +74,31 @@ fn compose_runs_a_shop_whose_services_find_each_other() {
     let missing = docker.run(&["run", "--network", "back", "busybox:test"]);
     assert!(missing.stderr.contains("back not found"), "{missing}");
 }
+
+mod long {
+    use docker_test::Docker;
+    use node_test::Node;
+
+    #[test]
+    fn task_of_up_keeps_its_name_and_is_not_stopped_in_vain() {
+        let (node, dir) = (Node::ready(), tempfile::tempdir().unwrap());
+        let file = dir.path().join("compose.yaml");
+        let text = "services: {db: {image: 'busybox:test', command: sleep 1000000, restart: always, \
+                    container_name: db, stop_grace_period: 0s}}";
+        std::fs::write(&file, text).unwrap();
+        let up = |project| node.swarm(&["up", "-f", file.to_str().unwrap(), "-p", project]);
+        let docker = Docker::at(&node.dir().join("run/docker.sock"));
+        let _ = up("shop").ok();
+        let _ = docker.run(&["create", "--name", "other", "busybox:test", "true"]).ok();
+
+        for (ran, expected) in [
+            (up("blog"), "in use by service shop_db"),
+            (docker.run(&["create", "--name", "db", "busybox:test", "true"]), "of service shop_db"),
+            (docker.run(&["rename", "other", "db"]), "of service shop_db"),
+            (docker.run(&["stop", "db"]), "`swarm service scale shop_db=0`"),
+            (docker.run(&["rm", "--force", "db"]), "`swarm service scale shop_db=0`"),
+        ] {
+            assert!(ran.refusal().contains(expected), "{ran}");
+        }
+    }
+}

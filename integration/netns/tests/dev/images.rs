@@ -91,7 +91,63 @@ fn worker_without_a_registry_gets_only_the_images_that_it_may_have() {
 }
 
 mod long {
+    use std::net::TcpListener;
+
     use super::*;
+
+    fn until_logged(cluster: &Cluster, node: &str, text: &str) {
+        until(text, || {
+            let log = fs::read_to_string(cluster.dir().join(node).join("daemon.log")).unwrap();
+            if log.contains(text) { Ok(()) } else { Err(log) }
+        });
+    }
+
+    #[test]
+    fn node_refuses_a_changed_layer_of_a_peer() {
+        let cluster = Cluster::up(1);
+        let image = load(&cluster, "w1", "built");
+        let blobs = cluster.dir().join("w1/containerd/io.containerd.content.v1.content/blobs/sha256");
+        let blobs = fs::read_dir(blobs).unwrap().map(|it| it.unwrap().path());
+        let layer = blobs.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
+        let original = fs::read(&layer).unwrap();
+        let mut changed = original.clone();
+        // The time in the header of gzip: the layer still unpacks, so only its digest shows the change.
+        changed[4] ^= 1;
+        fs::write(&layer, changed).unwrap();
+        let create = format!("{CREATE} --constraint node.hostname==m1");
+
+        let _ = swarm(&cluster, "m1", &format!("{create} -d --name first built:1 sleep 999")).ok();
+
+        until_logged(&cluster, "m1", "cannot copy an image from a node");
+        assert!(!has(&cluster, "m1", &image));
+        fs::write(&layer, original).unwrap();
+        let _ = swarm(&cluster, "m1", &format!("{create} --name second built:1 sleep 999")).ok();
+    }
+
+    #[test]
+    fn node_pulls_by_itself_when_the_puller_dies() {
+        let (cluster, dir) = (Cluster::up(1), tempfile::tempdir().unwrap());
+        let registry = cluster.netns("m1").run(|| {
+            let registry = Registry::start(dir.path(), &Front::default());
+            image("app:1").push(&registry.host(), "app", "1").unwrap();
+            registry
+        });
+        // For w1 the registry never answers.
+        let host = registry.host();
+        let _silent = cluster.netns("w1").run(|| TcpListener::bind(&host)).unwrap();
+        let name = format!("{host}/app@{}", image("app:1").digest());
+        for (node, text) in [("w1", "pulls"), ("m1", "waits for the pull of another node")] {
+            let flags = format!("-d --no-resolve-image --constraint node.hostname=={node}");
+            let line = format!("{CREATE} {flags} --name on-{node} {name} sleep 999");
+            let _ = swarm(&cluster, "m1", &line).ok();
+            until_logged(&cluster, node, text);
+        }
+
+        let _ = cluster.dev(&["kill", "w1"]).ok();
+
+        // The deadline of this wait is shorter than that of a node for another node's pull.
+        until_copies(&cluster, &["m1"], &name, 1);
+    }
 
     #[test]
     fn late_node_gets_a_loaded_image_after_its_first_holder_is_lost() {

@@ -67,3 +67,56 @@ fn sidecar_runs_only_in_the_namespaces_of_its_primary() {
     });
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
 }
+
+mod long {
+    use super::*;
+
+    const STACK: &str = r#"services:
+  vpn:
+    image: busybox:test
+    command: [sleep, "1000000"]
+    stop_grace_period: 0s
+    deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}
+  app:
+    image: busybox:test
+    command: [sleep, "1000000"]
+    stop_grace_period: 0s
+    network_mode: service:vpn
+    deploy: {replicas: 2}
+"#;
+
+    #[test]
+    fn sidecars_of_stack_deploy_follow_their_primaries_to_other_nodes() {
+        let cluster = Cluster::up(2);
+        cluster.load_image();
+        let folder = Folder::new(&cluster, "m1");
+        folder.write("stack.yaml", STACK);
+        let identity = |task: String| {
+            let ran = folder.swarm(&["exec", &task, "sh", "-c", "readlink /proc/self/ns/net; hostname"]);
+            if ran.code == Some(0) { Ok(ran.stdout) } else { Err(ran.to_string()) }
+        };
+        // The node of each slot, once its tasks share a namespace.
+        let nodes = |avoided: &str| {
+            until("each sidecar runs in its primary", || {
+                let format = "{{.Node}}";
+                let list = ["service", "ps", "-f", "desired-state=running", "--format", format, "s_app"];
+                let nodes: Vec<String> = folder.swarm(&list).ok().lines().map(str::to_owned).collect();
+                for slot in [1, 2] {
+                    let vpn = identity(format!("s_vpn.{slot}"))?;
+                    if identity(format!("s_app.{slot}"))? != vpn {
+                        return Err(format!("slot {slot} differs"));
+                    }
+                }
+                let is_placed = nodes.len() == 2 && nodes.iter().all(|it| !it.is_empty() && it != avoided);
+                if is_placed { Ok(nodes) } else { Err(format!("{nodes:?}")) }
+            })
+        };
+
+        let _ = folder.swarm(&["stack", "deploy", "-c", "stack.yaml", "s"]).ok();
+        let first = nodes("");
+        assert_ne!(first[0], first[1]);
+
+        let _ = folder.swarm(&["node", "update", "--availability", "drain", &first[0]]).ok();
+        assert!(nodes(&first[0]).contains(&first[1]));
+    }
+}
