@@ -71,7 +71,8 @@ fn check_container_labels(
             check_stack(own.caller, &format!("the label {label}"), other)?;
         }
     }
-    let added = new.container_name().filter(|it| old.and_then(ServiceSpec::container_name) != Some(*it));
+    let added =
+        new.container_name().filter(|it| old.and_then(ServiceSpec::container_name) != Some(*it));
     let Some(name) = added else { return Ok(()) };
     // An admin's `docker exec db` must not enter the container of a deployer.
     own.check_name("a container with the container_name", name, new.annotations.stack())?;

@@ -8,11 +8,7 @@ use swarm_types::{Network, Task};
 
 /// The task of a container, with the [`HOST_BINDING`] of its networks in each port without an address.
 /// As in Docker, a container with only internal networks publishes no port.
-pub(super) fn apply(
-    task: &Task,
-    local: &[Network],
-    is_on_bridge: bool,
-) -> Task {
+pub(super) fn apply(task: &Task, local: &[Network], is_on_bridge: bool) -> Task {
     let own = &task.networks;
     let joined = local.iter().filter(|it| own.iter().any(|own| own.network == it.id));
     let mut task = task.clone();

@@ -27,7 +27,7 @@ pub(super) fn services(item: Item, context: &mut Context<'_>) -> Read<BTreeMap<S
         };
         cleared.extend(empty.iter().map(own));
     }
-    // Not earlier: within this file, these places must not clear what a nearer base sets.
+    // These places count only for earlier files. Within this file, a nearer base may set them again.
     context.cleared.extend(cleared);
     Ok(services)
 }

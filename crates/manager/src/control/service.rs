@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    VolumeReview, check_scheduled_job, review_sidecars, review_volumes,
-    service_progress, update_service,
+    VolumeReview, check_scheduled_job, review_sidecars, review_volumes, service_progress,
+    update_service,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;

@@ -143,7 +143,11 @@ impl Build {
         runtime.tidy_builds().await;
     }
 
-    async fn steps(&self, netns: Option<&Path>, output: &mpsc::Sender<String>) -> Result<String, BuildError> {
+    async fn steps(
+        &self,
+        netns: Option<&Path>,
+        output: &mpsc::Sender<String>,
+    ) -> Result<String, BuildError> {
         let store = self.runtime.build_store();
         let buildah = Buildah::new(&store, self.dir.path())?;
         let (mut ids, mut bases) = (BTreeMap::new(), Vec::new());

@@ -26,7 +26,8 @@ use crate::image::NewLayer;
 
 /// A tar without entries.
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
-const EMPTY_DIGEST: &str = "sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfaf10ace3c6ef";
+const EMPTY_DIGEST: &str =
+    "sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfaf10ace3c6ef";
 /// Bytes that the reading thread passes on at once.
 const PIECE: usize = 1 << 20;
 

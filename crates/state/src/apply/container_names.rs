@@ -11,7 +11,11 @@ use super::{Txn, invalid};
 impl Txn {
     /// Refuses a name that a user's `changes` newly give to a service while another one has it. Their events
     /// begin at `first`. The result counts, so a deployment can move a name within its stack.
-    pub(super) fn check_container_names(&self, changes: &[Change], first: usize) -> Result<(), Refusal> {
+    pub(super) fn check_container_names(
+        &self,
+        changes: &[Change],
+        first: usize,
+    ) -> Result<(), Refusal> {
         let deployment = changes.iter().find_map(|change| match change {
             Change::CreateDeployment(deployment) => Some(deployment),
             _ => None,
@@ -23,7 +27,9 @@ impl Txn {
         }
         let stays = |service: &Service| {
             let mut entries = deployment.into_iter().flat_map(|it| &it.services);
-            !entries.any(|it| it.action == DeployAction::Remove && it.name == service.spec.annotations.name)
+            !entries.any(|it| {
+                it.action == DeployAction::Remove && it.name == service.spec.annotations.name
+            })
         };
         for change in changes {
             let (id, name) = match change {
@@ -33,8 +39,10 @@ impl Txn {
             };
             let Some(name) = name else { continue };
             let has_name = |service: &Service| service.spec.container_name() == Some(name);
-            let event = self.events.iter().skip(first).find(|it| it.object() == ObjectId::Service(id));
-            if matches!(event.and_then(|it| it.before()), Some(Object::Service(old)) if has_name(old)) {
+            let event =
+                self.events.iter().skip(first).find(|it| it.object() == ObjectId::Service(id));
+            if matches!(event.and_then(|it| it.before()), Some(Object::Service(old)) if has_name(old))
+            {
                 continue;
             }
             let mut services = self.tables.services.into_iter().map(|(_, service)| service);
@@ -75,7 +83,8 @@ mod tests {
             Change::CreateService(Box::new(service))
         };
         // Without an origin, as the leader's rollbacks.
-        let services = [create("shop_db", "db"), create("blog_db", "db"), create("mail_db", "post")];
+        let services =
+            [create("shop_db", "db"), create("blog_db", "db"), create("mail_db", "post")];
         let state = State::new().snapshot().after(&services).unwrap();
         let update = |service: &str, name: &str| {
             let id = state.service_by_name(service).unwrap().id;

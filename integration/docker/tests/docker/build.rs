@@ -93,7 +93,9 @@ fn networks(node: &Node, docker: &Docker, app: &Path) {
         Ran::new(format!("build on {network}"), &output).ok().to_owned()
     };
     let host = fs::read_link(format!("/proc/{}/ns/net", node.pid())).unwrap();
-    for (network, is_host, has_route) in [("default", false, true), ("host", true, false), ("none", false, false)] {
+    for (network, is_host, has_route) in
+        [("default", false, true), ("host", true, false), ("none", false, false)]
+    {
         let seen = build("FROM base:1\nRUN readlink /proc/self/ns/net; ip route", network);
 
         assert_eq!(seen.contains(host.to_str().unwrap()), is_host, "{seen}");
@@ -177,13 +179,22 @@ mod long {
         for (auth, is_accepted) in [("YW5uOndyb25n", false), ("YW5uOmh1bnRlcjI=", true)] {
             let config = format!(r#"{{"auths":{{"{host}":{{"auth":"{auth}"}}}}}}"#);
             fs::write(dir.path().join("config.json"), config).unwrap();
-            for mut command in [docker.command(&["build", "--pull", "."]), node.command(&["up", "--build", "--detach"])] {
-                command.current_dir(&app).env("DOCKER_CONFIG", dir.path()).env("DOCKER_BUILDKIT", "0");
+            for mut command in [
+                docker.command(&["build", "--pull", "."]),
+                node.command(&["up", "--build", "--detach"]),
+            ] {
+                command
+                    .current_dir(&app)
+                    .env("DOCKER_CONFIG", dir.path())
+                    .env("DOCKER_BUILDKIT", "0");
 
                 let ran = Ran::new(format!("{command:?}"), &command.output().unwrap());
 
                 assert_eq!(ran.code == Some(0), is_accepted, "{ran}");
-                assert!(is_accepted || ran.stderr.contains(&format!("pull {host}/base:1")), "{ran}");
+                assert!(
+                    is_accepted || ran.stderr.contains(&format!("pull {host}/base:1")),
+                    "{ran}"
+                );
             }
         }
         assert!(!node.log().contains("hunter2"), "{}", node.log());

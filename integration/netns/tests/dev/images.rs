@@ -106,7 +106,8 @@ mod long {
     fn node_refuses_a_changed_layer_of_a_peer() {
         let cluster = Cluster::up(1);
         let image = load(&cluster, "w1", "built");
-        let blobs = cluster.dir().join("w1/containerd/io.containerd.content.v1.content/blobs/sha256");
+        let blobs =
+            cluster.dir().join("w1/containerd/io.containerd.content.v1.content/blobs/sha256");
         let blobs = fs::read_dir(blobs).unwrap().map(|it| it.unwrap().path());
         let layer = blobs.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
         let original = fs::read(&layer).unwrap();

@@ -92,22 +92,26 @@ mod long {
         let folder = Folder::new(&cluster, "m1");
         folder.write("stack.yaml", STACK);
         let identity = |task: String| {
-            let ran = folder.swarm(&["exec", &task, "sh", "-c", "readlink /proc/self/ns/net; hostname"]);
+            let ran =
+                folder.swarm(&["exec", &task, "sh", "-c", "readlink /proc/self/ns/net; hostname"]);
             if ran.code == Some(0) { Ok(ran.stdout) } else { Err(ran.to_string()) }
         };
         // The node of each slot, once its tasks share a namespace.
         let nodes = |avoided: &str| {
             until("each sidecar runs in its primary", || {
                 let format = "{{.Node}}";
-                let list = ["service", "ps", "-f", "desired-state=running", "--format", format, "s_app"];
-                let nodes: Vec<String> = folder.swarm(&list).ok().lines().map(str::to_owned).collect();
+                let list =
+                    ["service", "ps", "-f", "desired-state=running", "--format", format, "s_app"];
+                let nodes: Vec<String> =
+                    folder.swarm(&list).ok().lines().map(str::to_owned).collect();
                 for slot in [1, 2] {
                     let vpn = identity(format!("s_vpn.{slot}"))?;
                     if identity(format!("s_app.{slot}"))? != vpn {
                         return Err(format!("slot {slot} differs"));
                     }
                 }
-                let is_placed = nodes.len() == 2 && nodes.iter().all(|it| !it.is_empty() && it != avoided);
+                let is_placed =
+                    nodes.len() == 2 && nodes.iter().all(|it| !it.is_empty() && it != avoided);
                 if is_placed { Ok(nodes) } else { Err(format!("{nodes:?}")) }
             })
         };

@@ -83,7 +83,9 @@ pub(super) async fn build(
             ));
         }
         if definition.platforms.len() > 1 {
-            out.warn(format_args!("{service} is built only for {platform}, the platform of the node"));
+            out.warn(format_args!(
+                "{service} is built only for {platform}, the platform of the node"
+            ));
         }
         let plan = Plan::new(build, definition, &Path::new(".").join(folder), host);
         plans.push(plan.with_context(|| format!("build service {service}"))?);
