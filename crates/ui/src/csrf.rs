@@ -41,7 +41,9 @@ mod tests {
 
     use super::*;
 
-    fn request(method: &str, uri: &str, headers: &[(&str, &str)]) -> Parts {
+    type Headers<'a> = &'a [(&'a str, &'a str)];
+
+    fn request(method: &str, uri: &str, headers: Headers<'_>) -> Parts {
         let request = Request::builder().method(method).uri(uri);
         let request = headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
         request.body(()).unwrap().into_parts().0
@@ -50,7 +52,7 @@ mod tests {
     #[test]
     fn other_sites_and_ports_may_only_link_to_a_page() {
         let (site, dest) = ("sec-fetch-site", "sec-fetch-dest");
-        let cases: [(&str, &[(&str, &str)], bool); 13] = [
+        let cases: [(&str, Headers<'_>, bool); 13] = [
             ("GET", &[], true),
             ("GET", &[(site, "same-origin"), (dest, "empty")], true),
             ("GET", &[(site, "cross-site"), (dest, "document")], true),

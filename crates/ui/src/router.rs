@@ -84,7 +84,7 @@ async fn route(server: &Server, request: &Parts) -> Response {
 /// Answers with a page, or with one of its streams.
 async fn read(streams: Streams<'_>, visitor: Visitor, request: &Parts) -> Response {
     let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
-    if let Some(address) = path.strip_prefix("/live").and_then(Address::parse) {
+    if let Some(address) = path.strip_prefix("/live/").and_then(Address::parse) {
         return streams.answer("text/event-stream", |sender| async move {
             tokio::select! {
                 () = live::follow(&address, &visitor, &sender) => {}

@@ -171,7 +171,7 @@ fn no_person(caller: &Caller) -> Status {
     ))
 }
 
-/// The session or link with this token, unless it has ended. Comparing hashes reveals nothing of a token.
+/// The session or link with this token, unless it has ended.
 fn find(snapshot: &Snapshot, token_hash: &[u8], now: Timestamp) -> Option<(PageSession, Caller)> {
     let mut sessions = snapshot.cluster()?.page_sessions.iter();
     let session = sessions.find(|it| it.token_hash == token_hash && now < it.expires_at)?;

@@ -46,7 +46,7 @@ impl<'a> Browser<'a> {
         curl.args(["--max-time", "120", "--request", method, "--cacert"]);
         curl.arg(self.node.dir().join("root.pem")).arg(format!("{PAGE}{path}"));
         for (name, value) in
-            [("Origin", self.origin), ("Cookie", &self.cookie), ("X-Csrf-Token", &self.csrf)]
+            [("Origin", self.origin), ("Cookie", &*self.cookie), ("X-Csrf-Token", &*self.csrf)]
         {
             curl.arg("--header").arg(format!("{name}: {value}"));
         }
@@ -96,7 +96,7 @@ fn browser_has_the_rights_of_its_user_until_the_session_ends() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "0", "--env", "WORD=hidden"], &["sleep", "100000"]);
     let root = until("the internal root", || {
-        let root = node.swarm(&["route", "ca"]);
+        let root = node.swarm(&["route", "root"]);
         if root.code == Some(0) { Ok(root.stdout) } else { Err(root.to_string()) }
     });
     std::fs::write(node.dir().join("root.pem"), root).unwrap();
