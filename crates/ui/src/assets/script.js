@@ -45,6 +45,11 @@
   function apply(html) {
     const template = document.createElement('template')
     template.innerHTML = html
+    const [had, has] = [document, template.content].map(root => !!root.querySelector('[data-keep]'))
+    // The log viewer starts only with its document.
+    if (has && !had) return location.reload()
+    // The lines of a removed task stay: somebody may be reading them.
+    if (had && !has) return tell('This object was removed. Its lines stay until you leave the page.')
     for (const part of [...template.content.children]) morph(byId(part.id), part)
     document.title = byId('main').dataset.title
     tellTimes()
@@ -80,10 +85,14 @@
   let lostAt
   let retry
 
+  function tell(text) {
+    byId('offline').textContent = text
+    byId('offline').hidden = false
+  }
+
   function tellLost(why) {
     lostAt ??= new Date().toLocaleTimeString()
-    byId('offline').textContent = `${why} This page shows the state of ${lostAt}, and tries again.`
-    byId('offline').hidden = false
+    tell(`${why} This page shows the state of ${lostAt}, and tries again.`)
   }
 
   function disconnect() {
