@@ -1,6 +1,6 @@
 //! Converts `deploy` to the mode, resources, placement, restarts and updates of a service.
 
-use swarm_types::spec::service::{FailureAction, ServiceMode, UpdateConfig, UpdateOrder};
+use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::{
     GenericResource, Limits, Placement, PlacementPreference, Reservations, Resources,
     RestartCondition, RestartPolicy,
@@ -108,6 +108,20 @@ pub(super) fn rollout(rollout: Option<&model::Rollout>, path: &Path) -> Read<Opt
         order: word(&rollout.order, &UPDATE_ORDERS)
             .map_err(|_| path.child("order").fault("must be stop-first or start-first"))?,
     }))
+}
+
+/// Gives the sections that name no `order` the default for this service.
+pub(super) fn default_order(deploy: &model::Deploy, spec: &mut ServiceSpec) {
+    let order = spec.default_update_order();
+    for (section, config) in
+        [(&deploy.update_config, &mut spec.update), (&deploy.rollback_config, &mut spec.rollback)]
+    {
+        if let Some(config) = config
+            && section.as_ref().is_some_and(|it| it.order.is_empty())
+        {
+            config.order = order;
+        }
+    }
 }
 
 /// Converts `deploy.restart_policy`, or `restart` if there is none. If other services wait until

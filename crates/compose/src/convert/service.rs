@@ -54,7 +54,7 @@ pub(super) fn service(
     labels.insert(IMAGE_LABEL.to_owned(), service.image.clone());
     add_route_labels(&mut labels, service, config, namespace, &path)?;
     let logging = service.logging.as_ref();
-    let spec = ServiceSpec {
+    let mut spec = ServiceSpec {
         annotations: Annotations { name: namespace.name("", key), labels },
         task: TaskSpec {
             runtime: TaskRuntime::Container(Box::new(container(
@@ -80,6 +80,7 @@ pub(super) fn service(
         depends_on: depends_on(service, config, namespace, &path)?,
         networks_beside_task: false,
     };
+    rollout::default_order(&service.deploy, &mut spec);
     check_shared_network(service, &spec, &path)?;
     Ok(StackService {
         spec,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Annotations;
+use super::mount::MountKind;
 use super::task::{TaskRuntime, TaskSpec};
 use crate::image::ImageRef;
 use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
@@ -60,6 +61,19 @@ impl ServiceSpec {
             && registry(&new.image).is_some_and(|new| Some(new) == registry(&old.image))
         {
             new.pull.clone_from(&old.pull);
+        }
+    }
+
+    /// The order of updates for a spec that names none. A routed service starts the new task first, so
+    /// that it loses no request, unless both tasks would write the same files or need the same port.
+    #[must_use]
+    pub fn default_update_order(&self) -> UpdateOrder {
+        let mut mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
+        let writes = mounts.any(|it| !it.read_only && it.kind != MountKind::Tmpfs);
+        let has_host_port = self.endpoint.ports.iter().any(|it| it.mode == PublishMode::Host);
+        match self.is_routed() && !writes && !has_host_port {
+            true => UpdateOrder::StartFirst,
+            false => UpdateOrder::StopFirst,
         }
     }
 
@@ -267,6 +281,25 @@ pub enum PublishMode {
 mod tests {
     use super::*;
     use crate::Sensitive;
+    use crate::spec::mount::Mount;
+
+    #[test]
+    fn routed_service_starts_first_unless_its_tasks_would_share_files() {
+        for (label, kind, read_only, expected) in [
+            ("swarm.https", MountKind::Tmpfs, false, UpdateOrder::StartFirst),
+            ("swarm.https", MountKind::Bind, true, UpdateOrder::StartFirst),
+            ("swarm.https", MountKind::Bind, false, UpdateOrder::StopFirst),
+            ("swarm.https", MountKind::Volume, false, UpdateOrder::StopFirst),
+            ("other", MountKind::Tmpfs, false, UpdateOrder::StopFirst),
+        ] {
+            let mut spec = ServiceSpec::default();
+            spec.annotations.labels.insert(label.to_owned(), "a.example".to_owned());
+            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+                container.mounts = vec![Mount { kind, read_only, ..Mount::default() }];
+            }
+            assert_eq!(spec.default_update_order(), expected, "{label} {kind:?} {read_only}");
+        }
+    }
 
     #[test]
     fn a_login_stays_with_its_registry() {

@@ -8,7 +8,7 @@ use crate::defaults;
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::container::ContainerSpec;
 use crate::spec::network::NetworkSpec;
-use crate::spec::service::{ServiceMode, ServiceSpec, UpdateConfig};
+use crate::spec::service::{ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use crate::spec::task::TaskRuntime;
 use crate::text::parse_duration;
 
@@ -24,8 +24,12 @@ pub(super) fn service(spec: &mut ServiceSpec, ids: &mut IdSource) {
     }
     if !spec.mode.is_job() {
         // Without it, `docker service update --update-delay` would set no limit on parallelism.
-        // `rollback` stays as it was sent, as in Docker.
-        spec.update.get_or_insert_with(UpdateConfig::default);
+        // `rollback` stays as it was sent, as in Docker, unless its default differs from Docker's.
+        let default = UpdateConfig { order: spec.default_update_order(), ..Default::default() };
+        let update = spec.update.get_or_insert_with(|| default.clone());
+        if default.order == UpdateOrder::StartFirst && update.order == default.order {
+            spec.rollback.get_or_insert(default);
+        }
     }
     let duration = |label| parse_duration(spec.annotations.labels.get(label)?).ok();
     let delay = duration(defaults::SHUTDOWN_DELAY_LABEL);
