@@ -11,5 +11,6 @@ mod hosts;
 mod leaving;
 mod mesh;
 mod names;
+mod proxy;
 mod service;
 mod stopping;
