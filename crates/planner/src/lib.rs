@@ -7,8 +7,8 @@
 //!
 //! [`round`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
-//! are, in this order: keep the proxy; allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
-//! service, including updates; schedule; drive deployments. Each task is decided on at most once in a round. A round with
+//! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
+//! service, including updates; schedule; drive deployments; keep the proxy. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the

@@ -17,9 +17,11 @@ use swarm_types::spec::service::{
     EndpointMode, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
-use swarm_types::{Change, Network, NetworkId, ObjectId, Reason, Service, ServiceId, defaults};
+use swarm_types::{
+    Change, Expect, Expected, Network, NetworkId, ObjectId, Reason, Service, ServiceId, defaults,
+};
 
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan_builder::PlanBuilder;
 
 /// The ports in the container for [`PROXY_PORTS`]. They need no capability.
 const TARGETS: [u16; 2] = [8000, 8443];
@@ -60,8 +62,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     let changes = vec![change];
     // For example, the network stays until its last task has ended. That event starts a round.
     if view.after(&changes).is_ok() {
-        let expect = view.proxy().into_iter().flat_map(|it| decided_service(it)).collect();
-        builder.decide(Reason::Proxy, about, expect, changes);
+        let version = view.proxy().map(|it| Expected::SpecVersion(it.meta.spec_version));
+        let expect = version.map(|what| Expect { object: about, what });
+        builder.decide(Reason::Proxy, about, Vec::from_iter(expect), changes);
     }
 }
 

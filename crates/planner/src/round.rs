@@ -38,7 +38,6 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     let mut builder = PlanBuilder::new(view, ids, now);
     builder.clock_ahead = dirty.clock_ahead;
     let mut rest = Work::default();
-    proxy::plan(&mut builder);
     allocate_networks(&mut builder, &work, &mut rest);
     let evicting = evict(&mut builder, &mut work);
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));
@@ -82,6 +81,8 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     if work.deployments {
         dirty.wake_deployments(deployment::drive::plan(&mut builder));
     }
+    // Last, because the other groups expect the present spec of the proxy.
+    proxy::plan(&mut builder);
     rest.loose.extend(builder.take_left());
     rest.short = builder.take_short();
     rest.awaited = builder.take_awaited();

@@ -1,6 +1,8 @@
 //! Converts `deploy` to the mode, resources, placement, restarts and updates of a service.
 
-use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use swarm_types::spec::service::{
+    FailureAction, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+};
 use swarm_types::spec::task::{
     GenericResource, Limits, Placement, PlacementPreference, Reservations, Resources,
     RestartCondition, RestartPolicy,

@@ -31,13 +31,15 @@ fn only_the_proxy_reaches_routed_tasks_and_has_their_routes() {
     let _ = cluster.swarm("m1", &[&["update"], &settings[..]].concat()).ok();
 
     for (name, node) in [("a", "m1"), ("b", "m1"), ("c", "w1")] {
-        let (route, node) = (format!("swarm.https={name}.internal"), format!("node.hostname=={node}"));
+        let (route, node) =
+            (format!("swarm.https={name}.internal"), format!("node.hostname=={node}"));
         let flags = ["--label", &route, "--label", "swarm.https.port=8080", "--constraint", &node];
         create(&cluster, name, &flags);
     }
 
     let address = "ip -o -4 address show eth0 | grep -o '10[.][0-9.]*' | head -n 1";
-    let urls = ["a.1", "b.1", "c.1"].map(|task| format!("http://{}:8080", inside(&cluster, task, address)));
+    let urls = ["a.1", "b.1", "c.1"]
+        .map(|task| format!("http://{}:8080", inside(&cluster, task, address)));
     for url in &urls {
         in_proxy(&cluster, &format!("grep -q {url} {FILE} && wget -q -O /dev/null {url}"));
     }
