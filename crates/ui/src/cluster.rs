@@ -39,8 +39,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Reads what the page at `address` shows.
-    pub(crate) async fn read(client: &Client, address: &Address) -> Result<Self, ClientError> {
+    /// Reads what the page at `address` shows. `earlier` is the last result for that page, or the
+    /// default. It saves reading the history again, and searching all tasks.
+    pub(crate) async fn read(
+        client: &Client,
+        address: &Address,
+        earlier: &Self,
+    ) -> Result<Self, ClientError> {
         let (services, nodes, managers, problems) = tokio::try_join!(
             client.services(STALE),
             client.nodes(STALE),
@@ -54,15 +59,15 @@ impl Cluster {
         });
         nodes.sort_by(|a, b| natural_cmp(host(a), host(b)).then(a.id.cmp(&b.id)));
         let mut cluster = Self { services, nodes, managers, problems, ..Self::default() };
-        if let Some(filter) = cluster.task_filter(address) {
+        if let Some(filter) = cluster.task_filter(address, earlier) {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
-        cluster.read_details(client, address).await?;
+        cluster.read_details(client, address, earlier).await?;
         Ok(cluster)
     }
 
     /// `None` for a page without tasks.
-    fn task_filter(&self, address: &Address) -> Option<TaskFilter> {
+    fn task_filter(&self, address: &Address, earlier: &Self) -> Option<TaskFilter> {
         let of_services = |wanted: &dyn Fn(&ServiceRow) -> bool| {
             let rows = self.services.iter().filter(|row| wanted(row));
             let services: Vec<ServiceId> = rows.map(|row| row.service.id).collect();
@@ -73,16 +78,22 @@ impl Cluster {
             Address::Service(wanted) => of_services(&|row| name(row) == wanted.as_str()),
             Address::Stack(wanted) => of_services(&|row| stack(row) == wanted.as_str()),
             Address::Jobs => of_services(&|row| row.service.spec.mode.is_job()),
-            // The successor of a task may be on another node.
-            Address::Nodes
-            | Address::Node(_)
-            | Address::Task(_)
-            | Address::Logs(Source::Task(_)) => Some(TaskFilter::default()),
+            Address::Task(id) | Address::Logs(Source::Task(id)) => {
+                let services = earlier.task(*id).and_then(Task::service).into_iter().collect();
+                Some(TaskFilter { services, ..TaskFilter::default() })
+            }
+            // The successor of a failed task may be on another node.
+            Address::Nodes | Address::Node(_) => Some(TaskFilter::default()),
             _ => None,
         }
     }
 
-    async fn read_details(&mut self, client: &Client, page: &Address) -> Result<(), ClientError> {
+    async fn read_details(
+        &mut self,
+        client: &Client,
+        page: &Address,
+        earlier: &Self,
+    ) -> Result<(), ClientError> {
         if matches!(
             page,
             Address::Overview
@@ -114,8 +125,15 @@ impl Cluster {
             Address::Deployment(stack, revision) => {
                 self.deployments = client.deployments(stack, STALE).await?.value;
                 if let Some(found) = self.deployments.iter().find(|it| it.revision == *revision) {
-                    self.changes = client.deployed_changes(found, STALE).await?;
+                    self.changes = if earlier.deployments.iter().any(|it| it.id == found.id) {
+                        earlier.changes.clone()
+                    } else {
+                        client.deployed_changes(found, STALE).await?
+                    };
                 }
+            }
+            Address::Service(name) if self.spec_version(name) == earlier.spec_version(name) => {
+                self.changes.clone_from(&earlier.changes);
             }
             Address::Service(name) => {
                 let changes = client.changes(Some(name.as_str()), Timestamp::default(), STALE);
@@ -129,6 +147,10 @@ impl Cluster {
             _ => {}
         }
         Ok(())
+    }
+
+    fn spec_version(&self, service: &str) -> Option<u64> {
+        self.service(service).map(|row| row.service.meta.spec_version)
     }
 
     fn waits_for_node(&self, id: TaskId) -> bool {

@@ -71,7 +71,8 @@ async fn send_pages(
     let mut sent = String::new();
     loop {
         let began = Instant::now();
-        let cluster = Arc::new(Cluster::read(client, address).await?);
+        let earlier = latest.borrow().clone();
+        let cluster = Arc::new(Cluster::read(client, address, &earlier).await?);
         let page = {
             let (readings, now) = (readings.borrow_and_update(), Timestamp::now());
             let feed = Some(&feed);

@@ -158,7 +158,7 @@
   addEventListener('input', ({ target }) => target.id === 'filter' && filter())
 
   addEventListener('keydown', event => {
-    if (event.key !== '/' || !byId('filter') || event.target.matches('input, textarea')) return
+    if (event.key !== '/' || !byId('filter') || event.target.matches('input, textarea, dialog *')) return
     event.preventDefault()
     byId('filter').focus()
   })

@@ -73,10 +73,7 @@ pub(super) fn document(
                 header.side {
                     (brand())
                     (navigation(address, problems))
-                    div.account {
-                        p { b { (visitor.name) } small { (visitor.rights.role.as_str()) } }
-                        (actions::logout(visitor))
-                    }
+                    (account(visitor))
                 }
                 p id="offline" role="alert" hidden {}
                 (content(address, problems, page))
@@ -103,6 +100,15 @@ fn head(title: &str) -> Markup {
             meta name="viewport" content="width=device-width,initial-scale=1";
             title { (title) " · Swarm" }
             (assets::links())
+        }
+    }
+}
+
+pub(super) fn account(visitor: &Visitor) -> Markup {
+    html! {
+        div.account id="account" {
+            p { b { (visitor.name) } small { (visitor.rights.role.as_str()) } }
+            (actions::logout(visitor))
         }
     }
 }

@@ -54,8 +54,8 @@ pub(crate) async fn page(address: Option<&Address>, visitor: &Visitor) -> (Statu
         Ok(read) => read,
         Err(error) => {
             // The stream of the page replaces this text when the manager answers again.
-            let body = parts::empty("The manager does not answer", html! { (error) });
-            let page = Page::new("No answer", body);
+            let body = parts::empty("The manager cannot read the cluster", html! { (error) });
+            let page = Page::new("Not available", body);
             let document = layout::document(Some(address), visitor, &[], &page);
             return (StatusCode::SERVICE_UNAVAILABLE, document);
         }
@@ -75,13 +75,14 @@ async fn read(
         Address::Events => Some(Feed::open(&visitor.client).await?.0),
         _ => None,
     };
-    Ok((Cluster::read(&visitor.client, address).await?, feed))
+    Ok((Cluster::read(&visitor.client, address, &Cluster::default()).await?, feed))
 }
 
 /// The parts of the document that change while the page is open.
 pub(crate) fn update(address: &Address, scene: &Scene<'_>) -> Markup {
     html! {
         (layout::navigation(Some(address), &scene.cluster.problems))
+        (layout::account(scene.visitor))
         (layout::content(Some(address), &scene.cluster.problems, &render(address, scene).1))
     }
 }

@@ -93,8 +93,8 @@ fn state(cluster: &Cluster, node: &Node) -> Markup {
     let tone = problems::tone(&problems_of(cluster, node));
     match (node.status.state, node.spec.availability) {
         (NodeState::Ready, Availability::Active) => badge(tone.unwrap_or(Tone::Good), "ready"),
-        (NodeState::Ready, Availability::Pause) => badge(tone.unwrap_or(Tone::Neutral), "paused"),
-        (NodeState::Ready, Availability::Drain) => badge(tone.unwrap_or(Tone::Neutral), "drained"),
+        (NodeState::Ready, Availability::Pause) => badge(tone.unwrap_or(Tone::Neutral), "pause"),
+        (NodeState::Ready, Availability::Drain) => badge(tone.unwrap_or(Tone::Neutral), "drain"),
         (state, _) => badge(tone.unwrap_or(Tone::Neutral), state.as_str()),
     }
 }

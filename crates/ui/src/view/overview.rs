@@ -63,7 +63,7 @@ fn totals(cluster: &Cluster) -> Markup {
     html! {
         div.totals id="totals" {
             @for (title, some, all, address) in totals {
-                a.card href=(address) { small { (title) } b { (some) } " of " (all) }
+                @if all > 0 { a.card href=(address) { small { (title) } b { (some) } " of " (all) } }
             }
         }
     }

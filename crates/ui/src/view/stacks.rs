@@ -87,10 +87,12 @@ fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
         (None, Some(tone)) => badge(tone, &counted(problems.len(), "problem")),
         (None, None) => badge(Tone::Good, "no problems"),
     };
+    let is_first = newest.is_some_and(|it| it.is_first && it.drifted_services.is_empty());
+    let buttons = actions::buttons(scene.visitor, Target::Stack(name));
     Some(Page {
         parents: parents(""),
         badge,
-        controls: actions::buttons(scene.visitor, Target::Stack(name)),
+        controls: if is_first { Markup::default() } else { buttons },
         source: Some(Source::Stack(name.to_owned())),
         ..Page::new(name, body)
     })

@@ -118,7 +118,7 @@ async fn viewer_gets_no_buttons_and_learns_why_values_are_blank() {
     for (role, is_viewer) in [(Role::Viewer, true), (Role::Admin, false)] {
         let page = html_for(role, &web(), &cluster);
         assert_eq!(page.contains("does not see the values"), is_viewer, "{page}");
-        assert_eq!(page.contains("<button"), !is_viewer, "{page}");
+        assert_eq!(page.contains("data-ask"), !is_viewer, "{page}");
     }
 }
 
