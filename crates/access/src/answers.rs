@@ -152,13 +152,16 @@ pub(crate) fn deployment(cx: &Context<'_>, it: &mut v1::DeploymentView) -> Check
     show(cx, &it.stack.clone(), it, redact::deployment)
 }
 
-/// Every caller sees the problems of nodes and of the cluster, except those of the cluster's backups: their
-/// errors name the repository. A cause that the caller does not see is left out.
+/// Every caller sees the problems of nodes and of the cluster, without the advice, which names volumes of
+/// all stacks. Errors of the cluster's backups name the repository. Hidden causes are left out.
 pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) {
     answer.problems.retain_mut(|it| match field::word::<ProblemKind>(it.kind, "kind") {
         Ok(ProblemKind::ClusterBackup) | Err(_) => false,
-        Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => true,
-        Ok(_) => show(cx, &it.stack.clone(), it, |it| redact::health_output(&mut it.text)).is_ok(),
+        Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => {
+            it.advice.clear();
+            true
+        }
+        Ok(_) => show(cx, &it.stack.clone(), it, redact::problem).is_ok(),
     });
     let visible: BTreeSet<String> = answer.problems.iter().map(|it| it.key.clone()).collect();
     for problem in &mut answer.problems {

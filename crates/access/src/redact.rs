@@ -89,6 +89,13 @@ pub(crate) fn deployment(view: &mut v1::DeploymentView) {
     view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
 }
 
+/// In the text about an unhealthy task, the output of its check follows the first colon.
+pub(crate) fn problem(problem: &mut v1::Problem) {
+    let output = problem.text.find(':').filter(|_| problem.kind() == v1::ProblemKind::Unhealthy);
+    problem.text.truncate(output.unwrap_or(usize::MAX));
+    health_output(&mut problem.text);
+}
+
 pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {
     if let Some(v1::ServiceProgress { failure, rolling_back, slots, .. }) = &mut answer.progress {
         let errors = slots.iter_mut().map(|slot| &mut slot.error);

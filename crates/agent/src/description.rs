@@ -6,9 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::thread;
 
+use swarm_crypto::tls::Credentials;
 use swarm_net::Net;
 use swarm_runtime::{JOURNAL, Runtime};
+use swarm_types::Timestamp;
 use swarm_types::host::total_memory;
+use swarm_types::object::host_facts::{DiskUse, HostFacts, NEARLY_FULL_PERCENT};
 use swarm_types::object::node::{NodeDescription, Plugin, TlsInfo};
 use swarm_types::spec::task::Platform;
 use tokio::sync::watch;
@@ -48,6 +51,8 @@ pub(crate) struct Identity {
     pub(crate) runtime: Option<Runtime>,
     /// A warning about images that fill the disk.
     pub(crate) image_warning: Option<watch::Receiver<Option<String>>>,
+    /// Has the node's present certificate.
+    pub(crate) credentials: Option<Credentials>,
 }
 
 /// Describes this node for `manager`. Fields that cannot be read stay empty.
@@ -78,8 +83,24 @@ pub(crate) fn describe(
         warnings: [warnings(identity), cdi.warnings].concat(),
         generic: swarm_types::cdi::resources(&cdi.devices),
         devices: cdi.devices,
-        host: identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default()),
+        host: host_facts(identity),
         peer_port: identity.peer_port,
+    }
+}
+
+fn host_facts(identity: &Identity) -> HostFacts {
+    let disks = identity.runtime.iter().flat_map(Runtime::disks).map(|(dir, space)| DiskUse {
+        dir: dir.display().to_string(),
+        percent_used: u32::try_from(space.percent_used()).unwrap_or(100),
+    });
+    // A node renews its certificate before four fifths of its life are over.
+    let certificate = identity.credentials.as_ref().and_then(Credentials::certificate);
+    let unrenewed = certificate
+        .filter(|it| it.not_after.since(Timestamp::now()) < it.not_after.since(it.signed_at()) / 10);
+    HostFacts {
+        nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),
+        unrenewed_certificate: unrenewed.map(|it| it.not_after),
+        ..identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default())
     }
 }
 

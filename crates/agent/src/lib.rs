@@ -251,6 +251,7 @@ impl Agent {
             held_ports: held_ports.clone(),
             runtime: Some(runtime.clone()),
             image_warning: Some(image_warning),
+            credentials: Some(credentials.clone()),
         };
         let reporter = Reporter::default();
         let Known { own, others } = managers;

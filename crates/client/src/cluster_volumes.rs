@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
-use swarm_types::object::volume::{CopyMark, CurrentCopy, VolumeScope};
+use swarm_types::object::volume::{CopyMark, CopyRole, VolumeScope};
 use swarm_types::{NodeId, Volume, VolumeId};
 
 use crate::retry::call;
@@ -70,17 +70,6 @@ pub const fn volume_state(state: VolumeState) -> &'static str {
     }
 }
 
-/// Why the cluster needs a copy that no task uses.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CopyRole {
-    /// The recorded standby copy, or the one before it, which the next round reuses.
-    Standby,
-    /// A running operation writes the copy, or will make it current.
-    Incoming,
-    /// The source of a move, which the leader removes after 7 days.
-    Moved,
-}
-
 /// The role of the local volume `name` on `node`; `None` if it has none.
 #[must_use]
 pub fn copy_role(
@@ -89,18 +78,7 @@ pub fn copy_role(
     name: &str,
     mark: Option<CopyMark>,
 ) -> Option<CopyRole> {
-    volumes.iter().map(|it| &it.volume).find_map(|volume| {
-        let standby = volume.activity.standby.as_ref().filter(|it| it.node == node);
-        if standby.is_some_and(|it| it.name == name || it.spare == name) {
-            return Some(CopyRole::Standby);
-        }
-        let mut moved = volume.activity.moved_from.iter();
-        if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
-            return Some(CopyRole::Moved);
-        }
-        let operation = volume.operation().filter(|it| it.node == node && it.copy == name);
-        operation.map(|_| CopyRole::Incoming)
-    })
+    volumes.iter().find_map(|it| it.volume.copy_role(node, name, mark))
 }
 
 /// Whether the local volume `name` on `node` is a superseded copy of a cluster volume.
@@ -118,18 +96,11 @@ pub fn is_stale_copy(
         it.volume.name() == name || mark.is_some_and(|mark| mark.volume == it.volume.id)
     };
     let Some(owner) = volumes.iter().find(is_owner) else { return false };
-    // Do not compare revisions: the mark and the volume were read at different times.
-    let current_name = match &owner.volume.copy {
-        CurrentCopy::Empty => None,
-        CurrentCopy::Adopted(source) => Some(source.as_str()),
-        CurrentCopy::Initial | CurrentCopy::Recorded { .. } => Some(owner.volume.name()),
-    };
-    owner.volume.scope == VolumeScope::Single
+    owner.volume.is_other_copy(owner.node, node, name)
         && !matches!(
             owner.state,
             VolumeState::Conflict | VolumeState::Lost | VolumeState::Restoring
         )
-        && (owner.node, current_name) != (Some(node), Some(name))
         && copy_role(volumes, node, name, mark).is_none()
 }
 

@@ -67,7 +67,7 @@ pub use builds::{BuildStep, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{
-    ClusterVolume, CopyRole, Writers, copy_role, is_stale_copy, volume_state,
+    ClusterVolume, Writers, copy_role, is_stale_copy, volume_state,
 };
 pub use container_lookup::pick_container;
 pub use containers::{
@@ -99,6 +99,7 @@ pub use swarm_proto::v1::ClusterBackupView;
 pub use swarm_proto::v1::check_node_response as node_check;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
+pub use swarm_types::object::volume::CopyRole;
 pub use tar::Tar;
 pub use task_lookup::{Prefer, ServiceOrTask};
 pub use tasks::{

@@ -1,4 +1,4 @@
-//! Metrics of services, nodes, volumes and managers, from the replica of this manager.
+//! Metrics of problems, services, nodes, volumes and managers, from the replica of this manager.
 
 mod jobs;
 
@@ -10,6 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
+use swarm_types::problem::{Problem, Severity};
 use swarm_types::{Node, Service, Timestamp};
 
 use crate::Core;
@@ -64,8 +65,9 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
             [([], flag(is_fit))],
         ),
     ];
+    families.extend(problems(&crate::problems::list(core)));
     if is_fit {
-        families.extend(cluster_backup(&snapshot, core.raft.now()).into_iter().flatten());
+        families.extend(cluster_backup(&snapshot, core.raft.now()));
         families.extend(nodes(&snapshot));
         families.extend(services(&snapshot));
         families.push(deployments(&snapshot));
@@ -77,7 +79,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
             [],
             [([], ahead.as_secs_f64())],
         ));
-        families.extend(volumes(&snapshot, core.raft.now_and_ahead()));
+        families.extend(volumes(&snapshot));
     }
     families
 }
@@ -110,23 +112,32 @@ fn tasks(snapshot: &Snapshot) -> MetricFamily {
 }
 
 /// `None` without a backup repository.
-fn cluster_backup(snapshot: &Snapshot, now: swarm_types::Timestamp) -> Option<[MetricFamily; 2]> {
+fn cluster_backup(snapshot: &Snapshot, now: Timestamp) -> Option<MetricFamily> {
     let backup = crate::leader::cluster_backup::schedule::view(snapshot, now)?;
     let seconds = number(backup.taken_at_ns.unsigned_abs() / 1_000_000_000);
-    Some([
-        gauge(
-            "swarm_cluster_backup_timestamp_seconds",
-            "Time of the newest backup of the cluster; 0 before the first.",
-            [],
-            [([], seconds)],
-        ),
-        gauge(
-            "swarm_cluster_backup_healthy",
-            "0 while the backup of the cluster has failed, is overdue or is paused.",
-            [],
-            [([], flag(backup.faults.is_empty()))],
-        ),
-    ])
+    Some(gauge(
+        "swarm_cluster_backup_timestamp_seconds",
+        "Time of the newest backup of the cluster; 0 before the first.",
+        [],
+        [([], seconds)],
+    ))
+}
+
+fn problems(all: &[Problem]) -> [MetricFamily; 2] {
+    let by_severity = [Severity::Fault, Severity::Warning].map(|severity| {
+        let count = all.iter().filter(|it| it.severity == severity).count();
+        ([severity.as_str().to_owned()], number(count as u64))
+    });
+    let mut by_object = BTreeMap::<[String; 4], f64>::new();
+    for it in all {
+        let labels = [it.kind.as_str(), it.severity.as_str(), &it.stack, &it.object];
+        *by_object.entry(labels.map(str::to_owned)).or_default() += 1.0;
+    }
+    let labels = ["kind", "severity", "stack", "object"];
+    [
+        gauge("swarm_problems", "Problems of the cluster by severity.", ["severity"], by_severity),
+        gauge("swarm_problem", "Problems of one kind that an object has.", labels, by_object),
+    ]
 }
 
 fn nodes(snapshot: &Snapshot) -> [MetricFamily; 2] {
@@ -198,7 +209,7 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {
     ]
 }
 
-fn volumes(snapshot: &Snapshot, clock: (Timestamp, std::time::Duration)) -> Vec<MetricFamily> {
+fn volumes(snapshot: &Snapshot) -> Vec<MetricFamily> {
     let mut statuses = volume_statuses(snapshot);
     statuses.retain(|it| it.volume.scope == VolumeScope::Single);
     let family = |name: &str, help: &str, value: &dyn Fn(&VolumeStatus) -> Option<f64>| {
@@ -213,23 +224,10 @@ fn volumes(snapshot: &Snapshot, clock: (Timestamp, std::time::Duration)) -> Vec<
             "The moment that the last backup shows.",
             &|it| Some(seconds(it.volume.activity.last_backup.as_ref()?.taken_at)),
         ),
-        family("swarm_volume_backup_failed", "1 if the last backup has failed.", &|it| {
-            Some(flag(it.has_failed_backup()))
-        }),
-        family(
-            "swarm_volume_backup_overdue",
-            "1 if a scheduled backup is more than an hour late.",
-            &|it| Some(flag(it.has_overdue_backup(clock))),
-        ),
         family(
             "swarm_volume_standby_timestamp_seconds",
             "The moment that the standby copy shows.",
             &|it| Some(seconds(it.volume.activity.standby.as_ref()?.wall_taken_at())),
-        ),
-        family(
-            "swarm_volume_backup_missing",
-            "1 if a volume of a service has neither a backup nor a schedule.",
-            &|it| Some(flag(it.lacks_backup())),
         ),
     ];
     families.retain(|family| !family.get_metric().is_empty());
@@ -264,6 +262,8 @@ mod tests {
 
         for line in [
             "swarm_raft_quorum 1\n",
+            "swarm_problems{severity=\"warning\"} 0\n",
+            "swarm_problem{kind=\"node_down\",severity=\"fault\",stack=\"\",object=\"host \\\"b\\\"\"} 1\n",
             "swarm_nodes{state=\"down\"} 1\n",
             "swarm_nodes{state=\"disconnected\"} 0\n",
             &format!("swarm_node_up{{node=\"host \\\"b\\\"\",node_id=\"{id}\"}} 0\n"),

@@ -27,6 +27,7 @@ mod managers;
 mod metrics;
 mod origin;
 mod port;
+mod problems;
 #[cfg(test)]
 mod refusals;
 mod relay;

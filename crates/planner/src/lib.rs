@@ -14,7 +14,7 @@
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
 //! tasks that an update would replace. [`review_volumes`] checks a new spec against the volumes.
 //! [`plan_deploy`] and [`plan_rollback`] turn a request for a stack into one group of changes.
-//! [`service_progress`] says whether a service has converged.
+//! [`service_progress`] says whether a service has converged. [`problems()`] lists what is wrong.
 //!
 //! The leader's driver proposes the changes, retries and waits.
 
@@ -29,6 +29,7 @@ mod evict;
 mod orchestrate;
 mod plan;
 mod plan_builder;
+mod problems;
 mod proxy;
 mod reap;
 mod rebalance;
@@ -47,6 +48,7 @@ pub use deployment::{
 pub use dirty::{Dirty, Scope};
 pub use orchestrate::{check_scheduled_job, replaced_tasks};
 pub use plan::{MAX_CHANGES, Plan, Why};
+pub use problems::{Observations, cluster_backup_faults, problems};
 pub use proxy::{ProxyRefusal, check_proxy};
 pub use rollback_target::update_service;
 pub use round::{plan, round};

@@ -59,7 +59,7 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
 }
 
 /// The port of the service's tasks; 0 while no task has reported one. Fails if any task has none.
-fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<u16, UnknownPort> {
+pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<u16, UnknownPort> {
     if let Some(port) = route.port {
         return Ok(port);
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use swarm_disk::{Ballast, Space};
+use swarm_types::object::host_facts::FULL_DISK;
 
 use crate::error::DiskFull;
 use crate::free_space::FreeSpace;
@@ -64,7 +65,7 @@ impl Runtime {
         let full = self.disk_dirs().into_iter().filter_map(full);
         full.map(|DiskFull { limit, dir, .. }| {
             format!(
-                "the disk is full: less than {limit} are free in {}; remove images (`swarm image \
+                "{FULL_DISK}: less than {limit} are free in {}; remove images (`swarm image \
                  prune --all`), volumes or services, or use a larger disk",
                 dir.display()
             )

@@ -141,6 +141,8 @@ kinds! {
     JobFailed "job_failed" Service,
     /// A run of a job does not start or does not end.
     JobOverdue "job_overdue" Service,
+    /// The proxy does not know to which port of a service its route leads.
+    Route "route" Service,
     /// A host name has no valid certificate, or its certificate is not renewed.
     Certificate "certificate" Host,
 }

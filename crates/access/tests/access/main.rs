@@ -6,6 +6,7 @@ mod calls;
 mod data;
 mod host_powers;
 mod messages;
+mod problems;
 mod routes;
 mod world;
 mod writes;

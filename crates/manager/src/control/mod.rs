@@ -19,6 +19,7 @@ mod node;
 pub(crate) mod page_session;
 mod payload;
 mod placeholders;
+mod problem;
 mod read;
 mod root_rotation;
 mod route;

@@ -227,6 +227,14 @@ impl v1::control_server::Control for Control {
         self.history(request.into_inner()).await.map(Response::new)
     }
 
+    async fn list_problems(
+        &self,
+        request: Request<v1::ListProblemsRequest>,
+    ) -> Answer<v1::ListProblemsResponse> {
+        self.caller(&request)?;
+        Ok(Response::new(self.problems().await))
+    }
+
     async fn list_routes(
         &self,
         request: Request<v1::ListRoutesRequest>,

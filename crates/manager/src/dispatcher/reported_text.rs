@@ -76,6 +76,7 @@ pub(super) fn clean_description(description: &mut NodeDescription) {
     }
     clean_certificate(&mut description.tls);
     description.host.limit();
+    description.host.nearly_full_disks.iter_mut().for_each(|disk| clean_name(&mut disk.dir));
 }
 
 /// Drops a device that does not fit as a whole: with fewer units, it could be shared while reserved.

@@ -10,9 +10,8 @@ use swarm_containers::HostCheck;
 use swarm_proto::v1;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use v1::check_node_response::{Disk, HostFinding, NodePath, Silent};
+use v1::check_node_response::{HostFinding, NodePath, Silent};
 
 use super::check::{Finding, check};
 use crate::daemon::Daemon;
@@ -38,16 +37,14 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
     let begun = Instant::now();
     let managers = request.managers.into_iter().take(MAX_MANAGERS).map(connect);
     let servers = swarm_agent::host_servers().into_iter().map(|server| ask(server, DNS));
-    let (host, paths, disks, managers, servers) = tokio::join!(
+    let (host, paths, managers, servers) = tokio::join!(
         in_time("the check of the host", host(&daemon)),
         in_time("the test of the ways to other nodes", paths(&daemon)),
-        in_time("the check of the disks", disks(&daemon)),
         join_all(managers),
         join_all(servers),
     );
     let mut findings = Vec::new();
     let paths = found(paths, &mut findings);
-    let disks = found(disks, &mut findings);
     let lacks = found(host, &mut findings);
     findings.extend(lacks);
     findings.extend(closed_port(&daemon.peer_port_error, peer_port::FIX));
@@ -57,7 +54,6 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
         paths,
         silent_managers: managers.into_iter().flatten().collect(),
         silent_name_servers: servers.into_iter().flatten().collect(),
-        disks,
         // Both are read last, so that the caller can compare the clocks.
         now_ns: now(),
         took_ns: u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX),
@@ -110,18 +106,6 @@ async fn paths(daemon: &Daemon) -> Result<Vec<NodePath>, String> {
         takes_large: it.takes_large,
     };
     Ok(paths.into_iter().map(path).collect())
-}
-
-/// The disks of the node. A network file system may not answer, so this reads them on another thread.
-async fn disks(daemon: &Daemon) -> Result<Vec<Disk>, String> {
-    let runtime = daemon.runtime.clone();
-    let disks = spawn_blocking(move || runtime.disks()).await.map_err(|error| error.to_string())?;
-    let disk = |(dir, space): (std::path::PathBuf, swarm_disk::Space)| Disk {
-        dir: dir.display().to_string(),
-        free_bytes: space.free,
-        percent_used: u32::try_from(space.percent_used()).unwrap_or(100),
-    };
-    Ok(disks.into_iter().map(disk).collect())
 }
 
 /// Connects to a manager. Returns it if that fails.
@@ -203,10 +187,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_check_that_does_not_end_is_a_finding() {
-        let late = in_time::<Disk>("the check of the disks", std::future::pending()).await;
+        let late = in_time::<NodePath>("the check of the host", std::future::pending()).await;
 
         let mut findings = Vec::new();
         assert!(found(late, &mut findings).is_empty());
-        assert_eq!(findings[0].what, "the check of the disks failed: no result within 4 s");
+        assert_eq!(findings[0].what, "the check of the host failed: no result within 4 s");
     }
 }

@@ -15,7 +15,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Service, Task, TaskState, Timestamp};
 
-use super::health::{Health, Verdict};
+use super::health::{Health, Verdict, no_suitable_node};
 use super::later_changes::LaterChanges;
 
 /// Returns the verdict on a service, and advances the cursor. `networks_applied` is true when all nodes
@@ -66,7 +66,7 @@ pub fn service_progress(
         concurrent: concurrent(service, &health),
         rolling_back,
         slots: slots(&health),
-        unplaced: (has_no_node || health.is_unplaced).then(|| health.no_node()),
+        unplaced: (has_no_node || health.is_unplaced).then(|| no_suitable_node(service)),
         stable_in_secs: rest.map(whole_seconds),
         is_interrupted: cursor.was_ready && stable_at.is_none(),
         failed: failed.map(|task| task.id),

@@ -255,7 +255,7 @@ impl<'v> Health<'v> {
     /// What a service that is not healthy waits for, for people.
     pub(super) fn waits_for(&self) -> String {
         if self.is_unplaced {
-            return self.no_node();
+            return no_suitable_node(self.service);
         }
         if self.stable_at_all().is_some() {
             return match self.has_leaving_task() {
@@ -275,15 +275,6 @@ impl<'v> Health<'v> {
         }
         let late = self.slots.iter().filter(|slot| self.stable_at(slot).is_none());
         late.filter_map(Slot::delay).next().unwrap_or_default()
-    }
-
-    /// Why a global service has no slot, for people.
-    pub(super) fn no_node(&self) -> String {
-        let constraints = &self.service.spec.task.placement.constraints;
-        match constraints.is_empty() {
-            true => "no suitable node".to_owned(),
-            false => format!("no suitable node (constraints: {})", constraints.join(", ")),
-        }
     }
 
     /// The warning of a task that was created since `since`, with its node; empty without one.
@@ -371,6 +362,15 @@ impl Slot<'_> {
             }
         });
         failed.map(|task| format!("{LAST_TRY}{}", ending(task))).or(state.map(str::to_owned))
+    }
+}
+
+/// Why a global service has no slot, for people.
+pub(crate) fn no_suitable_node(service: &Service) -> String {
+    let constraints = &service.spec.task.placement.constraints;
+    match constraints.is_empty() {
+        true => "no suitable node".to_owned(),
+        false => format!("no suitable node (constraints: {})", constraints.join(", ")),
     }
 }
 

@@ -122,7 +122,7 @@ fn removal_command(view: &Snapshot, node: &Node) -> String {
 }
 
 /// How long tasks must run before they count as stable.
-pub(super) fn monitor_of(service: &Service) -> Duration {
+pub(crate) fn monitor_of(service: &Service) -> Duration {
     let monitor = service.spec.update.as_ref().map(|update| update.monitor);
     monitor.filter(|it| !it.is_zero()).unwrap_or(defaults::UPDATE_MONITOR)
 }

@@ -30,6 +30,7 @@ use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, 
 
 pub use convergence::service_progress;
 pub use deploy::plan_deploy;
+pub(crate) use health::no_suitable_node;
 pub use objects::upload_payload;
 pub use rollback::{EarlierSpec, RollbackTarget, plan_rollback};
 pub use view::deployment_view;

@@ -19,6 +19,7 @@ mod networks;
 mod no_node;
 mod nodes;
 mod preferences;
+mod problems;
 mod proxy;
 mod reap;
 mod rebalance;

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_planner::{Dirty, Plan, Scope, plan, round};
+use swarm_planner::{Dirty, Observations, Plan, Scope, plan, problems, round};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::object::task::ContainerStatus;
+use swarm_types::problem::Problem;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::network::NetworkSpec;
@@ -62,6 +63,15 @@ impl World {
     /// The cluster's time, and how far that is ahead of the wall clock.
     pub(crate) fn clock(&self) -> (Timestamp, Duration) {
         (self.now, self.clock_ahead)
+    }
+
+    /// The observations of a leader that reaches all managers.
+    pub(crate) fn observations(&self) -> Observations {
+        Observations { now: self.now, clock_ahead: self.clock_ahead, ..Observations::default() }
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        problems(&self.view(), &self.observations())
     }
 
     pub(crate) fn pass(&mut self, time: Duration) {

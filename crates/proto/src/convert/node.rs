@@ -2,7 +2,7 @@
 
 use swarm_types::Node;
 use swarm_types::cdi::CdiDevice;
-use swarm_types::object::host_facts::HostFacts;
+use swarm_types::object::host_facts::{DiskUse, HostFacts};
 use swarm_types::object::node::{
     NodeAttachment, NodeDescription, NodeSession, NodeState, NodeStatus, Plugin, StopNotice,
     TlsInfo,
@@ -59,7 +59,9 @@ mirror!(HostFacts {
     drops_forwarded: same,
     encrypts: same,
     worn_key: same,
-});
+    nearly_full_disks: list,
+} as { unrenewed_certificate_ns = unrenewed_certificate: maybe_time });
+mirror!(DiskUse { dir: same, percent_used: same });
 mirror!(Plugin { kind: same, name: same });
 mirror!(TlsInfo { trust_root: same, issuer_subject: same, issuer_public_key: same });
 mirror!(NodeStatus {

@@ -1,17 +1,16 @@
 //! `swarm doctor`
 //!
-//! Checks all nodes and the ways between them. A worker checks only itself. Fails if there are faults.
+//! Shows the problems that the managers list, and lets all nodes check their hosts and the ways between
+//! them. A worker checks only itself. Fails if there are faults.
 
 mod findings;
 mod images;
-mod schedules;
-mod unhealthy;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
-use swarm_client::{Client, ClientError, LocalState, TaskFilter};
-use swarm_types::Timestamp;
+use swarm_client::{Client, ClientError, LocalState};
+use swarm_types::problem::{Problem, Severity};
 
 use crate::output::{Exit, Printer};
 use findings::{Facts, NodeFacts, findings};
@@ -24,28 +23,66 @@ pub(crate) struct Doctor {}
 
 pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let facts = gather(client).await?;
-    let found = findings(&facts);
+    let listed = facts.problems.iter().map(Entry::of_problem);
+    let mut found: Vec<Entry> = listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
+    found.sort_by_key(|entry| entry.severity);
     let mut is_text = true;
-    for finding in &found {
-        let severity = if finding.is_fault { "fault" } else { "warning" };
-        let Finding { nodes, problem, fix, .. } = finding;
-        let object =
-            json!({ "Severity": severity, "Nodes": nodes, "Problem": problem, "Fix": fix });
-        is_text = !out.object(&object)?;
+    for Entry { severity, text, fix, object } in &found {
+        is_text = !out.object(object)?;
         if is_text {
-            out.line(format_args!("{severity:<8} {}: {problem}", named(nodes)))?;
+            out.line(format_args!("{:<8} {text}", severity.as_str()))?;
             if !fix.is_empty() {
                 out.line(format_args!("         fix: {fix}"))?;
             }
         }
     }
-    let faults = found.iter().filter(|finding| finding.is_fault).count();
+    let faults = found.iter().filter(|entry| entry.severity == Severity::Fault).count();
     if is_text {
         out.note(summary(facts.nodes.len(), faults, found.len() - faults));
     }
     match faults {
         0 => Ok(()),
         _ => Err(Exit { code: 1, why: String::new() }.into()),
+    }
+}
+
+/// A problem or a finding, as the command prints it.
+struct Entry {
+    severity: Severity,
+    text: String,
+    fix: String,
+    /// For `--format`.
+    object: Value,
+}
+
+impl Entry {
+    fn of_problem(it: &Problem) -> Self {
+        let since = it.since.and_then(|at| jiff::Timestamp::from_second(at.0 / 1_000_000_000).ok());
+        let object = json!({
+            "Severity": it.severity.as_str(),
+            "Kind": it.kind.as_str(),
+            "Nodes": Vec::from_iter(it.node.map(|_| &it.object)),
+            "Problem": it.text,
+            "Fix": it.advice,
+            "Key": it.key,
+            "Object": it.object,
+            "Stack": it.stack,
+            "Since": since.map(|at| at.to_string()),
+            "Cause": it.cause,
+        });
+        Self { severity: it.severity, text: it.text.clone(), fix: it.advice.clone(), object }
+    }
+
+    fn of_finding(Finding { is_fault, nodes, problem, fix }: &Finding) -> Self {
+        let severity = if *is_fault { Severity::Fault } else { Severity::Warning };
+        let object = json!({
+            "Severity": severity.as_str(),
+            "Kind": "check",
+            "Nodes": nodes,
+            "Problem": problem,
+            "Fix": fix,
+        });
+        Self { severity, text: format!("{}: {problem}", named(nodes)), fix: fix.clone(), object }
     }
 }
 
@@ -100,19 +137,11 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
         Ok(NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) })
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).try_collect().await?;
-    let volumes = client.cluster_volumes(Stale).await?.value;
-    let cluster = client.cluster_as(Stale).await?;
-    let services = client.services(Stale).await?.value.into_iter().map(|row| row.service).collect();
-    let schedules =
-        schedules::Facts { services, clock_ahead: cluster.clock_ahead, now: Timestamp::now() };
-    let deployments = client.deployments("", Stale).await?.value;
     let images = client.image_copies().await?;
-    let tasks = client.tasks(&TaskFilter::default(), Stale).await?.value;
-    let cluster_backup = cluster.backup;
-    Ok(Facts { nodes, images, managers, cluster_backup, volumes, schedules, deployments, tasks })
+    Ok(Facts { problems: client.problems().await?, nodes, images, managers })
 }
 
-/// A fault or warning.
+/// A fault or warning that a check of the nodes has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Finding {
     /// Whether something does not work. Otherwise it may not work later, or only some services need it.

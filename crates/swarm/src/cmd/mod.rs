@@ -160,7 +160,7 @@ pub(crate) enum Command {
     Ui(ui::Ui),
     /// Show for each node why it can or cannot run a task
     Explain(explain::Explain),
-    /// Look for faults of all nodes and between them, and say how to fix each
+    /// List the problems of the swarm, check all nodes, and say how to fix each fault
     Doctor(doctor::Doctor),
     /// Show which tasks would move to nodes with fewer tasks
     Rebalance(rebalance::Rebalance),

@@ -1,16 +1,23 @@
-//! Facts about a host that its node reports to the managers: ports, subnets and the firewall.
+//! Facts about a host that its node reports to the managers: ports, subnets, the firewall and disks.
 //!
 //! A node may lie, so its word has limits: how many ports and subnets it can name, and how much of
 //! an address pool its subnets can take from new networks.
 
 use ipnetwork::Ipv4Network;
 
+use crate::Timestamp;
 use crate::spec::service::Protocol;
 
 /// Maximum number of listening ports of one protocol that a node can name.
 pub const MAX_PORTS: usize = 256;
 /// Maximum number of subnets that a node can name.
 pub const MAX_SUBNETS: usize = 64;
+/// Maximum number of disks that a node can name.
+pub const MAX_DISKS: usize = 4;
+/// A disk is nearly full from this use on.
+pub const NEARLY_FULL_PERCENT: u32 = 90;
+/// Begins the warning of a node about a disk on which only its reserve is free.
+pub const FULL_DISK: &str = "the disk is full";
 /// Lowest MTU of an underlay that counts for new networks, the minimum of IPv6.
 pub const MIN_UNDERLAY_MTU: u32 = crate::defaults::IPV6_MTU;
 /// Advice for a host whose kernel cannot encrypt networks.
@@ -35,6 +42,20 @@ pub struct HostFacts {
     /// Newest generation of [`DataPathKey`](super::cluster::DataPathKey) with which the host has sent
     /// half of the packets that a key can encrypt; 0 for none.
     pub worn_key: u64,
+    /// The disks that have reached [`NEARLY_FULL_PERCENT`]. The use of other disks changes too often for
+    /// the replicated state.
+    pub nearly_full_disks: Vec<DiskUse>,
+    /// When the node's certificate expires, if its renewal is overdue.
+    pub unrenewed_certificate: Option<Timestamp>,
+}
+
+/// How full a disk is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DiskUse {
+    /// A directory of the node on that disk.
+    pub dir: String,
+    /// As `df` shows it.
+    pub percent_used: u32,
 }
 
 /// The subnets of one node, by their effect on new networks.
@@ -64,6 +85,7 @@ impl HostFacts {
             ports.dedup();
             ports.truncate(MAX_PORTS);
         }
+        self.nearly_full_disks.truncate(MAX_DISKS);
         self.subnets.retain(|subnet| subnet.prefix() > 0);
         self.subnets.truncate(MAX_SUBNETS);
         for subnet in &mut self.subnets {

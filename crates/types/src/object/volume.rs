@@ -85,6 +85,33 @@ impl Volume {
             || (name == self.name() && mark.is_some_and(|mark| required.accepts(&mark)))
     }
 
+    /// True if the volume `name` on `node` is not the current copy of this `single` volume, whose data is on
+    /// `home`. Revisions are not compared: a mark and the volume may have been read at different times.
+    #[must_use]
+    pub fn is_other_copy(&self, home: Option<NodeId>, node: NodeId, name: &str) -> bool {
+        let current_name = match &self.copy {
+            CurrentCopy::Empty => None,
+            CurrentCopy::Adopted(source) => Some(source.as_str()),
+            CurrentCopy::Initial | CurrentCopy::Recorded { .. } => Some(self.name()),
+        };
+        self.scope == VolumeScope::Single && (home, current_name) != (Some(node), Some(name))
+    }
+
+    /// The role of the volume `name` on `node` for this volume; `None` if it has none.
+    #[must_use]
+    pub fn copy_role(&self, node: NodeId, name: &str, mark: Option<CopyMark>) -> Option<CopyRole> {
+        let standby = self.activity.standby.as_ref().filter(|it| it.node == node);
+        if standby.is_some_and(|it| it.name == name || it.spare == name) {
+            return Some(CopyRole::Standby);
+        }
+        let mut moved = self.activity.moved_from.iter();
+        if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
+            return Some(CopyRole::Moved);
+        }
+        let operation = self.operation().filter(|it| it.node == node && it.copy == name);
+        operation.map(|_| CopyRole::Incoming)
+    }
+
     /// The running operation.
     #[must_use]
     pub const fn operation(&self) -> Option<&Operation> {
@@ -108,6 +135,17 @@ impl Volume {
              cancel {name}`"
         ))
     }
+}
+
+/// Why the cluster needs a copy that no task uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopyRole {
+    /// The recorded standby copy, or the one before it, which the next round reuses.
+    Standby,
+    /// A running operation writes the copy, or will make it current.
+    Incoming,
+    /// The source of a move, which the leader removes after 7 days.
+    Moved,
 }
 
 /// How many copies of a volume the cluster has.

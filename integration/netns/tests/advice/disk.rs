@@ -26,6 +26,9 @@ fn advice_about_a_full_disk_makes_room() {
     prune(&node, &doctor, "image prune");
     prune(&node, &doctor, "volume prune");
     repeat(|| on(&node, "doctor"), |ran| !is_named(ran));
+    // A node that keeps changing reports less and less often.
+    assert!(node.stop_daemon().success(), "{}", node.log());
+    node.start_daemon();
 
     fill(&node, |_| RESERVE);
     let is_full = |ran: &Ran| ran.stderr.contains("the disk is full");

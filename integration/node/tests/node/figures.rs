@@ -104,9 +104,8 @@ fn manager_exports_prometheus_metrics() {
     assert!(now["swarm_certificate_expiry_timestamp_seconds{certificate=\"root\"}"] > 1.8e9);
     assert_eq!(now["swarm_raft_quorum"], 1.0);
     texts_name_metrics(&now);
-    assert_eq!(now["swarm_volume_backup_failed{stack=\"\",volume=\"data\"}"], 0.0);
-    assert_eq!(now["swarm_volume_backup_missing{stack=\"\",volume=\"data\"}"], 1.0);
-    assert_eq!(now["swarm_cluster_backup_healthy"], 1.0);
+    let no_backup = "{kind=\"no_backup\",severity=\"warning\",stack=\"\",object=\"data\"}";
+    assert_eq!(now[&format!("swarm_problem{no_backup}")], 1.0);
     assert_eq!(now["swarm_dispatcher_sessions"], 1.0);
     assert!(now["swarm_dispatcher_reports_queued"] >= 0.0);
     assert_eq!(now["swarm_raft_leader_changes_total"], 1.0);

@@ -1,4 +1,4 @@
-//! Decides when the cluster's backup and the check of its repository are due, and names faults.
+//! Decides when the cluster's backup and the check of its repository are due.
 //!
 //! All times follow from the state, so a new leader neither repeats nor skips a job.
 
@@ -8,10 +8,8 @@ use std::time::Duration;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
-use swarm_types::text::human_duration;
 use swarm_types::{Cluster, Sensitive, Timestamp};
 
-const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Minimum time between two attempts to back up, unless keys have changed.
@@ -75,7 +73,7 @@ fn content_hash(state: &Snapshot) -> u64 {
 /// The next job and its time; `None` without a repository, and while backups are paused.
 pub(super) fn next_job(state: &Snapshot) -> Option<(Job, Timestamp)> {
     let status = status(state.cluster()?)?;
-    unreported_nodes(state).is_empty().then(|| due(&status, Hashes::of(state)))
+    (!has_unreported_nodes(state)).then(|| due(&status, Hashes::of(state)))
 }
 
 fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, Timestamp) {
@@ -101,13 +99,12 @@ fn status(cluster: &Cluster) -> Option<ClusterBackupStatus> {
     cluster.spec.backup.as_ref().map(|_| cluster.backup_status.clone().unwrap_or_default())
 }
 
-/// Host names of the nodes that have not connected since a restore or `--force-new-cluster`.
+/// Whether nodes have not connected since a restore or `--force-new-cluster`.
 ///
 /// Until an admin removes them, this cluster may be a test or a mistake, and the original may still
 /// run. Its backups must not become the newest ones, nor expire those of the original.
-fn unreported_nodes(state: &Snapshot) -> Vec<&str> {
-    let nodes = state.nodes().filter(|node| node.unreported_since != 0);
-    nodes.map(|node| node.description.hostname.as_str()).collect()
+fn has_unreported_nodes(state: &Snapshot) -> bool {
+    state.nodes().any(|node| node.unreported_since != 0)
 }
 
 /// The state of the backups for users; `None` without a repository.
@@ -119,29 +116,8 @@ pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackup
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
         taken_at_ns: last.map_or(0, |last| cluster.meta.wall_time(last.taken_at).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
-        faults: faults(&status, &unreported_nodes(state), now),
+        faults: swarm_planner::cluster_backup_faults(state, now),
     })
-}
-
-fn faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
-    if !unreported.is_empty() {
-        return vec![format!(
-            "backups of the cluster are paused: nodes have not connected since the restore or \
-             --force-new-cluster ({}); start them, or remove them as `swarm doctor` advises",
-            unreported.join(", ")
-        )];
-    }
-    let failed = status.attempt.iter().chain(&status.check).filter(|it| has_failed(it));
-    let mut faults: Vec<String> = failed.map(|attempt| attempt.error.clone()).collect();
-    let age = status.last.as_ref().map(|last| now.since(last.taken_at));
-    faults.extend(age.filter(|age| *age > DAY + HOUR).map(|age| {
-        format!(
-            "the backup of the cluster is overdue: the last one was taken {} ago; read the log of \
-             the leader, and run `swarm backup FILE` meanwhile",
-            human_duration(age).to_lowercase()
-        )
-    }));
-    faults
 }
 
 #[cfg(test)]
@@ -195,16 +171,6 @@ mod tests {
 
         assert_eq!(due(&status(""), HASHES), (Job::Check, checked_at.after(WEEK)));
         assert_eq!(due(&status("damaged"), HASHES), (Job::Check, checked_at.after(DAY)));
-    }
-
-    #[test]
-    fn faults_name_failed_overdue_and_paused_backups() {
-        let failed = ClusterBackupStatus { check: Some(attempt(START, "damaged")), ..saved() };
-
-        assert!(faults(&saved(), &[], START.after(DAY)).is_empty());
-        assert_eq!(faults(&failed, &[], START), ["damaged"]);
-        assert!(faults(&saved(), &[], START.after(2 * DAY))[0].contains("overdue"));
-        assert!(faults(&saved(), &["w1"], START)[0].contains("--force-new-cluster (w1)"));
     }
 
     #[tokio::test]

@@ -172,64 +172,64 @@ impl VolumeStatus {
         self.is_used() && volume.activity.last_backup.is_none() && policy(volume).schedule.is_none()
     }
 
-    /// True if the volume is in use, and its last backup has failed.
-    #[must_use]
-    pub fn has_failed_backup(&self) -> bool {
-        self.is_used() && failure(&self.volume, OperationKind::Backup).is_some()
-    }
-
-    /// True if the volume is in use, and its scheduled backup is more than an hour late. `clock` is
-    /// the cluster's time, and how far that is ahead of the wall clock.
-    #[must_use]
-    pub fn has_overdue_backup(&self, clock: (Timestamp, Duration)) -> bool {
-        self.is_used() && overdue_by(&self.volume, clock).is_some()
-    }
-
-    /// The failed and overdue backups and standby copies of a volume in use, for the user. `clock` is as
-    /// in [`Self::has_overdue_backup`].
+    /// [`Self::backup_faults`] and [`Self::standby_faults`].
     #[must_use]
     pub fn faults(&self, clock: (Timestamp, Duration)) -> Vec<String> {
-        if self.is_used() { volume_faults(self, clock) } else { Vec::new() }
+        [self.backup_faults(clock), self.standby_faults(clock)].concat()
+    }
+
+    /// The failed and overdue backups of a volume in use, for the user. `clock` is the cluster's time,
+    /// and how far that is ahead of the wall clock.
+    #[must_use]
+    pub fn backup_faults(&self, clock: (Timestamp, Duration)) -> Vec<String> {
+        use OperationKind::{Backup, Check, Cleanup};
+        if !self.is_used() {
+            return Vec::new();
+        }
+        let (volume, name) = (&self.volume, self.volume.name());
+        let failed = [Backup, Check, Cleanup].map(|kind| failure_text(volume, kind, clock.0));
+        let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
+        let warning =
+            warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning));
+        let overdue = overdue_by(volume, clock).map(|late| {
+            format!(
+                "the backup of volume {name} is overdue: it was due {} ago; run `swarm volume backup \
+                 {name}`",
+                human_duration(late).to_lowercase()
+            )
+        });
+        failed.into_iter().chain([warning, overdue]).flatten().collect()
+    }
+
+    /// The same for its standby copy.
+    #[must_use]
+    pub fn standby_faults(&self, (now, _): (Timestamp, Duration)) -> Vec<String> {
+        let (volume, name) = (&self.volume, self.volume.name());
+        let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
+            return Vec::new();
+        };
+        let incomplete = self.standby_problem.as_ref().map(|problem| {
+            format!("volume {name} cannot fail over until its next standby round: {problem}")
+        });
+        let max_age = interval.saturating_mul(3).saturating_add(HOUR / 12);
+        let age = volume.activity.standby.as_ref().map(|standby| now.since(standby.taken_at));
+        let overdue = age.filter(|age| *age > max_age).map(|age| {
+            format!(
+                "the standby copy of volume {name} is overdue: it was taken {} ago; `swarm volume \
+                 inspect {name}` shows the last attempt",
+                human_duration(age).to_lowercase()
+            )
+        });
+        let failed = failure_text(volume, OperationKind::Standby, now);
+        [failed, incomplete, overdue].into_iter().flatten().collect()
     }
 }
 
-fn volume_faults(status: &VolumeStatus, (now, ahead): (Timestamp, Duration)) -> Vec<String> {
-    use OperationKind::{Backup, Check, Cleanup, Standby};
-    let volume = &status.volume;
-    let (name, interval) = (volume.name(), policy(volume).standby);
-    let ago = |at| human_duration(now.since(at)).to_lowercase();
-    let kinds = [Backup, Check, Cleanup].into_iter().chain(interval.map(|_| Standby));
-    let failed = kinds.filter_map(|kind| failure(volume, kind)).map(|it| {
-        let (kind, ago) = (it.kind.as_str(), ago(it.ended_at));
-        format!("the {kind} of volume {name} failed {ago} ago: {}", it.error)
-    });
-    let mut faults: Vec<String> = failed.collect();
-    let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
-    faults.extend(
-        warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning)),
-    );
-    if let Some(late) = overdue_by(volume, (now, ahead)) {
-        let ago = human_duration(late).to_lowercase();
-        faults.push(format!(
-            "the backup of volume {name} is overdue: it was due {ago} ago; run `swarm volume backup \
-             {name}`"
-        ));
-    }
-    if let Some((problem, _)) = status.standby_problem.as_ref().zip(interval) {
-        faults.push(format!(
-            "volume {name} cannot fail over until its next standby round: {problem}"
-        ));
-    }
-    let max_age = interval.map(|it| it.saturating_mul(3).saturating_add(HOUR / 12));
-    let taken_at = volume.activity.standby.as_ref().map(|standby| standby.taken_at);
-    if let Some((taken_at, _)) = taken_at.zip(max_age).filter(|(at, max)| now.since(*at) > *max) {
-        faults.push(format!(
-            "the standby copy of volume {name} is overdue: it was taken {} ago; `swarm volume \
-             inspect {name}` shows the last attempt",
-            ago(taken_at)
-        ));
-    }
-    faults
+fn failure_text(volume: &Volume, kind: OperationKind, now: Timestamp) -> Option<String> {
+    let outcome = failure(volume, kind)?;
+    let ago = human_duration(now.since(outcome.ended_at)).to_lowercase();
+    let (kind, name) = (kind.as_str(), volume.name());
+    Some(format!("the {kind} of volume {name} failed {ago} ago: {}", outcome.error))
 }
 
 fn failure(volume: &Volume, kind: OperationKind) -> Option<&OperationOutcome> {

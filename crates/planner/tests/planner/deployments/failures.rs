@@ -56,6 +56,9 @@ fn failure_of_one_service_returns_the_whole_stack_with_its_secrets() {
             assert_eq!(failure.service, "worker");
             assert_eq!(rig.running(), ["app:7", "app:7", "worker:7", "worker:7"], "{kind} {image}");
             assert_eq!(rig.secrets(), ["old"], "{kind} {image}");
+            let problems = rig.world.problems();
+            let [problem] = &problems[..] else { panic!("{kind} {image}: {problems:?}") };
+            assert!(problem.text.contains("failed and was rolled back: service worker"));
         }
     }
 }

@@ -22,6 +22,13 @@ fn scheduled() -> (Rig, ServiceId) {
     (rig, db)
 }
 
+/// Whether the list of problems has one with these words about the backups of `pg`.
+fn has_fault(rig: &Rig, words: &str) -> bool {
+    let problems = rig.world.problems();
+    let mut backups = problems.iter().filter(|it| it.key == "volume/pg/backup");
+    backups.any(|it| it.text.contains(&format!("the backup of volume pg {words}")))
+}
+
 #[test]
 fn scheduled_backup_saves_the_group_once_at_its_time() {
     let (mut rig, db) = scheduled();
@@ -96,7 +103,7 @@ fn failed_backup_is_named_and_repeated_after_an_hour() {
         rig.send(rig.nodes[0], rig.operation("pg").id, &report);
         rig.wait(HOUR - SECOND);
 
-        assert!(rig.status("pg").has_failed_backup() && rig.kind("pg").is_none());
+        assert!(has_fault(&rig, "failed") && rig.kind("pg").is_none());
         assert_has(&rig.status("pg").faults(rig.world.clock())[0], error);
         rig.wait(SECOND);
         rig.finish();
@@ -131,9 +138,9 @@ fn missed_backup_is_overdue_and_starts_when_the_volume_is_readable_again() {
         let (mut rig, _) = scheduled();
         fault(&mut rig);
         rig.wait(4 * HOUR);
-        assert!(!rig.status("pg").has_overdue_backup(rig.world.clock()));
+        assert!(!has_fault(&rig, "is overdue"));
         rig.wait(SECOND);
-        assert!(rig.status("pg").has_overdue_backup(rig.world.clock()) && rig.kind("pg").is_none());
+        assert!(has_fault(&rig, "is overdue") && rig.kind("pg").is_none());
 
         repair(&mut rig);
         rig.run();
@@ -266,7 +273,7 @@ fn backup_waits_until_the_node_has_adopted_all_copies_of_the_group() {
     rig.work();
     rig.wait(5 * SECOND);
 
-    assert_eq!((rig.kind("pg"), rig.status("pg").has_failed_backup()), (Some(Backup), false));
+    assert_eq!((rig.kind("pg"), has_fault(&rig, "failed")), (Some(Backup), false));
 }
 
 #[test]

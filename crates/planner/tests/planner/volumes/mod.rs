@@ -8,6 +8,7 @@ mod laws;
 mod moves;
 mod operations;
 mod placement;
+mod problems;
 mod removal;
 mod restores;
 mod review;

@@ -4,7 +4,7 @@ use swarm_types::cdi::CdiDevice;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
-use swarm_types::object::host_facts::HostFacts;
+use swarm_types::object::host_facts::{DiskUse, HostFacts};
 use swarm_types::object::job::*;
 use swarm_types::object::node::*;
 use swarm_types::object::page_session::PageSession;
@@ -59,7 +59,11 @@ fields! {
         hostname, platform, nano_cpus, memory_bytes, generic, devices, engine_version, engine_labels,
         plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port
     }
-    HostFacts { tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key }
+    HostFacts {
+        tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,
+        unrenewed_certificate
+    }
+    DiskUse { dir, percent_used }
     CdiDevice { kind, name, units }
     Plugin { kind, name }
     TlsInfo { trust_root, issuer_subject, issuer_public_key }

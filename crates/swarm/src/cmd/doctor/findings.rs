@@ -1,25 +1,23 @@
-//! Turns the facts about a cluster into findings. Every check has its place here, and says which command
-//! mends the fault.
+//! Turns the results of the nodes' checks into findings, each with the command that fixes it. Whatever the
+//! state of the cluster shows is a problem of `swarm_planner::problems` instead.
 
 mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_client::{ClusterVolume, Managers, NodeCheck, Standing, is_stale_copy};
-use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_client::{Managers, NodeCheck};
+use swarm_types::Node;
 use swarm_types::object::node::NodeState;
-use swarm_types::text::{decimal_size, format_duration};
-use swarm_types::{Node, Task};
+use swarm_types::problem::Problem;
+use swarm_types::text::format_duration;
 
-use lost::{answer, leaderless};
+use lost::{answer, lost_majority};
 
 use super::Finding;
 
 /// Largest difference between clocks without a finding, in milliseconds.
 const CLOCK_MS: u64 = 1000;
-/// A disk is nearly full from this use on.
-const FULL_PERCENT: u32 = 90;
 /// The port of encrypted networks.
 const ENCRYPTED: u32 = 4790;
 
@@ -27,16 +25,11 @@ const ENCRYPTED: u32 = 4790;
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) nodes: Vec<NodeFacts>,
-    /// `None` without a backup repository, and on a worker.
-    pub(super) cluster_backup: Option<swarm_client::ClusterBackupView>,
+    /// The list of the managers; empty on a worker.
+    pub(super) problems: Vec<Problem>,
     /// The images of services that no registry serves.
     pub(super) images: Vec<swarm_proto::v1::ImageCopies>,
     pub(super) managers: Managers,
-    pub(super) volumes: Vec<ClusterVolume>,
-    pub(super) schedules: super::schedules::Facts,
-    /// The newest deployment of each stack.
-    pub(super) deployments: Vec<DeploymentView>,
-    pub(super) tasks: Vec<Task>,
 }
 
 /// What is known about a node.
@@ -51,8 +44,7 @@ pub(super) struct NodeFacts {
 
 /// Returns all findings, faults first.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let mut found = Vec::from_iter(leaderless(facts));
-    found.extend(of_cluster_backup(facts));
+    let mut found = Vec::from_iter(lost_majority(facts));
     let clock = common_clock(facts);
     for node in &facts.nodes {
         let mut add = |is_fault, problem: String, fix: &str| {
@@ -60,109 +52,16 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             found.push(Finding { is_fault, nodes, problem, fix });
         };
         if let Some(check) = answer(node, facts, &mut add) {
-            of_managers(node, &facts.managers, &mut add);
             of_node(node, check, clock, &mut add);
             silent_managers(check, facts, &mut add);
-            stale_copies(node, facts, &mut add);
-            let id = node.node.as_ref().map(|it| it.id);
-            let tasks = facts.tasks.iter().filter(|task| task.node == id);
-            for (problem, fix) in tasks.filter_map(super::unhealthy::fault) {
-                add(true, problem, &fix);
-            }
         }
     }
     found.extend(between(facts));
-    found.extend(facts.volumes.iter().filter_map(|volume| of_volume(volume, facts)));
-    found.extend(facts.volumes.iter().flat_map(volume_faults));
     found
         .extend(facts.images.iter().filter_map(|it| super::images::finding(it, facts.nodes.len())));
-    found.extend(without_backup(&facts.volumes));
-    found.extend(super::schedules::findings(&facts.schedules));
-    found.extend(facts.deployments.iter().filter_map(of_deployment));
     let mut found = merged(found);
     found.sort_by_key(|finding| !finding.is_fault);
     found
-}
-
-/// Returns a warning for a deployment that failed and stays in place.
-fn of_deployment(deployment: &DeploymentView) -> Option<Finding> {
-    let DeploymentView { stack, revision, state, .. } = deployment;
-    (*state == DeploymentState::Failed).then(|| Finding {
-        is_fault: false,
-        nodes: vec!["cluster".to_owned()],
-        problem: format!("revision {revision} of stack {stack} failed and was not rolled back"),
-        fix: format!("`swarm stack status {stack}` says why, and what to do"),
-    })
-}
-
-/// Returns a fault for each failed, overdue or paused backup of the cluster.
-fn of_cluster_backup(facts: &Facts) -> impl Iterator<Item = Finding> {
-    facts.cluster_backup.iter().flat_map(|backup| &backup.faults).map(|fault| {
-        let (problem, fix) = fault.rsplit_once("; ").unwrap_or((fault, ""));
-        let nodes = vec!["cluster".to_owned()];
-        Finding { is_fault: true, nodes, problem: problem.to_owned(), fix: fix.to_owned() }
-    })
-}
-
-/// Returns a fault if services mount a volume that their tasks cannot use.
-fn of_volume(volume: &ClusterVolume, facts: &Facts) -> Option<Finding> {
-    if volume.problem.is_empty() || volume.services.is_empty() {
-        return None;
-    }
-    let has_copy =
-        |it: &&NodeFacts| it.node.as_ref().is_some_and(|it| volume.copies.contains(&it.id));
-    let nodes = match volume.node {
-        Some(_) => vec![volume.hostname.clone()],
-        None => facts.nodes.iter().filter(has_copy).map(|it| it.name.clone()).collect(),
-    };
-    // The ways out follow the last semicolon, or else the first colon.
-    let text = volume.problem.as_str();
-    let parts = text.rsplit_once("; ").filter(|(cause, _)| !cause.contains('`'));
-    let (cause, fix) = parts.or_else(|| text.split_once(": ")).unwrap_or((text, ""));
-    let problem = format!("{cause} (services: {})", volume.services.join(", "));
-    Some(Finding { is_fault: true, nodes, problem, fix: fix.to_owned() })
-}
-
-/// Returns the failed and overdue backups and standby copies. Their texts can contain the output of
-/// restic, so they are not split into a problem and a fix.
-fn volume_faults(volume: &ClusterVolume) -> impl Iterator<Item = Finding> {
-    volume.faults.iter().map(|fault| Finding {
-        is_fault: true,
-        nodes: vec![volume.hostname.clone()],
-        problem: fault.clone(),
-        fix: String::new(),
-    })
-}
-
-/// Returns one warning for all volumes that have neither a backup nor a schedule.
-fn without_backup(volumes: &[ClusterVolume]) -> Option<Finding> {
-    let volumes = || volumes.iter().filter(|it| it.lacks_backup);
-    let names = Vec::from_iter(volumes().map(|it| it.volume.name()));
-    let hosts = BTreeSet::from_iter(volumes().map(|it| it.hostname.clone()));
-    (!names.is_empty()).then(|| Finding {
-        is_fault: false,
-        nodes: hosts.into_iter().collect(),
-        problem: format!("these volumes have no backup: {}", names.join(", ")),
-        fix: "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' VOLUME`; this needs \
-              a repository: `swarm update --backup-repository ADDRESS --backup-secret SECRET`"
-            .to_owned(),
-    })
-}
-
-/// Adds a warning for the copies of volumes on a node that no task will use. Only a node that
-/// answers can remove them.
-fn stale_copies(of: &NodeFacts, facts: &Facts, add: Add<'_>) {
-    let Some(node) = &of.node else { return };
-    let (volumes, nodes) =
-        (&facts.volumes, || facts.nodes.iter().filter_map(|it| it.node.as_ref()));
-    for copy in node.volumes.iter().filter(|it| is_stale_copy(volumes, node.id, &it.name, it.mark))
-    {
-        let (name, host) = (&copy.name, node.reference(nodes()));
-        let fix = format!(
-            "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
-        );
-        add(false, format!("volume {name} is a stale copy, which no task uses"), &fix);
-    }
 }
 
 /// The clock that most nodes agree on, in milliseconds ahead of this host's.
@@ -190,29 +89,6 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
 
 type Add<'a> = &'a mut dyn FnMut(bool, String, &str);
 
-/// Adds findings from the managers' view of a node.
-fn of_managers(facts: &NodeFacts, managers: &Managers, add: Add<'_>) {
-    let Some(node) = &facts.node else { return };
-    for warning in &node.description.warnings {
-        let (problem, fix) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
-        add(true, problem.to_owned(), fix);
-    }
-    if managers.standing(node) == Some(Standing::Unreachable) {
-        let problem = "the other managers do not reach its manager";
-        let port = managers.addr(node).rsplit_once(':').map(|(_, port)| format!("{port}/tcp"));
-        let port = port.as_deref().unwrap_or("the managers' port");
-        let fix = format!("open {port} on it; see `journalctl --unit swarm` on it");
-        add(true, problem.to_owned(), &fix);
-    }
-    if managers.behind.contains(&node.id) {
-        let problem = "the node has not applied network changes for more than 10 s";
-        add(true, problem.to_owned(), "see `journalctl --unit swarm` on it");
-    }
-    if node.status.hostname_taken {
-        add(false, node.message(), "");
-    }
-}
-
 /// Adds what a node found itself.
 fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
     let warnings = facts.node.as_ref().map_or(&[][..], |node| &node.description.warnings);
@@ -238,15 +114,6 @@ fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
             problem,
             "change /etc/resolv.conf, and restart services that were started before",
         );
-    }
-    // The node reports a full disk all the time.
-    let is_full = |dir: &str| warnings.iter().any(|warning| warning.contains(dir));
-    let disks = check.found.disks.iter().filter(|disk| disk.percent_used >= FULL_PERCENT);
-    for disk in disks.filter(|disk| !is_full(&disk.dir)) {
-        let free = decimal_size(disk.free_bytes);
-        let problem =
-            format!("the disk with {} is {} % full, {free} are free", disk.dir, disk.percent_used);
-        add(false, problem, "`swarm image prune --all` and `swarm volume prune` on it");
     }
 }
 

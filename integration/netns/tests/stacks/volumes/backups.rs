@@ -41,14 +41,14 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     let home = rig.started("pg", 1);
     let other = other_worker(home);
     rig.shows("service ps --format {{.CurrentState}} db", "Running");
-    rig.shows("doctor", "no backup: pg, wal");
+    rig.shows("doctor", "volume wal has no backup");
     let repository = rig.folder.path("repository");
     fs::create_dir(&repository).unwrap();
     rig.folder.write("backup.env", "RESTIC_PASSWORD=correct-horse\n");
     rig.run("secret create backup-env backup.env");
     let values = [("ADDRESS", repository.to_str().unwrap()), ("SECRET", "backup-env")];
     let _ = rig.follow("doctor", "--backup-repository", &values).ok();
-    let _ = rig.follow("doctor", "swarm.backup.schedule", &[("VOLUME", "wal")]).ok();
+    let _ = rig.follow("doctor", "* * *' wal", &[]).ok();
     rig.run("volume update --label-rm swarm.backup.schedule wal");
     rig.refuses("secret rm backup-env", "in use by the cluster's backups");
 

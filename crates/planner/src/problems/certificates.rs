@@ -1,0 +1,105 @@
+//! Problems of the certificates of routes and of the page.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::Timestamp;
+use swarm_types::object::certificate::Certificate;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+
+use super::{fault, in_words};
+
+/// How long the first order may take without an error.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long before its end a certificate is a problem. A short one is not before its renewal is late.
+const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// `now` is the wall clock. Certificates that no route needs do not count.
+pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
+    let routes = view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
+    let page = view.cluster().and_then(|it| it.spec.https.ui_host()).map(|host| (host, ""));
+    let hosts: BTreeMap<_, &str> = routes.chain(page).collect();
+    let problems = hosts.into_iter().filter_map(|(host, stack)| {
+        let problem = problem(view.certificate_by_name(host.as_str())?, now)?;
+        Some(Problem { stack: stack.to_owned(), ..problem })
+    });
+    problems.collect()
+}
+
+fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
+    let (host, error) = (certificate.host(), certificate.error());
+    let (severity, since, text) = match &certificate.issued {
+        None => {
+            let since = certificate.meta.wall_created_at();
+            if error.is_none() && now.since(since) < ORDER_TIMEOUT {
+                return None;
+            }
+            (Severity::Fault, Some(since), format!("{host} has no certificate"))
+        }
+        Some(issued) if issued.not_after < now => {
+            let text = format!("the certificate of {host} has expired");
+            (Severity::Fault, Some(issued.not_after), text)
+        }
+        Some(issued) => {
+            let left = issued.not_after.since(now);
+            let notice = NOTICE.min(issued.not_after.since(issued.renew_at()) / 2);
+            if error.is_none() && left > notice {
+                return None;
+            }
+            let text =
+                format!("the certificate of {host} is not renewed, and expires in {}", in_words(left));
+            (Severity::Warning, None, text)
+        }
+    };
+    let text = error.map_or(text.clone(), |error| format!("{text}: {error}"));
+    let advice = "see `swarm route ls`; for a certificate of your own, rotate its secrets";
+    let fault = fault(format!("host/{host}"), ProblemKind::Certificate, host, &text);
+    Some(Problem { severity, since, advice: advice.to_owned(), ..fault })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::object::certificate::{Attempts, CertificateSource, Issued, KeyPair};
+    use swarm_types::spec::Annotations;
+    use swarm_types::{CertificateId, Meta};
+
+    use super::*;
+
+    #[test]
+    fn missing_expired_and_unrenewed_certificates_are_problems() {
+        use Severity::{Fault, Warning};
+        let day = |number: u64| Timestamp(0).after(Duration::from_secs(number * 24 * 3600));
+        for (is_issued, error, today, expected) in [
+            (false, "", 0, None),
+            (false, "", 1, Some((Fault, "a.example has no certificate"))),
+            (false, "no such name", 0, Some((Fault, "has no certificate: no such name"))),
+            (true, "", 61, None),
+            (true, "refused", 60, Some((Warning, "expires in 4 weeks: refused"))),
+            (true, "", 80, Some((Warning, "expires in 10 days"))),
+            (true, "", 91, Some((Fault, "has expired"))),
+        ] {
+            let issued = Issued {
+                pair: KeyPair::default(),
+                names: Vec::new(),
+                not_before: day(0),
+                not_after: day(90),
+                source: CertificateSource::Acme,
+                source_id: String::new(),
+            };
+            let certificate = Certificate {
+                id: CertificateId::MIN,
+                meta: Meta::default(),
+                annotations: Annotations { name: "a.example".into(), ..Annotations::default() },
+                issued: is_issued.then_some(issued),
+                attempts: Some(Attempts { error: error.into(), ..Attempts::default() }),
+                unused_since: None,
+            };
+
+            let found = problem(&certificate, day(today));
+
+            assert_eq!(found.as_ref().map(|it| it.severity), expected.map(|it| it.0), "{found:?}");
+            assert!(found.zip(expected).is_none_or(|(it, (_, end))| it.text.ends_with(end)));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Problems of the whole cluster: quorum, clock, root certificate and backups.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::text::format_duration;
+use swarm_types::{NodeId, Timestamp};
+
+use super::{Observations, fault, in_words, nodes, split_advice};
+use crate::volumes::node_name;
+
+/// Largest lead of the cluster's clock that is no problem.
+const MAX_CLOCK_AHEAD: Duration = Duration::from_secs(60);
+/// The leader saves a backup at least once a day.
+const MAX_BACKUP_AGE: Duration = Duration::from_secs(25 * 3600);
+/// How long before its end the root certificate is a problem.
+const ROOT_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
+
+pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
+    let all = [quorum_at_risk(observed), clock(observed), root(observed), backup(view, observed)];
+    all.into_iter().flatten().collect()
+}
+
+fn of_cluster(kind: ProblemKind, severity: Severity, text: &str, advice: &str) -> Problem {
+    let fault = fault(format!("cluster/{}", kind.as_str()), kind, "cluster", text);
+    Problem { severity, advice: advice.to_owned(), ..fault }
+}
+
+/// The manager may also be cut off from a majority that works, so the text names it.
+pub(super) fn no_quorum(view: &Snapshot, manager: NodeId) -> Problem {
+    let name = node_name(view, manager);
+    let text = format!("no manager leads, as far as {name} knows, so nothing can change");
+    let advice = "wait a minute for an election; then start the daemons of the other managers, look \
+                  for an overloaded CPU or disk, and see `journalctl --unit swarm` on them";
+    of_cluster(ProblemKind::NoQuorum, Severity::Fault, &text, advice)
+}
+
+fn quorum_at_risk(observed: &Observations) -> Option<Problem> {
+    let (voters, first) = (observed.voters, observed.unreachable.keys().next()?);
+    let left = voters.saturating_sub(observed.unreachable.len());
+    (left <= voters / 2 + 1).then(|| {
+        let text = format!(
+            "the cluster stops accepting changes if one more manager fails: {left} of {voters} answer"
+        );
+        let advice = "bring the other managers back, or replace them: `swarm node promote NODE`";
+        let risk = of_cluster(ProblemKind::QuorumAtRisk, Severity::Warning, &text, advice);
+        Problem { cause: Some(nodes::key(*first)), ..risk }
+    })
+}
+
+fn clock(observed: &Observations) -> Option<Problem> {
+    let ahead = observed.clock_ahead;
+    let whole = |time: Duration| format_duration(Duration::from_secs(time.as_secs()));
+    (ahead > MAX_CLOCK_AHEAD).then(|| {
+        let text = format!(
+            "the cluster's clock is {} ahead, because a leader's clock was; for the next {}, delays \
+             take 10 % longer",
+            whole(ahead),
+            whole(ahead.saturating_mul(10))
+        );
+        let advice =
+            "`timedatectl set-ntp true` on all managers; the cluster's clock corrects itself";
+        of_cluster(ProblemKind::Clock, Severity::Warning, &text, advice)
+    })
+}
+
+fn root(observed: &Observations) -> Option<Problem> {
+    let left = observed.root_expires_at?.since(observed.wall_now());
+    (left < ROOT_NOTICE).then(|| {
+        let text = format!("the root certificate of the nodes expires in {}", in_words(left));
+        let advice = "run `swarm ca --rotate`";
+        of_cluster(ProblemKind::RootCertificate, Severity::Warning, &text, advice)
+    })
+}
+
+fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
+    let faults = cluster_backup_faults(view, observed.now).join("; ");
+    let (text, advice) = split_advice(&faults);
+    (!text.is_empty())
+        .then(|| of_cluster(ProblemKind::ClusterBackup, Severity::Fault, text, advice))
+}
+
+/// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
+#[must_use]
+pub fn cluster_backup_faults(view: &Snapshot, now: Timestamp) -> Vec<String> {
+    let Some(cluster) = view.cluster().filter(|it| it.spec.backup.is_some()) else {
+        return Vec::new();
+    };
+    let unreported = view.nodes().filter(|node| node.unreported_since != 0);
+    let unreported: Vec<&str> = unreported.map(|it| it.description.hostname.as_str()).collect();
+    backup_faults(&cluster.backup_status.clone().unwrap_or_default(), &unreported, now)
+}
+
+fn backup_faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
+    if !unreported.is_empty() {
+        return vec![format!(
+            "backups of the cluster are paused: nodes have not connected since the restore or \
+             --force-new-cluster ({}); start them, or remove them as `swarm doctor` advises",
+            unreported.join(", ")
+        )];
+    }
+    let errors = status.attempt.iter().chain(&status.check).map(|it| it.error.clone());
+    let mut faults: Vec<String> = errors.filter(|error| !error.is_empty()).collect();
+    let age = status.last.as_ref().map(|last| now.since(last.taken_at));
+    faults.extend(age.filter(|age| *age > MAX_BACKUP_AGE).map(|age| {
+        format!(
+            "the backup of the cluster is overdue: the last one was taken {} ago; read the log of \
+             the leader, and run `swarm backup FILE` meanwhile",
+            in_words(age)
+        )
+    }));
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::object::cluster::{Attempt, SavedBackup};
+
+    use super::*;
+
+    #[test]
+    fn faults_name_failed_overdue_and_paused_backups() {
+        let (start, day) = (Timestamp(1 << 60), Duration::from_secs(24 * 3600));
+        let last =
+            SavedBackup { snapshot: "a".into(), taken_at: start, content_hash: 1, keys_hash: 1 };
+        let attempt = |error: &str| Attempt { ended_at: start, error: error.into(), keys_hash: 1 };
+        let saved =
+            ClusterBackupStatus { last: Some(last), attempt: Some(attempt("")), check: None };
+        let failed = ClusterBackupStatus { check: Some(attempt("damaged")), ..saved.clone() };
+
+        assert!(backup_faults(&saved, &[], start.after(day)).is_empty());
+        assert_eq!(backup_faults(&failed, &[], start), ["damaged"]);
+        assert!(backup_faults(&saved, &[], start.after(2 * day))[0].contains("overdue"));
+        assert!(backup_faults(&saved, &["w1"], start)[0].contains("--force-new-cluster (w1)"));
+    }
+}

@@ -1,0 +1,86 @@
+//! Problems of jobs: runs that fail, do not start or do not end.
+
+use swarm_state::Snapshot;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::schedule::Schedule;
+use swarm_types::{Service, TaskState, Timestamp};
+
+use super::{Observations, in_words, service_fault};
+use crate::deployment::jobs::cancellation;
+use crate::orchestrate::unmet_dependency;
+
+pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
+    // The user of `swarm run --like` has seen the result.
+    let is_attached = |job: &Service| job.spec.task.container().is_some_and(|it| it.attached);
+    let wall = observed.wall_now();
+    let mut all = Vec::new();
+    for job in view.services().filter(|it| it.job.is_some() && !is_attached(it)) {
+        all.extend(failed(job, wall));
+        let overdue = paused(job).or_else(|| unplaced(view, job)).or_else(|| hanging(job, wall));
+        all.extend(overdue.map(|it| Problem { key: format!("{}/overdue", it.key), ..it }));
+    }
+    all
+}
+
+/// A fault if the job has a schedule. Otherwise a command has reported the problem.
+fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Problem {
+    let severity = if job.spec.is_scheduled() { Severity::Fault } else { Severity::Warning };
+    Problem { severity, advice, ..service_fault(job, kind, text) }
+}
+
+fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
+    let status = job.job?;
+    let run = status.last_run.filter(|run| run.failures > 0)?;
+    let (name, ago) = (&job.spec.annotations.name, in_words(wall.since(run.ended_at)));
+    let mut text = format!("the last run of job {name} {} {ago} ago", run.outcome.as_str());
+    if run.failures > 1 {
+        text += &format!(" ({} in a row)", run.failures);
+    }
+    if run.succeeded_at != Timestamp::default() {
+        text += &format!("; the last success was {} ago", in_words(wall.since(run.succeeded_at)));
+    }
+    let schedule = Schedule::of(&job.spec.annotations.labels).ok().flatten();
+    let next = schedule.and_then(|it| Some(it.local(it.next_run(&status, wall)?)));
+    text.extend(next.map(|next| format!("; next run: {next}")));
+    let advice = format!(
+        "see `swarm service ps {name}` and `swarm service logs {name}`, then run `swarm service run {name}`"
+    );
+    Some(Problem { since: Some(run.ended_at), ..of_job(job, ProblemKind::JobFailed, &text, advice) })
+}
+
+/// A job starts no run while its update is paused. No run fails, so no other problem shows that.
+fn paused(job: &Service) -> Option<Problem> {
+    let update = job.update_status.as_ref().filter(|_| job.is_paused())?;
+    let name = &job.spec.annotations.name;
+    let text = format!("job {name} starts no run: {}", update.message);
+    let advice = format!("correct its placement, or run `swarm service rollback {name}`");
+    Some(of_job(job, ProblemKind::JobOverdue, &text, advice))
+}
+
+/// No task of the present run has a node. With some tasks under way, the others only wait for capacity.
+fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
+    let tasks = || view.tasks_of_service(&job.id).filter(|task| task.wanted());
+    let task =
+        tasks().find(|it| it.status.state < TaskState::Assigned && !it.status.err.is_empty())?;
+    let is_held = unmet_dependency(view, job).is_some() || cancellation(view, job).is_some();
+    if is_held || tasks().any(|task| task.may_run() && !view.is_lost(task)) {
+        return None;
+    }
+    let name = &job.spec.annotations.name;
+    let text = format!("a run of job {name} cannot start: {}", task.status.err);
+    let advice = format!("see `swarm service ps {name}`");
+    let since = Some(task.meta.wall_created_at());
+    Some(Problem { since, ..of_job(job, ProblemKind::JobOverdue, &text, advice) })
+}
+
+/// A run lasts so long that later runs are skipped.
+fn hanging(job: &Service, wall: Timestamp) -> Option<Problem> {
+    let status = job.job.filter(|it| it.outcome().is_none() && it.skipped > 0)?;
+    let started = status.started_at().filter(|started| *started < status.last_missed)?;
+    let (name, ago) = (&job.spec.annotations.name, in_words(wall.since(started)));
+    let text = format!("job {name} skips runs: the run that started {ago} ago has not ended");
+    let advice =
+        format!("limit its runs, for example `swarm service update --job-timeout 1h {name}`");
+    let hanging = of_job(job, ProblemKind::JobOverdue, &text, advice);
+    Some(Problem { severity: Severity::Warning, ..hanging })
+}

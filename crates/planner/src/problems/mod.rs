@@ -1,0 +1,141 @@
+//! Lists what is wrong in the cluster. `swarm doctor`, the page, metrics and alerts show this list.
+//!
+//! Each file judges one kind of object. A problem may name another one as its cause, and [`problems`]
+//! follows these links to the first cause. See `docs/decisions/0041-problems-and-alerts.md`.
+
+mod certificates;
+mod cluster;
+mod jobs;
+mod nodes;
+mod services;
+mod slot;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::text::human_duration;
+use swarm_types::{NodeId, Service, Timestamp};
+
+use crate::volume_statuses;
+pub use cluster::cluster_backup_faults;
+
+/// Longest chain of causes that is followed. Dependencies of services can form a cycle.
+const MAX_CHAIN: usize = 8;
+/// Number of hexadecimal digits of a SHA-256 digest, and of its short form.
+const DIGEST_DIGITS: (usize, usize) = (64, 12);
+
+/// What a manager knows beside the replicated state.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Observations {
+    /// The cluster's time.
+    pub now: Timestamp,
+    /// How far that time is ahead of the wall clock.
+    pub clock_ahead: Duration,
+    /// The node of this manager, if the manager hears no leader with a quorum.
+    pub leaderless: Option<NodeId>,
+    /// Number of managers that vote.
+    pub voters: usize,
+    /// The voters that the leader does not reach, with their addresses (`HOST:PORT`).
+    pub unreachable: BTreeMap<NodeId, String>,
+    /// Ready nodes that have not applied a change of their networks for 10 s.
+    pub behind: BTreeSet<NodeId>,
+    /// When the root certificate of the nodes expires.
+    pub root_expires_at: Option<Timestamp>,
+}
+
+impl Observations {
+    /// Converts a time of the cluster's clock.
+    fn wall(&self, at: Timestamp) -> Timestamp {
+        at.before(self.clock_ahead)
+    }
+
+    fn wall_now(&self) -> Timestamp {
+        self.wall(self.now)
+    }
+}
+
+/// All problems: faults first, then by kind and object. Without a leader the state may be old, so the
+/// list has only that problem.
+#[must_use]
+pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
+    if let Some(manager) = observed.leaderless {
+        return vec![cluster::no_quorum(view, manager)];
+    }
+    let statuses = volume_statuses(view);
+    let mut all = cluster::problems(view, observed);
+    all.extend(nodes::problems(view, observed, &statuses));
+    all.extend(volumes::problems(view, observed, &statuses));
+    all.extend(jobs::problems(view, observed));
+    services::add_problems(view, observed, &statuses, &mut all);
+    all.extend(certificates::problems(view, observed.wall_now()));
+    link_to_first_causes(&mut all);
+    all.sort_by(|a, b| (a.severity, a.kind, &a.object).cmp(&(b.severity, b.kind, &b.object)));
+    all
+}
+
+/// Drops causes that are not in the list, and replaces the others by the end of their chain.
+fn link_to_first_causes(all: &mut [Problem]) {
+    let causes: BTreeMap<String, Option<String>> =
+        all.iter().map(|it| (it.key.clone(), it.cause.clone())).collect();
+    let cause_of = |key: &String| causes.get(key)?.clone().filter(|it| causes.contains_key(it));
+    for problem in all {
+        let chain = std::iter::successors(cause_of(&problem.key), cause_of).take(MAX_CHAIN);
+        problem.cause = chain.last().filter(|first| cause_of(first).is_none());
+    }
+}
+
+/// A fault without stack, time, advice and cause.
+fn fault(key: String, kind: ProblemKind, object: &str, text: &str) -> Problem {
+    Problem {
+        key,
+        kind,
+        severity: Severity::Fault,
+        object: object.to_owned(),
+        node: None,
+        stack: String::new(),
+        since: None,
+        text: short_digests(&text.replace(char::is_control, " ")),
+        advice: String::new(),
+        cause: None,
+    }
+}
+
+/// Key of the problem of a service's tasks, or of a job's last run.
+fn service_key(name: &str) -> String {
+    format!("service/{name}")
+}
+
+/// A fault of a service, with the key [`service_key`].
+fn service_fault(service: &Service, kind: ProblemKind, text: &str) -> Problem {
+    let annotations = &service.spec.annotations;
+    let fault = fault(service_key(&annotations.name), kind, &annotations.name, text);
+    Problem { stack: annotations.stack().to_owned(), ..fault }
+}
+
+/// Splits `what failed; what to do`. The output of other programs also has semicolons, so the advice
+/// must name a command.
+fn split_advice(text: &str) -> (&str, &str) {
+    text.rsplit_once("; ").filter(|(_, advice)| advice.contains('`')).unwrap_or((text, ""))
+}
+
+/// A duration inside of a sentence, such as `3 days`.
+fn in_words(time: Duration) -> String {
+    human_duration(time).to_lowercase()
+}
+
+fn short_digests(text: &str) -> String {
+    let (long, short) = DIGEST_DIGITS;
+    let mut parts = text.split("sha256:");
+    let mut shortened = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        shortened.push_str("sha256:");
+        match part.bytes().take_while(u8::is_ascii_hexdigit).count() == long {
+            true => shortened.extend([&part[..short], &part[long..]]),
+            false => shortened.push_str(part),
+        }
+    }
+    shortened
+}

@@ -1,0 +1,137 @@
+//! Problems of nodes: they are down, or report obstacles on their hosts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::object::host_facts::FULL_DISK;
+use swarm_types::object::node::NodeState;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::{Node, NodeId};
+
+use super::{Observations, fault, in_words};
+use crate::VolumeStatus;
+
+const SEE_JOURNAL: &str = "see `journalctl --unit swarm` on it";
+
+/// Key of the problem that the node, or its manager, does not answer.
+pub(super) fn key(node: NodeId) -> String {
+    format!("node/{node}")
+}
+
+/// Key of the node's problem that explains why its tasks and volumes fail; `None` without one.
+pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
+    let node = view.node(&id)?;
+    if node.status.state != NodeState::Ready {
+        return Some(key(id));
+    }
+    let is_full = node.description.warnings.iter().any(|it| it.starts_with(FULL_DISK));
+    is_full.then(|| format!("{}/disk", key(id)))
+}
+
+pub(super) fn problems(
+    view: &Snapshot,
+    observed: &Observations,
+    volumes: &[VolumeStatus],
+) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for node in view.nodes().map(Arc::as_ref) {
+        if node.status.state != NodeState::Ready {
+            // Its description is old.
+            all.push(down(view, observed, node, volumes));
+            continue;
+        }
+        all.extend(unreachable(node, observed));
+        all.extend(obstacles(node, observed));
+        all.extend(disk(node));
+        all.extend(certificate(node, observed));
+    }
+    all
+}
+
+/// `text` follows the words `node NAME`.
+fn of_node(node: &Node, suffix: &str, kind: ProblemKind, text: &str, advice: &str) -> Problem {
+    let name = match node.description.hostname.as_str() {
+        "" => node.id.as_str(),
+        hostname => hostname,
+    };
+    let fault = fault(key(node.id) + suffix, kind, name, &format!("node {name}{text}"));
+    Problem { node: Some(node.id), advice: advice.to_owned(), ..fault }
+}
+
+fn down(view: &Snapshot, observed: &Observations, node: &Node, all: &[VolumeStatus]) -> Problem {
+    let status = &node.status;
+    let text = match status.message.as_str() {
+        "" => format!(" is {}", status.state.as_str()),
+        message => format!(" is {} ({message})", status.state.as_str()),
+    };
+    let volumes = all.iter().filter(|it| it.node == Some(node.id) && it.volume.copy.has_data());
+    let volumes: Vec<&str> = volumes.map(|it| it.volume.name()).collect();
+    let command = node.removal_command(view.nodes().map(Arc::as_ref), volumes.len());
+    let loss = match volumes.as_slice() {
+        [] => String::new(),
+        names => format!(", with the data of the volumes {}", names.join(", ")),
+    };
+    let advice = format!(
+        "start its daemon with `systemctl start swarm`, and {SEE_JOURNAL}; if it is gone \
+         permanently{loss}: `{command}`"
+    );
+    let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
+    Problem { since, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
+}
+
+/// It has the key of [`down`], which usually follows it.
+fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
+    let port = observed.unreachable.get(&node.id)?.rsplit(':').next().unwrap_or_default();
+    let text = ": the other managers do not reach its manager";
+    let advice = format!("open {port}/tcp on it; {SEE_JOURNAL}");
+    Some(of_node(node, "", ProblemKind::ManagerUnreachable, text, &advice))
+}
+
+fn obstacles(node: &Node, observed: &Observations) -> Vec<Problem> {
+    let (mut all, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
+    for warning in node.description.warnings.iter().filter(|it| !it.starts_with(FULL_DISK)) {
+        let (text, advice) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
+        // The details after the first phrase change while the obstacle lasts.
+        let phrase = text.split([':', ',']).next().unwrap_or_default();
+        let count = counts.entry(phrase).or_default();
+        *count += 1;
+        let suffix = format!("/host/{count}/{phrase:.80}");
+        all.push(of_node(node, &suffix, ProblemKind::Host, &format!(": {text}"), advice));
+    }
+    if observed.behind.contains(&node.id) {
+        let text = " has not applied network changes for more than 10 s";
+        all.push(of_node(node, "/networks", ProblemKind::Host, text, SEE_JOURNAL));
+    }
+    if node.status.hostname_taken {
+        let text = format!(": {}", node.message());
+        let taken = of_node(node, "/hostname", ProblemKind::Host, &text, "");
+        all.push(Problem { severity: Severity::Warning, ..taken });
+    }
+    all
+}
+
+/// A disk that fills up keeps its key, and becomes a fault.
+fn disk(node: &Node) -> Option<Problem> {
+    let description = &node.description;
+    if let Some(warning) = description.warnings.iter().find(|it| it.starts_with(FULL_DISK)) {
+        let (text, advice) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
+        return Some(of_node(node, "/disk", ProblemKind::Disk, &format!(": {text}"), advice));
+    }
+    let disks = description.host.nearly_full_disks.iter();
+    let disks: Vec<String> =
+        disks.map(|it| format!("the disk with {} is {} % full", it.dir, it.percent_used)).collect();
+    (!disks.is_empty()).then(|| {
+        let text = format!(": {}", disks.join(", and "));
+        let advice = "`swarm image prune --all` and `swarm volume prune` on it";
+        let nearly_full = of_node(node, "/disk", ProblemKind::Disk, &text, advice);
+        Problem { severity: Severity::Warning, ..nearly_full }
+    })
+}
+
+fn certificate(node: &Node, observed: &Observations) -> Option<Problem> {
+    let left = node.description.host.unrenewed_certificate?.since(observed.wall_now());
+    let text = format!(" has not renewed its certificate, which expires in {}", in_words(left));
+    let late = of_node(node, "/certificate", ProblemKind::NodeCertificate, &text, SEE_JOURNAL);
+    Some(Problem { severity: Severity::Warning, ..late })
+}

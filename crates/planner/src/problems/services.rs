@@ -1,0 +1,282 @@
+//! Problems of services that are no jobs, and of deployments.
+//!
+//! The tasks of a service make at most one problem. Its key stays when a shortage becomes a crash loop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::convergence::ending;
+use swarm_types::object::deployment::{DeploymentState, Workload};
+use swarm_types::object::task::UNHEALTHY;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::spec::service::{DependencyCondition, ServiceMode};
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
+
+use super::slot::{Gap, Slot};
+use super::{Observations, fault, nodes, service_fault, service_key, volumes};
+use crate::deployment::jobs::{cancellation, monitor_of};
+use crate::deployment::no_suitable_node;
+use crate::orchestrate::{global_slots, unmet_dependency};
+use crate::{VolumeState, VolumeStatus, route_status};
+
+/// How long a task may take to start while nothing fails: for the pull, and for the services that it
+/// depends on. The start period of its health check is added.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Adds the problems of services and deployments. `all` has those of jobs, which can be causes.
+pub(super) fn add_problems(
+    view: &Snapshot,
+    observed: &Observations,
+    statuses: &[VolumeStatus],
+    all: &mut Vec<Problem>,
+) {
+    let review = Review::new(view, observed, statuses);
+    let mut waiting = Vec::new();
+    for service in view.services().filter(|service| service.job.is_none()) {
+        match review.tasks(service) {
+            Some(Verdict::Problem(problem)) => all.push(problem),
+            Some(Verdict::Waits(problem)) => waiting.push(problem),
+            None => {}
+        }
+        all.extend(paused_update(service));
+        all.extend(route_without_port(view, service));
+    }
+    let keys: BTreeSet<String> = all.iter().map(|problem| problem.key.clone()).collect();
+    all.extend(waiting.into_iter().filter(|it| it.cause.iter().any(|key| keys.contains(key))));
+    all.extend(view.newest_deployments().filter_map(|it| failed_deployment(it, &keys)));
+}
+
+enum Verdict {
+    Problem(Problem),
+    /// The service waits for another one. That is a problem if the other service has one.
+    Waits(Problem),
+}
+
+/// Indexes for the review of all services.
+struct Review<'v> {
+    view: &'v Snapshot,
+    observed: &'v Observations,
+    /// Names of the services whose completion another service waits for, in lower case.
+    migrations: BTreeSet<String>,
+    /// Services that were serving when the newest deployment of their stack began.
+    servers: BTreeSet<&'v str>,
+    /// For a service, a volume that its tasks cannot use now.
+    volumes: BTreeMap<&'v str, &'v VolumeStatus>,
+}
+
+impl<'v> Review<'v> {
+    fn new(view: &'v Snapshot, observed: &'v Observations, statuses: &'v [VolumeStatus]) -> Self {
+        let dependencies = view.services().flat_map(|service| &service.spec.depends_on);
+        let awaited = dependencies.filter(|it| it.condition == DependencyCondition::Completed);
+        let deployed = view.newest_deployments().flat_map(|it| &it.services);
+        let servers = deployed.filter(|it| it.workload == Workload::Server);
+        let mut volumes = BTreeMap::new();
+        let is_usable = |it: &VolumeStatus| matches!(it.state, VolumeState::New | VolumeState::Ready);
+        for status in statuses.iter().filter(|it| !is_usable(it)) {
+            volumes.extend(status.services.iter().map(|name| (name.as_str(), status)));
+        }
+        Self {
+            view,
+            observed,
+            migrations: awaited.map(|it| it.service.to_ascii_lowercase()).collect(),
+            servers: servers.map(|it| it.name.as_str()).collect(),
+            volumes,
+        }
+    }
+
+    fn tasks(&self, service: &'v Service) -> Option<Verdict> {
+        let is_global = service.spec.mode.is_global();
+        let nodes = is_global.then(|| global_slots(self.view, service).unwrap_or_default());
+        let desired = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            _ => nodes.as_ref().map_or(0, |nodes| nodes.len() as u64),
+        };
+        if desired == 0 {
+            return is_global.then(|| self.without_node(service)).flatten().map(Verdict::Problem);
+        }
+        let slots = self.slots(service, nodes.as_ref());
+        let problem = self.crash_loop(service, &slots).or_else(|| self.unhealthy(service, &slots));
+        problem.map(Verdict::Problem).or_else(|| self.shortage(service, &slots, desired))
+    }
+
+    /// `nodes` are those on which a global service should run.
+    fn slots(&self, service: &'v Service, nodes: Option<&BTreeSet<NodeId>>) -> Vec<Slot<'v>> {
+        let mut slots = BTreeMap::<(u64, Option<NodeId>), Vec<&'v Task>>::new();
+        for task in self.view.tasks_of_service(&service.id).map(Arc::as_ref) {
+            let node = task.node.filter(|_| nodes.is_some());
+            let is_elsewhere = nodes.zip(node).is_some_and(|(nodes, node)| !nodes.contains(&node));
+            if task.desired < TaskState::Remove && !is_elsewhere {
+                slots.entry((task.slot, node)).or_default().push(task);
+            }
+        }
+        let may_complete = self.may_complete(service);
+        slots.into_values().filter_map(|tasks| Slot::new(tasks, may_complete)).collect()
+    }
+
+    /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically. In compose
+    /// files, servers often have no restart policy.
+    fn may_complete(&self, service: &Service) -> bool {
+        let (spec, name) = (&service.spec, &service.spec.annotations.name);
+        let is_server = match spec.task.restart.condition {
+            RestartCondition::Any => spec.task.restart.delay <= monitor_of(service),
+            RestartCondition::OnFailure | RestartCondition::None => {
+                let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
+                has_clients || self.servers.contains(name.as_str())
+            }
+        };
+        !is_server || self.migrations.contains(&name.to_ascii_lowercase())
+    }
+
+    /// A global service for which no node is suitable, ready and active.
+    fn without_node(&self, service: &Service) -> Option<Problem> {
+        let (view, name) = (self.view, &service.spec.annotations.name);
+        let tasks = || view.tasks_of_service(&service.id).filter(|task| task.wanted());
+        // Paused nodes keep their tasks.
+        if tasks().any(|task| !view.is_lost(task)) {
+            return None;
+        }
+        let text = format!("service {name} runs no task: {}", no_suitable_node(service));
+        Some(Problem {
+            advice: "see `swarm node ls`; correct its constraints, or label a node".to_owned(),
+            cause: tasks().find_map(|task| nodes::cause(view, task.node?)),
+            ..service_fault(service, ProblemKind::ShortOfTasks, &text)
+        })
+    }
+
+    fn crash_loop(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
+        let crashes = slots.iter().find_map(|slot| slot.crashes(self.observed.now))?;
+        let (name, last) = (&service.spec.annotations.name, *crashes.first()?);
+        let is_killed = last.status.container.as_ref().is_some_and(|it| it.out_of_memory);
+        let memory = if is_killed { " (out of memory)" } else { "" };
+        let text = format!("service {name} is in a crash loop{memory}: {}", ending(last));
+        Some(Problem {
+            since: crashes.last().map(|first| self.observed.wall(first.status.applied_at)),
+            advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`"),
+            cause: last.node.and_then(|node| nodes::cause(self.view, node)),
+            ..service_fault(service, ProblemKind::CrashLoop, &text)
+        })
+    }
+
+    /// The output of the health check follows the first colon of the text. Viewers do not get it.
+    fn unhealthy(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
+        let mut tasks = slots.iter().filter_map(|slot| slot.unhealthy(self.view));
+        let (task, name) = (tasks.next()?, &service.spec.annotations.name);
+        let (reference, of_service) = match task.template.global {
+            true => (task.id.to_string(), format!(" of service {name}")),
+            false => (format!("{name}.{}", task.slot), String::new()),
+        };
+        let mut text = format!("task {reference}{of_service} is unhealthy");
+        if task.status.state != TaskState::Running {
+            text += ", and has never passed its health check";
+        }
+        match tasks.count() {
+            0 => {}
+            more => text += &format!(" (also {more} more)"),
+        }
+        let output = task.status.err.strip_prefix(UNHEALTHY).filter(|it| it.starts_with(':'));
+        text += output.unwrap_or_default();
+        Some(Problem {
+            since: Some(self.observed.wall(task.status.applied_at)),
+            advice: format!(
+                "see `swarm service logs {name}`; `swarm task restart {reference}` replaces the task"
+            ),
+            ..service_fault(service, ProblemKind::Unhealthy, &text)
+        })
+    }
+
+    fn shortage(&self, service: &Service, slots: &[Slot<'_>], desired: u64) -> Option<Verdict> {
+        let (view, name) = (self.view, &service.spec.annotations.name);
+        let gaps: Vec<(&Slot<'_>, Gap)> =
+            slots.iter().filter_map(|slot| Some((slot, slot.gap(view)?))).collect();
+        let running = (slots.len() - gaps.len()) as u64;
+        let (slot, gap) = gaps.into_iter().min_by_key(|(_, gap)| (gap.is_starting, gap.since))?;
+        if running >= desired || cancellation(view, service).is_some() {
+            return None;
+        }
+        let short = |why: &str, cause: Option<String>| {
+            let text = format!("service {name} runs {running} of {desired} tasks: {why}");
+            Problem {
+                since: Some(self.observed.wall(gap.since)),
+                advice: format!("see `swarm service ps {name}`"),
+                cause,
+                ..service_fault(service, ProblemKind::ShortOfTasks, &text)
+            }
+        };
+        let is_late = self.observed.now.since(gap.since) >= start_timeout(service);
+        if let Some(unmet) = unmet_dependency(view, service) {
+            let problem = short(&unmet.explanation, Some(service_key(&unmet.service)));
+            return Some(if is_late { Verdict::Problem(problem) } else { Verdict::Waits(problem) });
+        }
+        let problem = match self.volumes.get(name.as_str()) {
+            Some(status) => {
+                let why = format!("waiting for volume {}", status.volume.name());
+                // A move or a restore has no problem, and stops the tasks for a while.
+                let is_due = is_late || !status.problem.is_empty();
+                is_due.then(|| short(&why, Some(volumes::key(&status.volume))))
+            }
+            None => (is_late || !gap.is_starting)
+                .then(|| short(&gap.why, slot.node().and_then(|node| nodes::cause(view, node)))),
+        };
+        problem.map(Verdict::Problem)
+    }
+}
+
+fn start_timeout(service: &Service) -> Duration {
+    let check = service.spec.task.container().and_then(|it| it.healthcheck.as_ref());
+    START_TIMEOUT.saturating_add(check.map_or(Duration::ZERO, |it| it.start_period))
+}
+
+fn paused_update(service: &Service) -> Option<Problem> {
+    let update = service.update_status.as_ref().filter(|_| service.is_paused())?;
+    let name = &service.spec.annotations.name;
+    let text = format!("the update of service {name} is paused: {}", update.message);
+    let paused = service_fault(service, ProblemKind::UpdatePaused, &text);
+    Some(Problem {
+        key: format!("{}/update", paused.key),
+        severity: Severity::Warning,
+        advice: format!("update the service again, or run `swarm service rollback {name}`"),
+        cause: Some(service_key(name)),
+        ..paused
+    })
+}
+
+fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
+    let mut routes = service.spec.routes().into_iter();
+    let error = routes.find_map(|route| route_status::port(view, service, &route).err())?;
+    let text = format!("the route of service {} has no port: {error}", service.spec.annotations.name);
+    let fault = service_fault(service, ProblemKind::Route, &text);
+    Some(Problem { key: format!("{}/route", fault.key), ..fault })
+}
+
+/// A fault while the service that failed still has a problem. `keys` are those of the other problems.
+fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option<Problem> {
+    let (stack, revision, status) = (deployment.stack(), deployment.revision, &deployment.status);
+    let outcome = match status.state {
+        DeploymentState::Failed => "was not rolled back",
+        DeploymentState::RolledBack => "was rolled back",
+        _ => return None,
+    };
+    let mut text = format!("revision {revision} of stack {stack} failed and {outcome}");
+    let failure = status.failures.first();
+    text.extend(failure.map(|it| match it.service.as_str() {
+        "" => format!(": {}", it.message),
+        service => format!(": service {service}: {}", it.message),
+    }));
+    let candidates = failure.map(|it| service_key(&it.service));
+    let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);
+    let cause = candidates.find(|key| keys.contains(key));
+    let is_broken = status.state == DeploymentState::Failed && cause.is_some();
+    Some(Problem {
+        severity: if is_broken { Severity::Fault } else { Severity::Warning },
+        stack: stack.to_owned(),
+        since: Some(deployment.meta.wall_updated_at()),
+        advice: format!(
+            "`swarm stack status {stack}` says what to do; the next deployment ends this problem"
+        ),
+        cause,
+        ..fault(format!("stack/{stack}"), ProblemKind::DeploymentFailed, stack, &text)
+    })
+}

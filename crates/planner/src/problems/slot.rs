@@ -1,0 +1,133 @@
+//! Judges one slot of a service by its tasks.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::convergence::{LAST_TRY, ending};
+use swarm_types::{NodeId, Reason, Task, TaskState, Timestamp};
+
+/// Number of crashes in a row that are a loop. The default task history keeps four ended tasks.
+const MIN_CRASHES: usize = 3;
+/// A task that ran longer is no part of a loop. Kubernetes resets its back-off after the same time.
+const MAX_CRASH_RUN: Duration = Duration::from_secs(600);
+/// A loop is over when a task has run this long, and twice as long as each task that crashed.
+const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
+
+/// The tasks of a slot, oldest first.
+pub(super) struct Slot<'v> {
+    tasks: Vec<&'v Task>,
+    /// The newest task that should run; without one, the newest task.
+    current: &'v Task,
+    /// Whether exit code 0 is a success.
+    may_complete: bool,
+}
+
+/// Why a slot has no running task.
+pub(super) struct Gap {
+    /// Since when, by the cluster's clock.
+    pub(super) since: Timestamp,
+    /// The reason, for people.
+    pub(super) why: String,
+    /// Nothing has gone wrong: the next task is on its way.
+    pub(super) is_starting: bool,
+}
+
+impl<'v> Slot<'v> {
+    /// `None` without tasks.
+    pub(super) fn new(tasks: Vec<&'v Task>, may_complete: bool) -> Option<Self> {
+        let current = *tasks.iter().rfind(|task| task.wanted()).or(tasks.last())?;
+        Some(Self { tasks, current, may_complete })
+    }
+
+    /// The node of the newest task that had one.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        self.tasks.iter().rev().find_map(|task| task.node)
+    }
+
+    /// The task that keeps running while its health check fails.
+    pub(super) fn unhealthy(&self, view: &Snapshot) -> Option<&'v Task> {
+        let task = self.current;
+        (task.wanted() && task.may_run() && task.status.unhealthy && !view.is_lost(task))
+            .then_some(task)
+    }
+
+    /// The tasks of the current spec that ran or ended, newest first, without a current one that has not
+    /// ended.
+    fn attempts(&self) -> impl Iterator<Item = &'v Task> {
+        let current = self.current;
+        let has_tried = move |task: &&Task| {
+            task.ended_by_itself() || task.id != current.id && task.ran_at != Timestamp::default()
+        };
+        self.tasks.iter().rev().copied().filter(has_tried).take_while(move |task| {
+            task.spec_version() == current.spec_version() || task.spec() == current.spec()
+        })
+    }
+
+    fn is_failure(&self, task: &Task) -> bool {
+        task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete
+    }
+
+    /// The crashes of a loop, newest first; `None` without a loop. The loop lasts while its next task runs.
+    pub(super) fn crashes(&self, now: Timestamp) -> Option<Vec<&'v Task>> {
+        let is_crash = |task: &&Task| {
+            let has_started = task.status.state != TaskState::Rejected;
+            has_started && self.is_failure(task) && run_time(task, now) < MAX_CRASH_RUN
+        };
+        let crashes: Vec<&Task> = self.attempts().take_while(is_crash).collect();
+        let longest = crashes.iter().map(|task| run_time(task, now)).max()?;
+        let is_over = run_time(self.current, now) >= MIN_STABLE_RUN.max(2 * longest);
+        (crashes.len() >= MIN_CRASHES && self.current.wanted() && !is_over).then_some(crashes)
+    }
+
+    /// `None` if a task runs and is healthy, or has completed its work.
+    pub(super) fn gap(&self, view: &Snapshot) -> Option<Gap> {
+        let serves = |it: &&Task| it.wanted() && it.status.is_healthy() && !view.is_lost(it);
+        if self.tasks.iter().any(serves) {
+            return None;
+        }
+        let (task, status) = (self.current, &self.current.status);
+        let blocked = |since, why| Some(Gap { since, why, is_starting: false });
+        // A task that stops may hold the port or the memory that its successor needs.
+        let is_stopping = |it: &&Task| it.may_run() && !view.is_lost(it);
+        let is_refused = task.wanted() && status.state < TaskState::Assigned;
+        if is_refused && !status.err.is_empty() && !self.tasks.iter().any(is_stopping) {
+            return blocked(task.meta.created_at, status.err.clone());
+        }
+        let last = self.attempts().next();
+        // If the current task has run, an earlier failure is over.
+        if let Some(last) = last.filter(|it| self.is_failure(it) && (it.id == task.id || !has_run(task))) {
+            let why = match task.wanted() {
+                true => format!("{LAST_TRY}{}", ending(last)),
+                false => format!("its restart policy starts no other task after: {}", ending(last)),
+            };
+            return blocked(last.status.applied_at, why);
+        }
+        if self.may_complete && last.is_some_and(|it| it.status.state == TaskState::Complete) {
+            return None;
+        }
+        if view.is_lost(task) && task.may_run() {
+            return blocked(task.meta.updated_at, "the node of a task is down".to_owned());
+        }
+        let is_final = !task.wanted() && task.desired_reason != Some(Reason::VolumeOperation);
+        if is_final && status.state.is_terminal() {
+            let why = "a task was stopped, and its restart policy starts no other";
+            return blocked(status.applied_at, why.to_owned());
+        }
+        let since = match has_run(task) {
+            true => status.applied_at,
+            false => task.meta.created_at.max(task.start_after),
+        };
+        let why = format!("a task stays in the state {}", status.state.as_str());
+        Some(Gap { since, why, is_starting: true })
+    }
+}
+
+fn has_run(task: &Task) -> bool {
+    task.ran_at != Timestamp::default()
+}
+
+/// How long the task was in the state RUNNING.
+fn run_time(task: &Task, now: Timestamp) -> Duration {
+    let until = if task.status.state.is_terminal() { task.status.applied_at } else { now };
+    if has_run(task) { until.since(task.ran_at) } else { Duration::ZERO }
+}

@@ -1,0 +1,107 @@
+//! Problems of volumes, of their backups and of their copies.
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::{Volume, VolumeId};
+
+use super::{Observations, fault, nodes, split_advice};
+use crate::{VolumeState, VolumeStatus, missing_repository};
+
+/// Key of the problem that tasks cannot use the volume.
+pub(super) fn key(volume: &Volume) -> String {
+    format!("volume/{}", volume.name())
+}
+
+pub(super) fn problems(
+    view: &Snapshot,
+    observed: &Observations,
+    statuses: &[VolumeStatus],
+) -> Vec<Problem> {
+    let mut all = stale_copies(view, statuses);
+    for status in statuses {
+        let (volume, clock) = (&*status.volume, (observed.now, observed.clock_ahead));
+        let cause = status.node.and_then(|node| nodes::cause(view, node));
+        let target = volume.activity.standby.as_ref().and_then(|it| nodes::cause(view, it.node));
+        let mut backup = status.backup_faults(clock);
+        backup.extend(missing_repository(view, volume.name(), &volume.annotations.labels));
+        let standby = status.standby_faults(clock);
+        let faults = [
+            (unavailable(status), cause.clone()),
+            (failed(volume, ProblemKind::Backup, &backup), cause.clone()),
+            (failed(volume, ProblemKind::Standby, &standby), cause.or(target)),
+        ];
+        all.extend(faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? })));
+        all.extend(status.lacks_backup().then(|| no_backup(volume)));
+    }
+    all
+}
+
+fn of_volume(volume: &Volume, key: String, kind: ProblemKind, text: &str, advice: &str) -> Problem {
+    let fault = fault(key, kind, volume.name(), text);
+    Problem { stack: volume.stack.clone(), advice: advice.to_owned(), ..fault }
+}
+
+/// A fault only while a service mounts the volume.
+fn unavailable(status: &VolumeStatus) -> Option<Problem> {
+    if status.problem.is_empty() || status.services.is_empty() {
+        return None;
+    }
+    // The ways out follow the last semicolon, or else the first colon.
+    let message = status.problem.as_str();
+    let parts = message.rsplit_once("; ").filter(|(text, _)| !text.contains('`'));
+    let (text, advice) = parts.or_else(|| message.split_once(": ")).unwrap_or((message, ""));
+    let volume = &*status.volume;
+    Some(of_volume(volume, key(volume), ProblemKind::VolumeUnavailable, text, advice))
+}
+
+fn failed(volume: &Volume, kind: ProblemKind, faults: &[String]) -> Option<Problem> {
+    let faults = faults.join("; ");
+    let (text, advice) = split_advice(&faults);
+    (!text.is_empty())
+        .then(|| of_volume(volume, format!("{}/{}", key(volume), kind.as_str()), kind, text, advice))
+}
+
+fn no_backup(volume: &Volume) -> Problem {
+    let (name, key) = (volume.name(), format!("{}/no_backup", key(volume)));
+    let advice = format!(
+        "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`; this needs \
+         a repository: `swarm update --backup-repository ADDRESS --backup-secret SECRET`"
+    );
+    let text = format!("volume {name} has no backup");
+    let missing = of_volume(volume, key, ProblemKind::NoBackup, &text, &advice);
+    Problem { severity: Severity::Warning, ..missing }
+}
+
+/// Only a node that is ready can remove a copy. While a volume is lost, any copy may be needed.
+fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
+    use VolumeState::{Conflict, Lost, Restoring};
+    let by_id: BTreeMap<VolumeId, &VolumeStatus> =
+        statuses.iter().map(|it| (it.volume.id, it)).collect();
+    let mut all = Vec::new();
+    for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
+        for copy in &node.volumes {
+            let (name, mark) = (&copy.name, copy.mark);
+            let owner = view.volume_by_name(name).map(|it| it.id).or(mark.map(|it| it.volume));
+            let Some(owner) = owner.and_then(|id| by_id.get(&id)) else { continue };
+            let volume = &*owner.volume;
+            if matches!(owner.state, Conflict | Lost | Restoring)
+                || !volume.is_other_copy(owner.node, node.id, name)
+                || volume.copy_role(node.id, name, mark).is_some()
+            {
+                continue;
+            }
+            let host = node.reference(view.nodes().map(AsRef::as_ref));
+            let key = format!("{}/stale/{}/{name}", key(volume), node.id);
+            let text = format!("volume {name} on {host} is a stale copy, which no task uses");
+            let advice = format!(
+                "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
+            );
+            let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, &advice);
+            all.push(Problem { severity: Severity::Warning, ..stale });
+        }
+    }
+    all
+}

@@ -1,0 +1,337 @@
+//! The list of problems. Those of volumes are in `volumes/problems.rs`.
+
+use std::time::Duration;
+
+use swarm_planner::{Observations, problems};
+use swarm_types::object::host_facts::DiskUse;
+use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
+use swarm_types::object::node::NodeDescription;
+use swarm_types::object::task::UNHEALTHY;
+use swarm_types::problem::ProblemKind::{self, *};
+use swarm_types::problem::Severity::{self, Fault, Warning};
+use swarm_types::schedule::SCHEDULE_LABEL;
+use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Change, NodeId, ServiceId, StopNotice, TaskState, TaskStatus};
+
+use crate::world::{World, host_port};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+type Expected = Option<(ProblemKind, Severity, &'static str)>;
+
+#[track_caller]
+fn assert_only(world: &World, observed: &Observations, expected: Expected, case: &str) {
+    let found = problems(&world.view(), observed);
+    let kinds: Vec<_> = found.iter().map(|it| (it.kind, it.severity)).collect();
+    assert_eq!(kinds, Vec::from_iter(expected.map(|it| (it.0, it.1))), "{case}: {found:?}");
+    assert!(expected.is_none_or(|it| found[0].text.contains(it.2)), "{case}: {found:?}");
+}
+
+fn service(world: &mut World, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+    world.service_of(1, |spec| {
+        name.clone_into(&mut spec.annotations.name);
+        spec.task.restart.delay = Duration::ZERO;
+        edit(spec);
+    })
+}
+
+fn exclude_all_nodes(spec: &mut ServiceSpec) {
+    spec.task.placement.constraints = vec!["node.labels.disk==ssd".to_owned()];
+}
+
+/// Ends the task of the service after a second, and lets the planner replace it.
+fn end(world: &mut World, service: ServiceId, state: TaskState, err: &str) {
+    world.pass(SECOND);
+    let task = world.wanted(service)[0].id;
+    let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
+    world.observe(task, status).expect("the report is taken");
+    world.settle();
+}
+
+fn crash(world: &mut World, service: ServiceId, times: usize) {
+    for _ in 0..times {
+        end(world, service, TaskState::Failed, "task: non-zero exit (3)");
+        world.run();
+    }
+}
+
+#[test]
+fn tasks_of_a_service_make_one_problem() {
+    use TaskState::{Complete, Failed, Rejected, Running};
+    type Case = (&'static str, fn(&mut ServiceSpec), fn(&mut World, ServiceId), Expected);
+    fn never_restarts(spec: &mut ServiceSpec) {
+        spec.task.restart.condition = RestartCondition::None;
+    }
+    let short = |text| Some((ShortOfTasks, Fault, text));
+    let cases: [Case; 16] = [
+        ("healthy", |_| {}, |_, _| {}, None),
+        ("unschedulable", exclude_all_nodes, |_, _| {}, short("runs 0 of 1 tasks: no suitable node")),
+        ("scaled to 0", exclude_all_nodes, |world, web| world.scale(web, 0), None),
+        (
+            "global without a node",
+            |spec| {
+                spec.mode = ServiceMode::Global;
+                exclude_all_nodes(spec);
+            },
+            |_, _| {},
+            short("runs no task: no suitable node (constraints: node.labels.disk==ssd)"),
+        ),
+        (
+            "global without its image",
+            |spec| spec.mode = ServiceMode::Global,
+            |world, web| end(world, web, Rejected, "no such image"),
+            short("runs 0 of 1 tasks: last try: no such image"),
+        ),
+        (
+            "digest",
+            |_| {},
+            |world, web| end(world, web, Rejected, &format!("no web@sha256:{}!", "a".repeat(64))),
+            short("no web@sha256:aaaaaaaaaaaa!"),
+        ),
+        (
+            "update under way",
+            |_| {},
+            |world, web| {
+                world.update(web, |spec| spec.task.force_update += 1);
+                world.settle();
+                world.pass(60 * SECOND);
+            },
+            None,
+        ),
+        (
+            "start that does not end",
+            |_| {},
+            |world, web| {
+                world.scale(web, 2);
+                world.settle();
+                world.pass(300 * SECOND);
+            },
+            short("runs 1 of 2 tasks: a task stays in the state"),
+        ),
+        ("two crashes", |_| {}, |world, web| crash(world, web, 2), None),
+        (
+            "three crashes",
+            |_| {},
+            |world, web| crash(world, web, 3),
+            Some((CrashLoop, Fault, "service web is in a crash loop: non-zero exit (3)")),
+        ),
+        (
+            "crashes before a stable minute",
+            |_| {},
+            |world, web| {
+                crash(world, web, 3);
+                world.pass(60 * SECOND);
+            },
+            None,
+        ),
+        (
+            "crashes of an earlier spec",
+            |_| {},
+            |world, web| {
+                crash(world, web, 3);
+                world.update(web, |spec| spec.task.force_update += 1);
+                world.run();
+            },
+            None,
+        ),
+        ("work that is done", never_restarts, |world, web| end(world, web, Complete, ""), None),
+        (
+            "server that has ended",
+            |spec| {
+                never_restarts(spec);
+                spec.endpoint = host_port(8080);
+            },
+            |world, web| end(world, web, Complete, ""),
+            short("starts no other task after: exit code 0"),
+        ),
+        (
+            "no further attempt",
+            never_restarts,
+            |world, web| end(world, web, Failed, "killed"),
+            short("starts no other task after: killed"),
+        ),
+        (
+            "unhealthy",
+            |_| {},
+            |world, web| {
+                let (task, err) = (world.wanted(web)[0].id, format!("{UNHEALTHY}: exit 1"));
+                let status = TaskStatus { state: Running, err, ..TaskStatus::default() };
+                let status = TaskStatus { unhealthy: true, revision: 1, ..status };
+                world.observe(task, status).expect("the report is taken");
+            },
+            Some((Unhealthy, Fault, "task web.1 is unhealthy: exit 1")),
+        ),
+    ];
+    for (case, edit, event, expected) in cases {
+        let mut world = World::new(1);
+        let web = service(&mut world, "web", edit);
+        world.run();
+
+        event(&mut world, web);
+
+        assert_only(&world, &world.observations(), expected, case);
+    }
+}
+
+#[test]
+fn slow_crash_loop_lasts_while_its_tasks_run() {
+    let mut world = World::new(1);
+    let web = service(&mut world, "web", |_| {});
+    world.run();
+
+    for round in 1..=8 {
+        world.pass(200 * SECOND);
+        let keys = Vec::from_iter(world.problems().into_iter().map(|it| it.key));
+        assert_eq!(keys, Vec::from_iter((round > 3).then_some("service/web")), "{round}");
+        crash(&mut world, web, 1);
+    }
+
+    world.pass(402 * SECOND);
+    assert_eq!(world.problems(), []);
+}
+
+#[test]
+fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
+    let mut world = World::new(1);
+    let ssd = world.node_of(&[("disk", "ssd")], |it| "w1".clone_into(&mut it.hostname));
+    service(&mut world, "db", exclude_all_nodes);
+    service(&mut world, "agent", |spec| {
+        spec.mode = ServiceMode::Global;
+        exclude_all_nodes(spec);
+    });
+    service(&mut world, "everywhere", |spec| spec.mode = ServiceMode::Global);
+    world.run();
+
+    world.down(ssd);
+    service(&mut world, "shop", |spec| {
+        let condition = DependencyCondition::Healthy;
+        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition }];
+    });
+    world.run();
+
+    let (found, key) = (world.problems(), format!("node/{ssd}"));
+    let causes = Vec::from_iter(found.iter().map(|it| (it.object.as_str(), it.cause.as_ref())));
+    let cause = Some(&key);
+    assert_eq!(causes, [("w1", None), ("agent", cause), ("db", cause), ("shop", cause)]);
+    assert!(found[0].advice.ends_with("permanently: `swarm node rm w1`"), "{found:?}");
+}
+
+#[test]
+fn nodes_and_the_cluster_have_problems() {
+    type Event = fn(&mut World, NodeId, &mut Observations);
+    fn describe(world: &mut World, node: NodeId, edit: impl FnOnce(&mut NodeDescription)) {
+        world.up_as(node, |it| {
+            "n1".clone_into(&mut it.hostname);
+            edit(it);
+        });
+    }
+    fn fill(it: &mut NodeDescription) {
+        it.host.nearly_full_disks = vec![DiskUse { dir: "/var".to_owned(), percent_used: 93 }];
+    }
+    let cases: [(Event, (ProblemKind, Severity, &str)); 11] = [
+        (|world, node, _| world.down(node), (NodeDown, Fault, "node n1 is down (silent)")),
+        (
+            |world, node, _| world.stop(node, StopNotice::Daemon),
+            (NodeDown, Fault, "node n1 is disconnected"),
+        ),
+        (
+            |world, node, observed| {
+                world.down(node);
+                observed.leaderless = Some(node);
+            },
+            (NoQuorum, Fault, "no manager leads, as far as n1 knows"),
+        ),
+        (
+            |_, node, observed| {
+                (observed.voters, observed.unreachable) = (5, [(node, "a:2377".into())].into());
+            },
+            (ManagerUnreachable, Fault, "do not reach its manager"),
+        ),
+        (|_, node, observed| observed.behind = [node].into(), (Host, Fault, "network changes")),
+        (
+            |world, node, _| describe(world, node, |it| it.warnings = vec!["closed; open".into()]),
+            (Host, Fault, "node n1: closed"),
+        ),
+        (|world, node, _| describe(world, node, fill), (Disk, Warning, "/var is 93 % full")),
+        (
+            |world, node, _| {
+                describe(world, node, |it| {
+                    fill(it);
+                    it.warnings = vec!["the disk is full: nothing is free; prune".into()];
+                });
+            },
+            (Disk, Fault, "node n1: the disk is full"),
+        ),
+        (
+            |world, node, observed| {
+                let end = observed.now.after(72 * HOUR);
+                describe(world, node, |it| it.host.unrenewed_certificate = Some(end));
+            },
+            (NodeCertificate, Warning, "expires in 3 days"),
+        ),
+        (
+            |_, _, observed| observed.root_expires_at = Some(observed.now.after(72 * HOUR)),
+            (RootCertificate, Warning, "expires in 3 days"),
+        ),
+        (|_, _, observed| observed.clock_ahead = 5 * HOUR, (Clock, Warning, "clock is 5h")),
+    ];
+    for (event, expected) in cases {
+        let mut world = World::new(0);
+        let node = world.node();
+        describe(&mut world, node, |_| {});
+        let mut observed = world.observations();
+        assert_only(&world, &observed, None, expected.2);
+
+        event(&mut world, node, &mut observed);
+
+        assert_only(&world, &observed, Some(expected), expected.2);
+    }
+}
+
+#[test]
+fn dead_manager_of_three_puts_the_quorum_at_risk() {
+    let mut world = World::new(2);
+    let node = world.node();
+    world.down(node);
+    let unreachable = [(node, "192.0.2.3:2377".to_owned())].into();
+
+    let found = problems(&world.view(), &Observations { voters: 3, unreachable, ..world.observations() });
+
+    assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [NodeDown, QuorumAtRisk]);
+    assert_eq!(found[1].cause.as_ref(), Some(&found[0].key));
+}
+
+#[test]
+fn failed_and_hanging_runs_are_problems() {
+    let at = |hours: u32| World::new(0).now.before(hours * HOUR);
+    let running = JobStatus { iteration: 1, last_execution: at(4), ..JobStatus::default() };
+    let ended = |outcome, failures| {
+        let (ended_at, succeeded_at) = (at(2), at(4));
+        let run = RunResult { iteration: 1, outcome, ended_at, failures, succeeded_at };
+        JobStatus { last_run: Some(run), ..running }
+    };
+    let failed = "the last run of job backup failed 2 hours ago (3 in a row); the last success was \
+                  4 hours ago";
+    let hangs = "job backup skips runs: the run that started 4 hours ago has not ended";
+    let hanging = JobStatus { skipped: 1, last_missed: at(3), ..running };
+    for (status, is_scheduled, expected) in [
+        (running, true, None),
+        (ended(RunOutcome::Succeeded, 0), true, None),
+        (ended(RunOutcome::Failed, 3), true, Some((JobFailed, Fault, failed))),
+        (ended(RunOutcome::Failed, 3), false, Some((JobFailed, Warning, failed))),
+        (hanging, true, Some((JobOverdue, Warning, hangs))),
+    ] {
+        let mut world = World::new(1);
+        let job = service(&mut world, "backup", |spec| {
+            spec.mode = ServiceMode::GlobalJob;
+            let label = is_scheduled.then(|| (SCHEDULE_LABEL.to_owned(), "0 9 * * *".to_owned()));
+            spec.annotations.labels.extend(label);
+        });
+
+        world.change(Change::SetJobStatus(job, status));
+
+        assert_only(&world, &world.observations(), expected, &format!("{status:?}"));
+    }
+}

@@ -1,0 +1,47 @@
+//! Volumes in the list of problems.
+
+use swarm_types::problem::ProblemKind::{
+    self, NoBackup, NodeDown, ShortOfTasks, StaleCopy, VolumeUnavailable,
+};
+use swarm_types::spec::node::Availability;
+
+use super::Rig;
+
+#[test]
+fn problems_of_a_volume_and_its_service_name_their_first_cause() {
+    type Event = fn(&mut Rig, usize);
+    type Found = &'static [(ProblemKind, Option<ProblemKind>)];
+    let cases: [(Event, Found); 4] = [
+        (|_, _| {}, &[(NoBackup, None)]),
+        (|rig, home| rig.create_on(1 - home, "pg"), &[(NoBackup, None), (StaleCopy, None)]),
+        (
+            |rig, home| rig.world.set_availability(rig.nodes[home], Availability::Drain),
+            &[(VolumeUnavailable, None), (ShortOfTasks, Some(VolumeUnavailable)), (NoBackup, None)],
+        ),
+        (
+            |rig, home| rig.world.down(rig.nodes[home]),
+            &[
+                (NodeDown, None),
+                (VolumeUnavailable, Some(NodeDown)),
+                (ShortOfTasks, Some(NodeDown)),
+                (NoBackup, None),
+            ],
+        ),
+    ];
+    for (event, expected) in cases {
+        let mut rig = Rig::new(2);
+        let db = rig.service("db", 1, &["pg"], |_| {});
+        rig.run();
+        let home = rig.nodes_of(db)[0];
+
+        event(&mut rig, home);
+        rig.run();
+
+        let all = rig.world.problems();
+        let kind = |key: &String| all.iter().find(|it| it.key == *key).map(|it| it.kind);
+        let found = Vec::from_iter(all.iter().map(|it| (it.kind, it.cause.as_ref().and_then(kind))));
+        assert_eq!(found, expected, "{all:?}");
+        let removal = format!("volumes pg: `swarm node rm --force n{home}`");
+        assert!(all[0].kind != NodeDown || all[0].advice.ends_with(&removal), "{all:?}");
+    }
+}
