@@ -18,9 +18,10 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 31] = [
+const BOXED: [&str; 32] = [
     "Change.change.add_page_session",
     "Change.change.assign_task",
+    "Change.change.create_alert",
     "Change.change.create_cluster",
     "Change.change.create_config",
     "Change.change.create_deployment",

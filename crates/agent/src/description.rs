@@ -95,8 +95,9 @@ fn host_facts(identity: &Identity) -> HostFacts {
     });
     // A node renews its certificate before four fifths of its life are over.
     let certificate = identity.credentials.as_ref().and_then(Credentials::certificate);
-    let unrenewed = certificate
-        .filter(|it| it.not_after.since(Timestamp::now()) < it.not_after.since(it.signed_at()) / 10);
+    let unrenewed = certificate.filter(|it| {
+        it.not_after.since(Timestamp::now()) < it.not_after.since(it.signed_at()) / 10
+    });
     HostFacts {
         nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),
         unrenewed_certificate: unrenewed.map(|it| it.not_after),

@@ -6,6 +6,7 @@
 //!
 //! [`resolve`] finds objects by name or id, and [`wait`] waits until a service has converged.
 
+mod alerts;
 mod attachments;
 mod backup;
 mod builds;
@@ -66,9 +67,7 @@ pub use backup::{Backup, Restoring};
 pub use builds::{BuildStep, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
-pub use cluster_volumes::{
-    ClusterVolume, Writers, copy_role, is_stale_copy, volume_state,
-};
+pub use cluster_volumes::{ClusterVolume, Writers, copy_role, is_stale_copy, volume_state};
 pub use container_lookup::pick_container;
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,

@@ -219,6 +219,7 @@ impl Manager {
         loops.spawn(leader::network_keys::run(core.clone()));
         loops.spawn(leader::certificates::run(core.clone()));
         loops.spawn(leader::cluster_backup::run(core.clone()));
+        loops.spawn(leader::alerts::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));
         loops.spawn(port::serve(

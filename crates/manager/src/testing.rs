@@ -183,5 +183,6 @@ pub(crate) fn empty_cluster(id: ClusterId) -> Cluster {
         backup_status: None,
         removed_nodes: Vec::new(),
         page_sessions: Vec::new(),
+        alerts: Vec::new(),
     }
 }

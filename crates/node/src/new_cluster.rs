@@ -244,6 +244,7 @@ fn first_cluster(
         backup_status: None,
         removed_nodes: Vec::new(),
         page_sessions: Vec::new(),
+        alerts: Vec::new(),
     })
 }
 

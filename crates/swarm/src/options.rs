@@ -34,7 +34,10 @@ pub(crate) struct Cli {
 }
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 94] = [
+const UNUSED: [(&str, &[&str]); 97] = [
+    ("alert create", &["format", "quiet"]),
+    ("alert rm", &["format", "quiet"]),
+    ("alert test", &["format", "quiet"]),
     ("backup", &["format", "quiet"]),
     ("backup-key", &["format", "quiet"]),
     ("config rotate", &["format"]),

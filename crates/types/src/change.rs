@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::object::alert::{Alert, Delivery, SentProblem};
 use crate::object::certificate::Certificate;
 use crate::object::cluster::Cluster;
 use crate::object::deployment::{Deployment, DeploymentStatus};
@@ -338,6 +339,15 @@ pub enum Change {
     SetUser(Box<User>),
     /// An admin removes a user.
     RemoveUser(UserId),
+
+    /// An admin creates an alert.
+    CreateAlert(Box<Alert>),
+    /// An admin removes the alert with that id.
+    RemoveAlert(RequestId),
+    /// Requests to the receiver of an alert have another result than before.
+    SetAlertDelivery(RequestId, Delivery),
+    /// The receiver of an alert has got a message.
+    SetSentProblems(RequestId, Vec<SentProblem>),
 
     /// A user asks for a login link of the web page, or a browser begins its session.
     AddPageSession(Box<PageSession>),

@@ -13,6 +13,7 @@ mod stream;
 mod task;
 mod view;
 mod wait;
+mod webhook;
 
 pub use netns::{Netns, switch, wire};
 pub use node::{Node, program, terms_led};
@@ -20,3 +21,4 @@ pub use ran::Ran;
 pub use stream::Stream;
 pub use task::{Process, Row};
 pub use wait::{DEADLINE, until};
+pub use webhook::receive_request;

@@ -115,6 +115,7 @@ impl Cluster {
             backup_status: None,
             removed_nodes: Vec::new(),
             page_sessions: Vec::new(),
+            alerts: Vec::new(),
         }))
     }
 

@@ -35,7 +35,10 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
         let passed = filter(&context, &whole).unwrap().unwrap();
 
         let left = v1::ListProblemsResponse::decode(passed.as_slice()).unwrap().problems;
-        assert_eq!(Vec::from_iter(left.iter().map(|it| it.key.as_str())), ["node", "check", "loop"]);
+        assert_eq!(
+            Vec::from_iter(left.iter().map(|it| it.key.as_str())),
+            ["node", "check", "loop"]
+        );
         let text = format!("{left:?}");
         assert!(!text.contains("blog") && text.matches(PASSWORD).count() == outputs, "{text}");
     }

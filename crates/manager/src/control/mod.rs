@@ -4,6 +4,7 @@
 //! Reads are answered from a snapshot. Names, references and versions are checked when the change
 //! is applied, because all replicas must agree on them.
 
+mod alert;
 mod audited_call;
 mod authorize;
 mod backup;

@@ -243,6 +243,42 @@ impl v1::control_server::Control for Control {
         self.routes(request.into_inner()).await.map(Response::new)
     }
 
+    async fn create_alert(
+        &self,
+        request: Request<v1::CreateAlertRequest>,
+    ) -> Answer<v1::CreateAlertResponse> {
+        let call = self.audit("CreateAlert", request, |it| {
+            named(&it.request_id, it.name.escape_debug().to_string())
+        });
+        call.run(|id, _, request| self.add_alert(id, request)).await
+    }
+
+    async fn list_alerts(
+        &self,
+        request: Request<v1::ListAlertsRequest>,
+    ) -> Answer<v1::ListAlertsResponse> {
+        self.caller(&request)?;
+        self.alerts(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn remove_alert(
+        &self,
+        request: Request<v1::RemoveAlertRequest>,
+    ) -> Answer<v1::RemoveAlertResponse> {
+        let call = self.audit("RemoveAlert", request, |it| {
+            named(&it.request_id, it.name.escape_debug().to_string())
+        });
+        call.run(|id, name, _| self.drop_alert(id, name)).await
+    }
+
+    async fn test_alert(
+        &self,
+        request: Request<v1::TestAlertRequest>,
+    ) -> Answer<v1::TestAlertResponse> {
+        self.caller(&request)?;
+        self.send_test(request.into_inner()).await.map(Response::new)
+    }
+
     async fn get_cluster(
         &self,
         request: Request<v1::GetClusterRequest>,

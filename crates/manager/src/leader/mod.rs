@@ -9,9 +9,11 @@
 //! - [`certificates`] orders and renews the certificates of host names.
 //! - [`cluster_level`] ends an upgrade.
 //! - [`cluster_backup`] saves the state in the backup repository.
+//! - [`alerts`] sends problems and heartbeats to webhooks.
 //!
 //! Followers run the [`heartbeat_forwarder`] instead.
 
+pub(crate) mod alerts;
 pub(crate) mod certificates;
 pub(crate) mod cluster_backup;
 pub(crate) mod cluster_level;

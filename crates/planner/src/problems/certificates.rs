@@ -17,7 +17,8 @@ const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// `now` is the wall clock. Certificates that no route needs do not count.
 pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
-    let routes = view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
+    let routes =
+        view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
     let page = view.cluster().and_then(|it| it.spec.https.ui_host()).map(|host| (host, ""));
     let hosts: BTreeMap<_, &str> = routes.chain(page).collect();
     let problems = hosts.into_iter().filter_map(|(host, stack)| {
@@ -47,8 +48,10 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
             if error.is_none() && left > notice {
                 return None;
             }
-            let text =
-                format!("the certificate of {host} is not renewed, and expires in {}", in_words(left));
+            let text = format!(
+                "the certificate of {host} is not renewed, and expires in {}",
+                in_words(left)
+            );
             (Severity::Warning, None, text)
         }
     };

@@ -45,7 +45,10 @@ fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
     let advice = format!(
         "see `swarm service ps {name}` and `swarm service logs {name}`, then run `swarm service run {name}`"
     );
-    Some(Problem { since: Some(run.ended_at), ..of_job(job, ProblemKind::JobFailed, &text, advice) })
+    Some(Problem {
+        since: Some(run.ended_at),
+        ..of_job(job, ProblemKind::JobFailed, &text, advice)
+    })
 }
 
 /// A job starts no run while its update is paused. No run fails, so no other problem shows that.

@@ -74,7 +74,8 @@ impl<'v> Review<'v> {
         let deployed = view.newest_deployments().flat_map(|it| &it.services);
         let servers = deployed.filter(|it| it.workload == Workload::Server);
         let mut volumes = BTreeMap::new();
-        let is_usable = |it: &VolumeStatus| matches!(it.state, VolumeState::New | VolumeState::Ready);
+        let is_usable =
+            |it: &VolumeStatus| matches!(it.state, VolumeState::New | VolumeState::Ready);
         for status in statuses.iter().filter(|it| !is_usable(it)) {
             volumes.extend(status.services.iter().map(|name| (name.as_str(), status)));
         }
@@ -246,7 +247,8 @@ fn paused_update(service: &Service) -> Option<Problem> {
 fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
     let mut routes = service.spec.routes().into_iter();
     let error = routes.find_map(|route| route_status::port(view, service, &route).err())?;
-    let text = format!("the route of service {} has no port: {error}", service.spec.annotations.name);
+    let text =
+        format!("the route of service {} has no port: {error}", service.spec.annotations.name);
     let fault = service_fault(service, ProblemKind::Route, &text);
     Some(Problem { key: format!("{}/route", fault.key), ..fault })
 }

@@ -95,7 +95,9 @@ impl<'v> Slot<'v> {
         }
         let last = self.attempts().next();
         // If the current task has run, an earlier failure is over.
-        if let Some(last) = last.filter(|it| self.is_failure(it) && (it.id == task.id || !has_run(task))) {
+        if let Some(last) =
+            last.filter(|it| self.is_failure(it) && (it.id == task.id || !has_run(task)))
+        {
             let why = match task.wanted() {
                 true => format!("{LAST_TRY}{}", ending(last)),
                 false => format!("its restart policy starts no other task after: {}", ending(last)),

@@ -60,8 +60,9 @@ fn unavailable(status: &VolumeStatus) -> Option<Problem> {
 fn failed(volume: &Volume, kind: ProblemKind, faults: &[String]) -> Option<Problem> {
     let faults = faults.join("; ");
     let (text, advice) = split_advice(&faults);
-    (!text.is_empty())
-        .then(|| of_volume(volume, format!("{}/{}", key(volume), kind.as_str()), kind, text, advice))
+    (!text.is_empty()).then(|| {
+        of_volume(volume, format!("{}/{}", key(volume), kind.as_str()), kind, text, advice)
+    })
 }
 
 fn no_backup(volume: &Volume) -> Problem {

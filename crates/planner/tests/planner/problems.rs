@@ -67,7 +67,12 @@ fn tasks_of_a_service_make_one_problem() {
     let short = |text| Some((ShortOfTasks, Fault, text));
     let cases: [Case; 16] = [
         ("healthy", |_| {}, |_, _| {}, None),
-        ("unschedulable", exclude_all_nodes, |_, _| {}, short("runs 0 of 1 tasks: no suitable node")),
+        (
+            "unschedulable",
+            exclude_all_nodes,
+            |_, _| {},
+            short("runs 0 of 1 tasks: no suitable node"),
+        ),
         ("scaled to 0", exclude_all_nodes, |world, web| world.scale(web, 0), None),
         (
             "global without a node",
@@ -297,7 +302,8 @@ fn dead_manager_of_three_puts_the_quorum_at_risk() {
     world.down(node);
     let unreachable = [(node, "192.0.2.3:2377".to_owned())].into();
 
-    let found = problems(&world.view(), &Observations { voters: 3, unreachable, ..world.observations() });
+    let found =
+        problems(&world.view(), &Observations { voters: 3, unreachable, ..world.observations() });
 
     assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [NodeDown, QuorumAtRisk]);
     assert_eq!(found[1].cause.as_ref(), Some(&found[0].key));

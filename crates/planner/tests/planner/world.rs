@@ -400,6 +400,7 @@ impl World {
             backup_status: None,
             removed_nodes: Vec::new(),
             page_sessions: Vec::new(),
+            alerts: Vec::new(),
         };
         self.change(Change::CreateCluster(Box::new(cluster)));
     }

@@ -87,6 +87,7 @@ changes! {
         CreateDeployment "create_deployment",
         CreateUser "create_user",
         SetUser "set_user",
+        CreateAlert "create_alert",
         AddPageSession "add_page_session",
         SetCertificate "set_certificate",
         Origin "origin",
@@ -101,6 +102,7 @@ changes! {
         RemoveVolume "remove_volume",
         RemoveDeployment "remove_deployment",
         RemoveUser "remove_user",
+        RemoveAlert "remove_alert",
         RemoveCertificate "remove_certificate",
     }
     parts {
@@ -124,6 +126,8 @@ changes! {
         AddTaskVolumes AddTaskVolumes "add_task_volumes" { task: id, volumes: list }
         SetVolumeLabels SetVolumeLabels "set_volume_labels" { volume: id, labels: same }
         SetVolumeActivity SetVolumeActivity "set_volume_activity" { volume: id, activity: boxed }
+        SetAlertDelivery SetAlertDelivery "set_alert_delivery" { alert: id, delivery: need }
+        SetSentProblems SetSentProblems "set_sent_problems" { alert: id, sent: list }
         SetDeploymentStatus SetDeploymentStatus "set_deployment_status" {
             deployment: id, status: boxed
         }

@@ -71,6 +71,7 @@ mirror!(Cluster {
     backup_status: maybe,
     removed_nodes: list,
     page_sessions: list,
+    alerts: list,
 });
 mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
 mirror!(SavedBackup {

@@ -4,6 +4,7 @@
 //! replaces them by a default. Whether a value is allowed is checked by the validation in
 //! `swarm-types`.
 
+mod alert;
 mod certificate;
 mod change;
 mod cluster;

@@ -38,8 +38,9 @@ impl Txn {
             return invalid("epoch, level and key clock of the cluster only grow");
         }
         let removed_nodes = old.removed_nodes.clone();
-        let page_sessions = old.page_sessions.clone();
-        let cluster = Cluster { meta: old.meta, removed_nodes, page_sessions, ..new.clone() };
+        let (page_sessions, alerts) = (old.page_sessions.clone(), old.alerts.clone());
+        let cluster =
+            Cluster { meta: old.meta, removed_nodes, page_sessions, alerts, ..new.clone() };
         if new.epoch > old.epoch {
             self.await_volume_reports()?;
         }

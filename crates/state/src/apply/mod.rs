@@ -3,6 +3,7 @@
 //! A change checks everything before its first write. [`Writer`] decides which versions of the
 //! object increase. [`crate::State`] handles whole groups, retries and panics.
 
+mod alert;
 mod certificate;
 mod cluster;
 mod container_names;
@@ -356,6 +357,14 @@ impl Txn {
             Change::CreateUser(user) => self.create(User::clone(user)),
             Change::SetUser(user) => self.set_user(user),
             Change::RemoveUser(id) => self.remove_user(*id),
+            Change::CreateAlert(alert) => self.create_alert(alert),
+            Change::RemoveAlert(id) => self.edit_alert(*id, |all, at| _ = all.remove(at)),
+            Change::SetAlertDelivery(id, delivery) => {
+                self.edit_alert(*id, |all, at| all[at].delivery = Some(delivery.clone()))
+            }
+            Change::SetSentProblems(id, sent) => {
+                self.edit_alert(*id, |all, at| all[at].sent.clone_from(sent))
+            }
             Change::AddPageSession(session) => self.add_page_session(session),
             Change::RemovePageSession(token_hash) => self.remove_page_session(token_hash),
             Change::ReportVolumeProgress(id, operation, progress) => {

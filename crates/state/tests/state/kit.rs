@@ -242,6 +242,7 @@ pub(crate) fn cluster(id: ClusterId) -> Cluster {
         backup_status: None,
         removed_nodes: vec![],
         page_sessions: vec![],
+        alerts: vec![],
     }
 }
 

@@ -24,7 +24,8 @@ pub(crate) struct Doctor {}
 pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let facts = gather(client).await?;
     let listed = facts.problems.iter().map(Entry::of_problem);
-    let mut found: Vec<Entry> = listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
+    let mut found: Vec<Entry> =
+        listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
     found.sort_by_key(|entry| entry.severity);
     let mut is_text = true;
     for Entry { severity, text, fix, object } in &found {

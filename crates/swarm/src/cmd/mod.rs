@@ -1,5 +1,6 @@
 //! One file per command, with its usage, its options and then its code.
 
+mod alert;
 mod backup;
 mod backup_key;
 mod ca;
@@ -162,6 +163,9 @@ pub(crate) enum Command {
     Explain(explain::Explain),
     /// List the problems of the swarm, check all nodes, and say how to fix each fault
     Doctor(doctor::Doctor),
+    /// Manage the webhooks that get the problems of the swarm
+    #[command(subcommand)]
+    Alert(alert::Command),
     /// Show which tasks would move to nodes with fewer tasks
     Rebalance(rebalance::Rebalance),
     /// Run a test cluster on this machine
@@ -234,6 +238,7 @@ pub(crate) async fn run(
         Command::History(command) => history::run(command, &client, out).await,
         Command::Explain(command) => explain::run(command, &client, out).await,
         Command::Ui(command) => ui::run(command, &client, out).await,
+        Command::Alert(command) => alert::run(command, &client, out).await,
         Command::Doctor(doctor::Doctor {}) => doctor::run(&client, out).await,
         Command::Rebalance(command) => rebalance::run(command, &client, out).await,
     }

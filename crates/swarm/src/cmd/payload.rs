@@ -322,7 +322,7 @@ fn matches(filters: &Filters, entry: &Entry) -> bool {
 
 /// Reads the data into a single buffer, which is erased afterwards. No other copy of a secret stays
 /// in memory.
-fn read(file: &str) -> anyhow::Result<Sensitive> {
+pub(super) fn read(file: &str) -> anyhow::Result<Sensitive> {
     let source: Box<dyn Read> = match file {
         "-" => Box::new(io::stdin().lock()),
         path => Box::new(File::open(path).with_context(|| format!("open {path}"))?),

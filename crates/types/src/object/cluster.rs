@@ -5,6 +5,7 @@ use std::time::Duration;
 use ipnetwork::{IpNetwork, Ipv4Network};
 
 use super::Meta;
+use super::alert::Alert;
 use super::certificate::{AcmeAccount, KeyPair};
 use super::page_session::PageSession;
 use crate::spec::cluster::ClusterSpec;
@@ -52,6 +53,8 @@ pub struct Cluster {
     pub removed_nodes: Vec<RemovedNode>,
     /// Sessions and login links of the web page, the oldest first.
     pub page_sessions: Vec<PageSession>,
+    /// Receivers of problems, sorted by name.
+    pub alerts: Vec<Alert>,
 }
 
 impl Cluster {

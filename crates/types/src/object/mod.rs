@@ -1,6 +1,7 @@
 //! Objects of the cluster: the user's spec, values that the system derives from it, and observed
 //! state.
 
+pub mod alert;
 pub mod certificate;
 pub mod cluster;
 pub mod deployment;

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod alerts;
 mod commands;
 mod crashes;
 mod doctor;

@@ -27,6 +27,7 @@ mod options;
 mod output;
 mod page;
 mod payloads;
+mod problems;
 mod refusals;
 mod restarts;
 mod roles;

@@ -55,6 +55,7 @@ fn keys_hash(state: &Snapshot) -> u64 {
 fn content_hash(state: &Snapshot) -> u64 {
     let hasher = &mut DefaultHasher::new();
     state.cluster().map(|it| it.meta.spec_version).hash(hasher);
+    state.cluster().into_iter().flat_map(|it| &it.alerts).for_each(|it| it.id.hash(hasher));
     state.nodes().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.services().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.networks().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));

@@ -39,7 +39,8 @@ fn problems_of_a_volume_and_its_service_name_their_first_cause() {
 
         let all = rig.world.problems();
         let kind = |key: &String| all.iter().find(|it| it.key == *key).map(|it| it.kind);
-        let found = Vec::from_iter(all.iter().map(|it| (it.kind, it.cause.as_ref().and_then(kind))));
+        let found =
+            Vec::from_iter(all.iter().map(|it| (it.kind, it.cause.as_ref().and_then(kind))));
         assert_eq!(found, expected, "{all:?}");
         let removal = format!("volumes pg: `swarm node rm --force n{home}`");
         assert!(all[0].kind != NodeDown || all[0].advice.ends_with(&removal), "{all:?}");

@@ -1,6 +1,7 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
+use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
@@ -13,6 +14,7 @@ use swarm_types::object::task::*;
 use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
 use swarm_types::object::volume_operation::*;
+use swarm_types::problem::Severity;
 use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
 use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 
@@ -27,8 +29,11 @@ fields! {
         internal_root, acme_account,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes,
-        page_sessions
+        page_sessions, alerts
     }
+    Alert { id, name, kind, url, delivery, sent }
+    Delivery { since, error }
+    SentProblem { key, severity, text, cause }
     Certificate { id, meta, annotations, issued, attempts, unused_since }
     Issued { pair, names, not_before, not_after, source, source_id }
     Attempts { inputs_hash, checks, orders, last_at, retry_at, error }
@@ -129,6 +134,8 @@ cases! {
         |_| NodeState::Unknown, |_| NodeState::Down, |_| NodeState::Ready,
         |_| NodeState::Disconnected,
     ]
+    AlertKind [|_| AlertKind::Json, |_| AlertKind::Text, |_| AlertKind::Heartbeat]
+    Severity [|_| Severity::Fault, |_| Severity::Warning]
     StopNotice [|_| StopNotice::Daemon, |_| StopNotice::Host]
     Reason [
         |_| Reason::Removable, |_| Reason::History, |_| Reason::Orphaned, |_| Reason::NeverAssigned,

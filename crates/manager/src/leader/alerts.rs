@@ -1,0 +1,176 @@
+//! Sends problems and heartbeats to the addresses of alerts.
+//!
+//! One loop looks at the list of problems. Each alert has a future of its own, which asks [`notify`] for
+//! the next message and passes it to [`webhook`]. So a receiver that hangs delays only its own messages.
+//!
+//! The leader replicates what it has sent. A cluster without a quorum has no leader and cannot write, so
+//! every manager also reports that one problem by itself, and remembers it in memory.
+
+mod notify;
+pub(crate) mod webhook;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use swarm_raft::Lane;
+use swarm_types::object::alert::{Alert, AlertKind, Delivery};
+use swarm_types::problem::{Problem, ProblemKind};
+use swarm_types::{Change, Group, IdSource, RequestId, Timestamp};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use self::notify::Sightings;
+use super::while_leading;
+use crate::{Core, problems};
+
+/// Time between two looks at the problems.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two messages to one receiver. Slack takes one message a second.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two heartbeats.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// Pause after the first failed request. It doubles with each further one.
+const MIN_BACKOFF: Duration = Duration::from_secs(5);
+/// Longest pause after a failed request.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// How long a read or a commit may take.
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// Which problems a manager sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Duty {
+    /// All but the loss of the quorum, and the heartbeats.
+    Leader,
+    /// Only that it hears no leader.
+    AnyManager,
+}
+
+impl Duty {
+    fn problems(self, core: &Core) -> Vec<Problem> {
+        if self == Self::AnyManager && core.is_fit() {
+            return Vec::new();
+        }
+        let mut all = problems::list(core);
+        all.retain(|it| (it.kind == ProblemKind::NoQuorum) == (self == Self::AnyManager));
+        all
+    }
+}
+
+/// Sends alerts until this manager stops.
+pub(crate) async fn run(core: Arc<Core>) {
+    tokio::select! {
+        () = while_leading(&core, |_| serve(&core, Duty::Leader)) => {}
+        () = serve(&core, Duty::AnyManager) => {}
+    }
+}
+
+/// Never returns.
+async fn serve(core: &Core, duty: Duty) {
+    let (started, sightings) = (Instant::now(), watch::Sender::new(Sightings::default()));
+    let (mut senders, mut served) = (FuturesUnordered::new(), BTreeSet::<RequestId>::new());
+    let mut ticks = interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Some(id) = senders.next() => {
+                served.remove(&id);
+                continue;
+            }
+        }
+        let Some(cluster) = core.raft.snapshot().cluster().cloned() else { continue };
+        let has_receiver = cluster.alerts.iter().any(|it| it.kind != AlertKind::Heartbeat);
+        let found = if has_receiver { duty.problems(core) } else { Vec::new() };
+        sightings.send_modify(|it| it.observe(found, started.elapsed(), Timestamp::now()));
+        for alert in cluster.alerts.iter().filter(|alert| served.insert(alert.id)) {
+            senders.push(serve_alert(core, duty, alert.clone(), sightings.subscribe()));
+        }
+    }
+}
+
+/// Returns the id of the alert after its removal.
+async fn serve_alert(
+    core: &Core,
+    duty: Duty,
+    mut alert: Alert,
+    sightings: watch::Receiver<Sightings>,
+) -> RequestId {
+    if duty == Duty::AnyManager {
+        alert.sent.clear();
+    }
+    let (mut backoff, mut is_recorded) = (MIN_BACKOFF, true);
+    while stored(core, alert.id, |_| ()).is_some() {
+        let (result, pause) = match (alert.kind, duty) {
+            (AlertKind::Heartbeat, Duty::AnyManager) => (None, HEARTBEAT_INTERVAL),
+            // A leader that cannot reach its quorum is no sign of life.
+            (AlertKind::Heartbeat, Duty::Leader) => {
+                match core.raft.read(Instant::now() + DEADLINE).await.is_ok() {
+                    true => (Some(webhook::send(&alert, &[]).await), HEARTBEAT_INTERVAL),
+                    false => (None, MESSAGE_INTERVAL),
+                }
+            }
+            _ => (send_next(&mut alert, &sightings).await, MESSAGE_INTERVAL),
+        };
+        if duty == Duty::Leader {
+            is_recorded &= alert.kind == AlertKind::Heartbeat || result != Some(Ok(()));
+            if !is_recorded {
+                is_recorded =
+                    record(core, Change::SetSentProblems(alert.id, alert.sent.clone())).await;
+            }
+            if let Some(result) = &result {
+                record_delivery(core, alert.id, result).await;
+            }
+        }
+        if let Some(Err(error)) = result {
+            if backoff == MIN_BACKOFF {
+                tracing::warn!(alert = alert.name, error, "an alert is not delivered yet");
+            }
+            sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(2 * backoff);
+        } else {
+            backoff = MIN_BACKOFF;
+            sleep(pause).await;
+        }
+    }
+    alert.id
+}
+
+/// `None` if no message is due. A message that fails is not kept: the next attempt has the present text.
+async fn send_next(
+    alert: &mut Alert,
+    sightings: &watch::Receiver<Sightings>,
+) -> Option<Result<(), String>> {
+    let message = sightings.borrow().next_message(&alert.sent)?;
+    let result = webhook::send(alert, &message.lines).await;
+    if result.is_ok() {
+        alert.sent = message.sent;
+    }
+    Some(result)
+}
+
+/// Reads from the replicated alert; `None` after its removal.
+fn stored<T>(core: &Core, id: RequestId, read: impl FnOnce(&Alert) -> T) -> Option<T> {
+    let snapshot = core.raft.snapshot();
+    snapshot.cluster()?.alerts.iter().find(|alert| alert.id == id).map(read)
+}
+
+/// Stores the result of a request for `swarm alert ls`, if it differs from the one before.
+pub(crate) async fn record_delivery(core: &Core, id: RequestId, result: &Result<(), String>) {
+    let error = result.clone().err().unwrap_or_default();
+    let is_known = |alert: &Alert| alert.delivery.as_ref().is_some_and(|it| it.error == error);
+    if stored(core, id, is_known) == Some(false) {
+        let delivery = Delivery { since: Timestamp::now(), error };
+        record(core, Change::SetAlertDelivery(id, delivery)).await;
+    }
+}
+
+/// Returns whether the change was committed.
+async fn record(core: &Core, change: Change) -> bool {
+    let group =
+        Group { request: IdSource::system().draw(), expect: Vec::new(), changes: vec![change] };
+    let proposed = core.raft.propose(Lane::Control, group, Instant::now() + DEADLINE).await;
+    proposed.inspect_err(|error| tracing::debug!(%error, "an alert is not recorded yet")).is_ok()
+}

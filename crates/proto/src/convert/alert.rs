@@ -1,0 +1,13 @@
+//! Alerts.
+
+use swarm_types::object::alert::{Alert, AlertKind, Delivery, SentProblem};
+
+use crate::codec::{mirror, words};
+
+mirror!(Alert { id: id, name: same, kind: word, url: need, delivery: maybe, sent: list });
+mirror!(Delivery { error: same } as { since_ns = since: time });
+mirror!(SentProblem { key: same, severity: word, text: same, cause: same });
+
+words! {
+    AlertKind { Json, Text, Heartbeat }
+}
