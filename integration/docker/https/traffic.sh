@@ -31,7 +31,6 @@ stop_clients() {
 case_protocols() {
     local clients=() node answer began
     local -x ROOTS=$dir/internal.pem
-    need_packages python3-grpcio
     on m1 route root >"$ROOTS"
     python_service echo serve --constraint node.hostname==m1
     python_service calls serve-grpc
@@ -92,8 +91,6 @@ rate() {
 # Compares a route with the same Traefik set up by hand: one router, to the name of the service on an overlay.
 case_throughput() {
     local place=(--constraint node.hostname==m1) round
-    need_packages nghttp2-client
-    image nginx:1 --app nginx
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=hand.internal \
         -keyout "$dir/hand.key" -out "$dir/hand.pem" 2>/dev/null
     cat >"$dir/hand.yml" <<'END'

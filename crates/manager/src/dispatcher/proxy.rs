@@ -52,7 +52,8 @@ fn config(view: &Snapshot) -> v1::ProxyConfig {
     for (service, route) in view.routes() {
         let host = route.host.as_str().to_owned();
         if let Some(issued) = view.certificate_by_name(&host).and_then(|it| it.issued.as_ref()) {
-            certificates.insert(host.clone(), &issued.pair);
+            // Several names can share one certificate.
+            certificates.insert(&issued.pair.chain, &issued.pair);
         }
         routes.push(v1::ProxyRoute { host, path: route.path, service: field::put_id(service.id) });
     }
