@@ -1,6 +1,6 @@
 route:
   receiver: team
-  group_by: [alertname]
+  group_by: [alertname, kind]
   repeat_interval: 12h
 
 receivers:
