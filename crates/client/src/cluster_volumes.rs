@@ -30,8 +30,6 @@ pub struct ClusterVolume {
     pub copies: Vec<NodeId>,
     /// Failed and overdue backups and standby copies, for the user.
     pub faults: Vec<String>,
-    /// A service mounts this `single` volume, which has data, no backup and no schedule for one.
-    pub lacks_backup: bool,
     /// Why a failover cannot use its standby copy; empty if it can, or if there is none.
     pub standby_problem: String,
 }
@@ -48,7 +46,6 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             problem: it.problem,
             services: it.services,
             faults: it.faults,
-            lacks_backup: it.lacks_backup,
             standby_problem: it.standby_problem,
             copies: it.copies.iter().map(|id| field::id(id, "copies")).collect::<Result<_, _>>()?,
         })

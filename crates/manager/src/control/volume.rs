@@ -146,7 +146,7 @@ fn listed(
     clock: (Timestamp, Duration),
 ) -> v1::ListedVolume {
     use v1::listed_volume::State;
-    let (mut faults, lacks_backup) = (status.faults(clock), status.lacks_backup());
+    let mut faults = status.faults(clock);
     faults.extend(missing_repository(
         snapshot,
         status.volume.name(),
@@ -164,7 +164,6 @@ fn listed(
     };
     v1::ListedVolume {
         faults,
-        lacks_backup,
         standby_problem: standby_problem.unwrap_or_default(),
         volume: Some(volume.as_ref().into()),
         state: state.into(),

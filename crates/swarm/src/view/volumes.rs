@@ -116,7 +116,6 @@ pub(crate) mod tests {
             copies: vec![nodes[1].id, nodes[2].id],
             faults: Vec::new(),
             standby_problem: String::new(),
-            lacks_backup: false,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }
     }
