@@ -81,7 +81,9 @@ async fn lead(leader: Leader<'_>) {
         // A snapshot that is held keeps old versions of objects in memory.
         drop(snapshot);
         tokio::select! {
-            Some(host) = running.next() => _ = in_flight.remove(&host),
+            Some(host) = running.next() => {
+                in_flight.remove(&host);
+            }
             () = sleep(wake_at.since(now)) => {}
             changed = next_change(watch) => if let Err(WatchError::Stopped(_)) = changed { return },
         }
