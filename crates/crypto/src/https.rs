@@ -30,6 +30,8 @@ use crate::ca::{CaError, NodeKey, ROOT_CA_EXPIRY, RootCa, from_seconds, params, 
 const INTERNAL_DOMAINS: [&str; 2] = ["internal", "localhost"];
 /// Lifetime of a certificate of the internal root.
 const INTERNAL_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Longest chain, in bytes of DER. It is replicated for each host name, and sent to all proxy nodes.
+const MAX_CHAIN: usize = 16 << 10;
 
 /// Why a chain and a key cannot serve a host name.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -37,6 +39,9 @@ pub enum InvalidKeyPair {
     /// The chain is empty or damaged.
     #[error("the chain has no valid X.509 certificate in PEM")]
     Chain,
+    /// The chain is too long.
+    #[error("the chain has more than 16 KiB: keep only the certificate and its intermediates")]
+    LongChain,
     /// The key is missing, encrypted or of an unsupported kind.
     #[error("the key is not an unencrypted PEM key (RSA of 2048 to 4096 bits, P-256 or P-384)")]
     Key,
@@ -132,7 +137,7 @@ pub fn request(host: &str) -> Result<(Vec<u8>, Sensitive), CaError> {
 /// Checks that a chain and a key in PEM belong together and serve `host`. Dates and issuer are not
 /// checked.
 ///
-/// Both texts may contain other PEM sections. The chain of the result has only certificates.
+/// Both texts may contain other PEM sections. The result has only the certificates and the key.
 ///
 /// # Errors
 ///
@@ -147,14 +152,21 @@ pub fn check(
     let certified = parse(chain, key)?;
     let leaf = certified.cert.first().ok_or(InvalidKeyPair::Chain)?;
     let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| InvalidKeyPair::Chain)?;
-    let names = dns_names(&parsed);
+    if certified.cert.iter().map(|it| it.len()).sum::<usize>() > MAX_CHAIN {
+        return Err(InvalidKeyPair::LongChain);
+    }
+    let mut names = dns_names(&parsed);
     let verified = ParsedCertificate::try_from(leaf).map_err(|_| InvalidKeyPair::Chain)?;
     if !ServerName::try_from(host).is_ok_and(|name| verify_server_name(&verified, &name).is_ok()) {
         return Err(InvalidKeyPair::OtherNames { host: host.to_owned(), names });
     }
+    let common = parsed.subject().iter_common_name().filter_map(|it| it.as_str().ok());
+    names.extend(common.map(str::to_ascii_lowercase));
+    names.sort_unstable();
+    names.dedup();
     let chain = certified.cert.iter().map(|certificate| to_pem(certificate)).collect();
     Ok(Issued {
-        pair: KeyPair { chain, key: key.clone() },
+        pair: KeyPair { chain, key: only_key(key)? },
         names,
         not_before: from_seconds(parsed.validity().not_before.timestamp()),
         not_after: from_seconds(parsed.validity().not_after.timestamp()),
@@ -184,6 +196,17 @@ fn parse(chain: &[u8], key: &Sensitive) -> Result<CertifiedKey, InvalidKeyPair> 
         Err(rustls::Error::InconsistentKeys(_)) => Err(InvalidKeyPair::Mismatch),
         Err(_) => Err(InvalidKeyPair::Chain),
     }
+}
+
+/// The PEM section with the key.
+fn only_key(text: &Sensitive) -> Result<Sensitive, InvalidKeyPair> {
+    let key = PrivateKeyDer::from_pem_slice(text.expose()).map_err(|_| InvalidKeyPair::Key)?;
+    let tag = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    Ok(Sensitive::new(pem::encode(&pem::Pem::new(tag, key.secret_der())).into_bytes()))
 }
 
 fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
@@ -265,13 +288,17 @@ mod tests {
             ("a.b.example.com", &chain, &key, uncovered("a.b.example.com")),
             ("shop.example.com", &chain, &other, Some(InvalidKeyPair::Mismatch)),
             ("shop.example.com", &junk, &key, Some(InvalidKeyPair::Chain)),
+            ("shop.example.com", &chain.repeat(99), &key, Some(InvalidKeyPair::LongChain)),
             ("shop.example.com", &key, &chain, Some(InvalidKeyPair::Chain)),
             ("shop.example.com", &chain, &chain, Some(InvalidKeyPair::Key)),
         ] {
             let (key, source) = (Sensitive::new(key.clone().into()), CertificateSource::Secret);
             let checked = check(host, chain.as_bytes(), &key, source, String::new());
 
-            assert!(checked.iter().all(|it| !it.pair.chain.contains("PRIVATE")));
+            if let Ok(Issued { pair, .. }) = &checked {
+                assert!(!pair.chain.contains("PRIVATE") && pair.key.expose().len() < 300);
+                assert!(certified_key(pair).is_ok());
+            }
             assert_eq!(checked.err(), error, "{host}");
         }
     }

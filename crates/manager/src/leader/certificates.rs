@@ -28,7 +28,7 @@ use swarm_types::object::certificate::{CertificateSource, Issued};
 use swarm_types::spec::Annotations;
 use swarm_types::{
     Certificate, Change, Cluster, Expect, Expected, Group, IdSource, Meta, Object, ObjectId,
-    Timestamp, proxy,
+    Timestamp,
 };
 use tokio::time::sleep;
 
@@ -104,7 +104,7 @@ fn is_relevant(event: &Event) -> bool {
     event.before().into_iter().chain(event.after()).any(|object| match object {
         Object::Cluster(_) | Object::Secret(_) | Object::Certificate(_) => true,
         Object::Service(service) => service.spec.is_routed(),
-        Object::Task(task) => task.template.service_annotations.name == proxy::NAME,
+        Object::Task(task) => task.template.is_proxy(),
         _ => false,
     })
 }
@@ -137,6 +137,10 @@ impl<'a> Leader<'a> {
             }
             Step::ForgetAttempts => {
                 self.store(Certificate { attempts: None, ..certificate }).map(drop).boxed()
+            }
+            Step::Withdraw => {
+                let withdrawn = Certificate { issued: None, attempts: None, ..certificate };
+                self.store(withdrawn).map(drop).boxed()
             }
             Step::SetUnused(unused_since) => {
                 self.store(Certificate { unused_since, ..certificate }).map(drop).boxed()

@@ -62,7 +62,7 @@ pub struct KeyPair {
 pub struct Issued {
     /// The chain and its key.
     pub pair: KeyPair,
-    /// The DNS names in the certificate, in lower case. They may be wildcards.
+    /// Its DNS names and its common name, in lower case. The proxy selects it by any of them.
     pub names: Vec<String>,
     /// Start of its validity.
     pub not_before: Timestamp,

@@ -11,7 +11,7 @@ use swarm_crypto::https;
 use swarm_types::object::certificate::{CertificateSource, Issued};
 use swarm_types::text::with_causes;
 use swarm_types::{Certificate, Cluster, Sensitive};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::dns_check;
 use super::schedule::{self, Failure, Stage};
@@ -24,6 +24,8 @@ const POLL: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(200))
     .backoff(1.5)
     .timeout(Duration::from_secs(90));
+/// Wait that replaces the check. Traefik listens about a second after its task runs.
+const PROXY_START: Duration = Duration::from_secs(3);
 /// Minimum wait after an error of the server or of the connection to it.
 const MIN_WAIT: Duration = Duration::from_secs(10);
 /// Wait after a rate limit without `Retry-After`.
@@ -53,7 +55,9 @@ impl Client {
                 "no email address for ACME is set: run `swarm update --acme-email ADDRESS`",
             ));
         };
-        if !config.acme_skip_check {
+        if config.acme_skip_check {
+            sleep(PROXY_START).await;
+        } else {
             let (host, required) = (certificate.host(), schedule::required_addresses(certificate));
             let checked = dns_check::leads_here(host, port, &key.thumbprint, required).await;
             checked.map_err(|error| Stage::Check.failure(error))?;
@@ -161,7 +165,7 @@ fn advice(kind: &str) -> &'static str {
         "rateLimited" => "the leader tries again when the limit allows it",
         "connection" => "open port 80 of the proxy nodes to the internet",
         "dns" | "unauthorized" | "incorrectResponse" => {
-            "point all public A and AAAA records of the name to proxy nodes"
+            "point all public A records of the name to proxy nodes, and remove AAAA records"
         }
         "caa" => "allow this authority in the CAA record of the domain",
         "rejectedIdentifier" => {

@@ -95,8 +95,8 @@ fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Re
             Probe::Other(status) => {
                 return Err(format!(
                     "{host} does not lead to this cluster: another server answers at {address} \
-                     with HTTP status {status}; point all its A and AAAA records to proxy nodes. \
-                     {WAY_OUT}"
+                     with HTTP status {status}; point all its A records to proxy nodes, and remove \
+                     AAAA records. {WAY_OUT}"
                 ));
             }
         }
@@ -110,7 +110,7 @@ fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Re
              DNS record, and open port 80 of the proxy nodes. {WAY_OUT}"
         )),
         None => Err(format!(
-            "{host} does not resolve: add a DNS record (A or AAAA) with the address of a proxy node"
+            "{host} does not resolve: add an A record with the address of a proxy node"
         )),
     }
 }

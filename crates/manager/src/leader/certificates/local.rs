@@ -3,7 +3,7 @@
 use swarm_crypto::https;
 use swarm_state::Snapshot;
 use swarm_types::object::certificate::{AcmeAccount, Issued};
-use swarm_types::route::OwnCertificate;
+use swarm_types::route::{HostName, OwnCertificate};
 use swarm_types::text::with_causes;
 use swarm_types::{Cluster, Timestamp};
 
@@ -79,5 +79,40 @@ fn from_secrets(
     if now < issued.not_before {
         return Err(Failure { stage: Stage::Check, ..refuse("it is not valid yet") });
     }
+    if let Some(other) = foreign_name(snapshot, host, &issued) {
+        let error = format!(
+            "the certificate also names {other}, a host name of another stack: use a certificate \
+             without that name, or the same files in both stacks"
+        );
+        return Err(Stage::Check.failure(error));
+    }
     Ok(issued)
+}
+
+/// A host name of another stack that the user's certificate for `host` would take over.
+///
+/// Traefik selects certificates by their names, not by routes. A wildcard does no harm, because an exact
+/// name wins. Two stacks may use the same certificate, also while they replace it one after the other.
+pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> Option<HostName> {
+    let stack_of = |host: &HostName| {
+        snapshot.routes_of(host).next().map(|(service, _)| service.spec.annotations.stack())
+    };
+    let secrets_of = |host: &HostName| {
+        let own = snapshot.own_certificate(host)?;
+        let [chain, key] = [own.chain, own.key].map(|name| snapshot.secret_by_name(&name));
+        Some((&chain?.spec.data, &key?.spec.data))
+    };
+    let host: HostName = host.parse().ok()?;
+    let stack = stack_of(&host)?;
+    // Traefik splits names at commas, and ignores dots at their end.
+    let names = issued.names.iter().flat_map(|name| name.split(','));
+    names.filter_map(|name| name.trim().trim_end_matches('.').parse::<HostName>().ok()).find(
+        |other| {
+            let served =
+                snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
+            stack_of(other).is_some_and(|it| it != stack)
+                && served.is_none_or(|it| it.pair != issued.pair)
+                && secrets_of(other).is_none_or(|theirs| Some(theirs) != secrets_of(&host))
+        },
+    )
 }

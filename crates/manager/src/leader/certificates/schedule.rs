@@ -13,6 +13,7 @@ use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::{Certificate, TaskState, Timestamp};
 
 use super::dns_check::Required;
+use super::local::foreign_name;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long the certificate of a removed route is kept. Let's Encrypt issues only 5 certificates a
@@ -44,6 +45,8 @@ pub(super) enum Step {
     Obtain(Wanted),
     /// Remove attempts with other inputs: the user has returned to those of the present certificate.
     ForgetAttempts,
+    /// Stop serving a user's certificate, because another stack now has one of its names.
+    Withdraw,
     /// Write [`Certificate::unused_since`].
     SetUnused(Option<Timestamp>),
     /// Remove the certificate.
@@ -99,7 +102,13 @@ pub(super) fn steps(snapshot: &Snapshot, now: Timestamp) -> Vec<(String, Step)> 
     // Without an email address the attempt fails at once, and tells the user so.
     let may_order = config.acme_email.is_empty() || proxy_runs(snapshot);
     let steps = hosts.into_iter().map(|(host, wanted)| {
-        let step = step(wanted, snapshot.certificate_by_name(&host).map(|it| &**it), now);
+        let stored = snapshot.certificate_by_name(&host).map(|it| &**it);
+        let own = stored.and_then(|it| it.issued.as_ref());
+        let own = own.filter(|it| it.source == CertificateSource::Secret);
+        let step = match own.and_then(|it| foreign_name(snapshot, &host, it)) {
+            Some(_) => Step::Withdraw,
+            None => step(wanted, stored, now),
+        };
         (host, if step.is_order() && !may_order { Step::Wait(None) } else { step })
     });
     let mut steps: Vec<_> = steps.collect();

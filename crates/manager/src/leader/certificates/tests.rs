@@ -6,10 +6,11 @@ use std::sync::Mutex;
 
 use swarm_types::object::service::Endpoint;
 use swarm_types::route::{CERTIFICATE_LABEL, LABEL};
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Secret, Sensitive, Service, ServiceId};
+use swarm_types::{Secret, Sensitive, Service, ServiceId, proxy};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -47,7 +48,8 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
     let mut world = World::new().await;
     let mut tasks = JoinSet::new();
     tasks.spawn(run(world.core.clone()));
-    let own = rcgen::generate_simple_self_signed(["a.example".to_owned()]).unwrap();
+    let own = rcgen::generate_simple_self_signed(["a.example", "bank.internal"].map(str::to_owned))
+        .unwrap();
     let data =
         Sensitive::new(format!("{}{}", own.cert.pem(), own.signing_key.serialize_pem()).into());
     let annotations = Annotations { name: "pem".to_owned(), ..Annotations::default() };
@@ -70,6 +72,14 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
     assert!(uncovered.needs_user() && uncovered.error().unwrap().contains("not for b.example"));
     world.change(Change::RemoveService(wiki)).await;
     until(&world.core, |state| (state.certificates().count() == 2).then_some(())).await;
+
+    // The proxy would serve the certificate of the shop for the name of the other stack.
+    add_route(&mut world, "bank", &[(LABEL, "bank.internal"), (NAMESPACE_LABEL, "bank")]).await;
+    let withdrawn = until(&world.core, |state| {
+        state.certificate_by_name("a.example").filter(|it| it.error().is_some()).cloned()
+    })
+    .await;
+    assert!(withdrawn.issued.is_none() && withdrawn.error().unwrap().contains("bank.internal"));
 }
 
 /// Answers challenges on a port of `localhost` as a proxy node does, and returns the port.
@@ -162,7 +172,7 @@ async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificat
     *thumbprint.lock().unwrap() = cluster.acme_account.as_ref().unwrap().thumbprint.clone();
     let issued = attempt(leader, &cluster).await;
     assert_eq!(issued.attempts, None);
-    assert_eq!(issued.valid(Timestamp::now()).unwrap().names, ["localhost"]);
+    assert_eq!(issued.valid(Timestamp::now()).unwrap().source, CertificateSource::Acme);
 
     // After a rotation of the root the account is new, and the proxy still has the old thumbprint.
     cluster.root_ca.digest.push('1');
