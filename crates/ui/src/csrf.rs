@@ -37,7 +37,7 @@ pub(crate) fn has_token(headers: &HeaderMap, session: &PageSession) -> bool {
 #[cfg(test)]
 mod tests {
     use axum::http::Request;
-    use swarm_types::Timestamp;
+    use swarm_types::{IdSource, Timestamp};
 
     use super::*;
 
@@ -80,6 +80,7 @@ mod tests {
         let session = PageSession {
             user: None,
             key: Vec::new(),
+            manager: IdSource::seeded(1).draw(),
             account: String::new(),
             token_hash: token_hash(b"cookie"),
             csrf_hash: token_hash(b"csrf"),

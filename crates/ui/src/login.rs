@@ -4,6 +4,7 @@
 //! token is in no log, and the preview of a chat does not use the link up.
 
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use maud::html;
@@ -15,9 +16,14 @@ use crate::session::{self, Session};
 use crate::view;
 
 /// The login page. `actions.js` shows the button if the address has a token.
-pub(crate) fn page(status: StatusCode) -> Response {
+///
+/// `swarm ui` starts a browser with `?now`, which presses the button. A link on another site must not do
+/// that, because it could replace the session with that of another user.
+pub(crate) fn page(status: StatusCode, request: &Parts) -> Response {
+    let is_direct = request.headers.get("sec-fetch-site").is_some_and(|it| it == "none");
+    let is_now = is_direct && request.uri.query() == Some("now");
     let text = html! {
-        div id="login" {
+        div id="login" data-now[is_now] {
             p id="no-link" {
                 "Run " code { "swarm ui" } " on your machine or on a manager. It logs this browser in \
                  for 30 days, with your rights. For a phone, open the link that "

@@ -52,12 +52,12 @@ async fn route(server: &Server, request: &Parts) -> Response {
     }
     match (is_post, path, path.strip_prefix("/assets/")) {
         (false, _, Some(name)) => return asset(name, request),
-        (false, "/login", _) => return login::page(StatusCode::OK),
+        (false, "/login", _) => return login::page(StatusCode::OK, request),
         (true, "/login", _) => return login::log_in(&server.sessions, headers).await,
         _ => {}
     }
     let Some(session) = Session::of(&server.sessions, headers) else {
-        return login::page(StatusCode::UNAUTHORIZED);
+        return login::page(StatusCode::UNAUTHORIZED, request);
     };
     if is_post && path == "/logout" {
         return login::log_out(&server.sessions, &session).await;

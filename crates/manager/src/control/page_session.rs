@@ -10,6 +10,7 @@ use swarm_access::Caller;
 use swarm_crypto::ca::{UserSecret, token_hash};
 use swarm_raft::WatchError;
 use swarm_state::Snapshot;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, IdSource, PageSession, Principal, Sensitive, Timestamp};
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -76,6 +77,7 @@ impl PageSessions {
         let mut link = PageSession {
             user: None,
             key: Vec::new(),
+            manager: self.0.node,
             account: String::new(),
             token_hash: token_hash(token.expose()),
             csrf_hash: Vec::new(),
@@ -176,7 +178,10 @@ fn find(snapshot: &Snapshot, token_hash: &[u8], now: Timestamp) -> Option<(PageS
     let mut sessions = snapshot.cluster()?.page_sessions.iter();
     let session = sessions.find(|it| it.token_hash == token_hash && now < it.expires_at)?;
     let caller = match session.user {
-        None => Caller { name: session.account.clone(), ..Caller::local_admin() },
+        None => {
+            snapshot.node(&session.manager).filter(|node| node.role == NodeRole::Manager)?;
+            Caller { name: session.account.clone(), ..Caller::local_admin() }
+        }
         Some(id) => {
             let user = users::active(snapshot, id, now).ok()?;
             user.key(&session.key)?;

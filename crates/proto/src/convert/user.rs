@@ -20,6 +20,7 @@ mirror!(UserKey { fingerprint: same, token: need } as { expires_at_ns = expires_
 mirror!(PageSession {
     user: maybe_id,
     key: same,
+    manager: id,
     account: same,
     token_hash: same,
     csrf_hash: same,

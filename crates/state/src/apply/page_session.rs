@@ -24,6 +24,14 @@ impl Txn {
         self.update(cluster, Writer::Report)
     }
 
+    /// For a restore: the backup may have sessions that have ended since.
+    pub(super) fn forget_page_sessions(&mut self) -> Result<(), Refusal> {
+        let cluster = self.tables.cluster.as_ref().filter(|it| !it.page_sessions.is_empty());
+        let Some(cluster) = cluster else { return Ok(()) };
+        let cluster = Cluster { page_sessions: Vec::new(), ..Cluster::clone(cluster) };
+        self.update(cluster, Writer::Report)
+    }
+
     pub(super) fn remove_page_session(&mut self, token_hash: &[u8]) -> Result<(), Refusal> {
         let Some(cluster) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
         let found = cluster.page_sessions.iter().position(|it| it.token_hash == token_hash);

@@ -49,6 +49,7 @@ impl Txn {
             let node = Node { session: None, status, unreported_since: self.index, ..node };
             self.update(node, Writer::Planner)?;
         }
+        self.forget_page_sessions()?;
         self.forget_volume_operations()
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Timestamp, UserId};
+use crate::{NodeId, Timestamp, UserId};
 
 /// The session of a browser, or the login link that may begin a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -11,6 +11,8 @@ pub struct PageSession {
     pub user: Option<UserId>,
     /// Fingerprint of the user's key at the login. The session ends when the user loses that key.
     pub key: Vec<u8>,
+    /// The manager that made the link. The session of its socket's admin ends when the node is no manager.
+    pub manager: NodeId,
     /// For the admin of a socket, the account on the host that asked for the link. Empty for a user.
     pub account: String,
     /// SHA-256 of the token in the cookie or in the link.

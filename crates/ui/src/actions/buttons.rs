@@ -6,9 +6,9 @@
 use maud::{Markup, html};
 use swarm_access::{Caller, authorize};
 use swarm_client::{ClusterVolume, ServiceRow};
-use swarm_types::Node;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
+use swarm_types::{Node, proxy};
 
 use super::Action;
 use crate::Visitor;
@@ -70,7 +70,9 @@ fn offered(target: Target<'_>) -> (&str, &str, Vec<Action>) {
                 Some(if mode.is_job() { Action::RunJob } else { Action::Restart }),
                 service.previous.is_some().then_some(Action::RollBackService),
             ];
-            let actions = actions.into_iter().flatten().collect();
+            // Only the managers write the proxy.
+            let is_proxy = proxy::is_name(&service.spec.annotations.name);
+            let actions = actions.into_iter().flatten().filter(|_| !is_proxy).collect();
             (service.spec.annotations.stack(), service.id.as_str(), actions)
         }
         Target::Volume(ClusterVolume { volume, .. }) => {

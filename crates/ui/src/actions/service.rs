@@ -59,6 +59,9 @@ pub(super) fn restart(row: ServiceRow) -> Result<Question, Refusal> {
     let Some(settings) = spec.update.as_ref().filter(|_| !spec.mode.is_job()) else {
         return Err(Refusal::conflict(format!("{name} is a job: run it instead.")));
     };
+    if row.desired == 0 {
+        return Err(Refusal::conflict(format!("{name} has no task to restart.")));
+    }
     let at_once = match settings.parallelism {
         0 => row.desired,
         limit => limit.min(row.desired),

@@ -26,8 +26,6 @@
       token = location.hash.slice(1);
       document.getElementById('no-link').hidden = true;
       document.getElementById('link').hidden = false;
-      // `swarm ui` adds this when it starts the browser itself.
-      if (location.search === '?now') button.click();
     };
     button.addEventListener('click', async () => {
       button.disabled = true;
@@ -41,6 +39,7 @@
     });
     addEventListener('hashchange', readLink);
     readLink();
+    if (token && 'now' in login.dataset) button.click();
     return;
   }
 

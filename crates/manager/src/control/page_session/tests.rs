@@ -4,7 +4,7 @@ use swarm_types::{ContainerPrincipal, Meta, Rights, Role, Stacks, User, UserId};
 use tonic::Code;
 
 use super::*;
-use crate::testing::World;
+use crate::testing::{World, manager};
 
 fn ann(id: UserId) -> User {
     let token = UserToken { hash: vec![0; 32], expires_at: Timestamp::default() };
@@ -91,6 +91,20 @@ async fn a_session_follows_its_user() {
         world.change(change.clone()).await;
         assert_eq!(role(), expected, "{change:?}");
     }
+}
+
+#[tokio::test]
+async fn the_session_of_a_local_admin_ends_with_the_role_of_its_manager() {
+    let (mut world, sessions, user) = world_with_ann().await;
+    let admin = log_in(&sessions, &Caller::local_admin()).await;
+    let ann = log_in(&sessions, &caller(&user)).await;
+    assert!(sessions.find(&admin).is_some());
+
+    let other = Change::CreateNode(Box::new(manager(world.ids.draw())));
+    world.change(other).await;
+    world.change(Change::SetNodeRole(world.node, NodeRole::Worker)).await;
+
+    assert!(sessions.find(&admin).is_none() && sessions.find(&ann).is_some());
 }
 
 #[tokio::test]

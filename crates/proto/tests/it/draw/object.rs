@@ -53,7 +53,7 @@ fields! {
     RemovedNode { node, until }
     User { id, meta, annotations, rights, expires_at, oidc, token, keys }
     OidcIdentity { issuer, subject }
-    PageSession { user, key, account, token_hash, csrf_hash, expires_at }
+    PageSession { user, key, manager, account, token_hash, csrf_hash, expires_at }
     UserToken { hash, expires_at }
     UserKey { fingerprint, token, expires_at }
     Node {
