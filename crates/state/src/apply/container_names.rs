@@ -3,7 +3,6 @@
 //! A rollback is never refused for a name, because it may be the only way back to a working service. So two
 //! services can have the same name, and both must stay changeable.
 
-use swarm_types::object::deployment::DeployAction;
 use swarm_types::{Change, Object, ObjectId, Refusal, Service};
 
 use super::{Txn, invalid};
@@ -25,12 +24,6 @@ impl Txn {
         if deployment.map_or(!has_origin, |it| it.is_rollback) {
             return Ok(());
         }
-        let stays = |service: &Service| {
-            let mut entries = deployment.into_iter().flat_map(|it| &it.services);
-            !entries.any(|it| {
-                it.action == DeployAction::Remove && it.name == service.spec.annotations.name
-            })
-        };
         for change in changes {
             let (id, name) = match change {
                 Change::CreateService(service) => (service.id, service.spec.container_name()),
@@ -46,7 +39,7 @@ impl Txn {
                 continue;
             }
             let mut services = self.tables.services.into_iter().map(|(_, service)| service);
-            if let Some(holder) = services.find(|it| it.id != id && has_name(it) && stays(it)) {
+            if let Some(holder) = services.find(|it| it.id != id && has_name(it)) {
                 return invalid(format!(
                     "the container name {name} is in use by service {}: choose another \
                      container_name, or remove that service",
