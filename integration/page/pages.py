@@ -32,10 +32,9 @@ class Pages(PageTest):
         page = self.log_in()
         page.goto("/services/shop_web")
 
-        swarm("exec", "shop_web.2", "touch", "/tmp/end")
+        swarm("exec", "shop_web.2", "sh", "-c", "echo 7 >/tmp/code; mv /tmp/code /tmp/end")
 
-        expect(page.locator("main")).to_contain_text("non-zero exit (3)")
-        expect(page.locator("#facts")).to_contain_text("2 of 3")
+        expect(page.locator("#failures")).to_contain_text("non-zero exit (7)")
         expect(page.locator("#facts")).to_contain_text("3 of 3")
 
     def test_node_shows_the_load_of_its_host(self):

@@ -17,7 +17,8 @@ services:
           sleep 1
         done
         printf '\033[1;31mFATAL\033[0m the database refuses the connection\n' >&2
-        exit 3
+        read code </tmp/end
+        exit $${code:-3}
     deploy: {replicas: 3, restart_policy: {delay: 10s}}
 
   db:

@@ -19,6 +19,8 @@ addEventListener('DOMContentLoaded', () => {
   const SILENCE_MS = 20000
   // Pixels above and below the screen that have rows.
   const MARGIN = 300
+  // Characters of East Asian scripts, which take two columns. The length of an emoji is 2 already.
+  const WIDE = /[\u1100-\u115f\u2e80-\ua4cf\uac00-\ud7a3\uf900-\ufaff\uff00-\uff60]/g
   // Colours of the names of tasks, as numbers of ANSI colours.
   const COLORS = [4, 5, 6, 2, 3, 13, 12, 14]
 
@@ -72,7 +74,7 @@ addEventListener('DOMContentLoaded', () => {
         const stream = task.streams[Number(stderr)]
         if (!stream.line) {
           if (partial && !raw) continue
-          const line = { serial: this.#serial++, at: task.at, task, stderr, text: '', runs: null, size: 0, search: null, matches: false }
+          const line = { serial: this.#serial++, at: task.at, task, stderr, text: '', columns: 0, runs: null, size: 0, search: null, matches: false }
           Object.assign(stream, { line, raw: '' })
           added.push(line)
         }
@@ -90,9 +92,10 @@ addEventListener('DOMContentLoaded', () => {
       const { text, runs, style } = ansi.parse(stream.raw, stream.style)
       // A line may be dropped before its last part arrives.
       if (line.size !== null) {
-        const size = text.length + 30 * (runs?.length ?? 0)
+        const columns = text.length + (text.match(WIDE)?.length ?? 0)
+        const size = columns + 30 * (runs?.length ?? 0)
         this.size += size - line.size
-        Object.assign(line, { text, runs, size, search: null })
+        Object.assign(line, { text, columns, runs, size, search: null })
       }
       if (isLast) Object.assign(stream, { line: null, style: raw && stream.raw.length > MAX_LENGTH ? null : style })
     }
@@ -163,7 +166,7 @@ addEventListener('DOMContentLoaded', () => {
       root.style.setProperty('--indent', `${indent}ch`)
       const width = Math.max(1, look.columns - indent)
       lines.forEach((line, index) => {
-        const rows = Math.ceil((line.text.length + prefix - indent) / width) || 1
+        const rows = Math.ceil((line.columns + prefix - indent) / width) || 1
         this.#tops[index + 1] = this.#tops[index] + rows * look.height
       })
       part('space').style.height = `${this.#tops[lines.length]}px`
@@ -322,7 +325,10 @@ addEventListener('DOMContentLoaded', () => {
     try {
       const response = await fetch(address('lines', query), { signal: AbortSignal.any([stopped, silent.signal]) })
       if (response.status === 401) location.reload()
-      if (!response.ok) return
+      if (!response.ok) {
+        const refusal = new DOMParser().parseFromString(await response.text(), 'text/html').querySelector('.refused')
+        return receive({ notices: [refusal?.textContent || `The manager answers with status ${response.status}.`] })
+      }
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
       for (let chunk; !(chunk = await reader.read()).done && !stopped.aborted;) {
         clearTimeout(timer)
@@ -414,6 +420,8 @@ addEventListener('DOMContentLoaded', () => {
   const observer = new ResizeObserver(() => redraw(true))
   observer.observe(part('scroll'))
   const place = () => root.style.setProperty('--top', `${root.getBoundingClientRect().top + scrollY}px`)
+  // Notes above the viewer come and go.
+  new ResizeObserver(() => requestAnimationFrame(place)).observe(root.closest('main'))
   addEventListener('resize', place)
   place()
 

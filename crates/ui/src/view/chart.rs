@@ -129,7 +129,7 @@ impl Graphs {
                         }
                     }
                     @if highest.is_none() && self.0.is_some() {
-                        p { "No measurements in the last hour" }
+                        p { "No measurements were received" }
                     }
                 }
                 div class="x-axis" aria-hidden="true" {
