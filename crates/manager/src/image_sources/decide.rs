@@ -1,6 +1,7 @@
 //! Who may read an image, who pulls it, and who keeps it. No function here does I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
 use swarm_proto::{field, v1};
@@ -14,6 +15,10 @@ use super::{Holder, Survey};
 const COPIES: usize = 2;
 /// Holders in one answer. Each holder that fails costs the caller time.
 const MAX_HOLDERS: usize = 3;
+/// Time between surveys while all images are from registries.
+const PULLED_PAUSE: Duration = Duration::from_secs(600);
+/// Time between surveys while no node has one of the images. A user may load it, or its holder may return.
+const UNKNOWN_PAUSE: Duration = Duration::from_secs(60);
 
 /// `REPOSITORY@DIGEST`, or the full name with the tag if the image has no digest.
 pub(super) fn name(image: &ImageRef) -> String {
@@ -132,14 +137,12 @@ pub(super) fn must_keep(
             && keepers(snapshot, node, image).into_iter().find(|it| !holds(it)) == Some(node)
 }
 
-/// Whether each image of a survey came from a registry, or is on none of the nodes that are not down.
-pub(super) fn needs_no_keeper(snapshot: &Snapshot, survey: &Survey) -> bool {
-    let is_known = |node: NodeId| snapshot.is_down(node) || survey.responsive.contains(&node);
-    let is_complete = snapshot.nodes().all(|node| is_known(node.id));
-    survey.holders.iter().all(|holders| match holders.is_empty() {
-        true => is_complete,
-        false => holders.iter().all(|it| !it.image.is_loaded),
-    })
+/// How long the next survey for keepers can wait; `None` if a node has a loaded image.
+pub(super) fn pause(survey: &Survey) -> Option<Duration> {
+    if survey.holders.iter().flatten().any(|it| it.image.is_loaded) {
+        return None;
+    }
+    Some(if survey.holders.iter().any(Vec::is_empty) { UNKNOWN_PAUSE } else { PULLED_PAUSE })
 }
 
 /// Where a node gets an image. `survey` is about this image only, and began after `snapshot` was taken.

@@ -32,8 +32,6 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCATE_MAX_AGE: Duration = Duration::from_millis(500);
 /// Age up to which a survey serves the check of copies. Older surveys are dropped.
 const KEEP_MAX_AGE: Duration = Duration::from_secs(10);
-/// Age up to which a survey that found no loaded image spares further ones. A user may load an image later.
-const IDLE_MAX_AGE: Duration = Duration::from_secs(600);
 /// How long this replica may take to get an assignment that another manager has sent.
 const REPLICA_LAG: Duration = Duration::from_secs(2);
 
@@ -64,15 +62,8 @@ pub(crate) struct ImageSources {
     core: Arc<Core>,
     credentials: Credentials,
     surveys: Mutex<BTreeMap<Vec<String>, Slot>>,
-    idle: Mutex<Option<IdleSurvey>>,
-}
-
-/// The last survey that found no image which nodes must keep.
-#[derive(Debug)]
-struct IdleSurvey {
-    images: Vec<String>,
-    at: Instant,
-    survey: Arc<Survey>,
+    /// Images that need no keeper, and the time until which no node is asked about them.
+    idle: Mutex<Option<(Vec<String>, Instant)>>,
 }
 
 impl ImageSources {
@@ -122,17 +113,13 @@ impl ImageSources {
         let snapshot = self.core.raft.snapshot();
         let images: Vec<String> = pinned_images(&snapshot).into_keys().collect();
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_idle = idle().as_ref().is_some_and(|it| {
-            it.images == images
-                && it.at.elapsed() < IDLE_MAX_AGE
-                && decide::needs_no_keeper(&snapshot, &it.survey)
-        });
+        let is_idle = idle().as_ref().is_some_and(|(of, until)| *of == images && Instant::now() < *until);
         if images.is_empty() || is_idle {
             return Vec::new();
         }
         let survey = self.recent(&images, KEEP_MAX_AGE).await;
-        if decide::needs_no_keeper(&snapshot, &survey) {
-            *idle() = Some(IdleSurvey { images, at: Instant::now(), survey });
+        if let Some(pause) = decide::pause(&survey) {
+            *idle() = Some((images, Instant::now() + pause));
             return Vec::new();
         }
         let mut kept = Vec::new();

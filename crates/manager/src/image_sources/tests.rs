@@ -93,21 +93,19 @@ async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
     }
 }
 
-#[tokio::test]
-async fn surveys_rest_unless_a_node_may_have_a_loaded_image() {
-    let (world, nodes) = cluster().await;
-    let (pulled, loaded) = (holder(nodes[0], false, true), holder(nodes[1], true, false));
-    for (holders, answers, expected) in [
-        (vec![pulled.clone()], 1, true),
-        (vec![pulled, loaded], 5, false),
-        (vec![], 5, true),
-        (vec![], 4, false),
+#[test]
+fn surveys_pause_unless_a_node_has_a_loaded_image() {
+    let node = swarm_types::IdSource::system().draw();
+    let (pulled, loaded) = (holder(node, false, true), holder(node, true, false));
+    for (holders, expected) in [
+        (vec![vec![pulled.clone()]], Some(600)),
+        (vec![vec![pulled.clone()], vec![]], Some(60)),
+        (vec![vec![pulled, loaded], vec![]], None),
     ] {
-        let responsive = nodes.iter().copied().take(answers).collect();
-        let survey = Survey { responsive, holders: vec![holders] };
+        let survey = Survey { holders, ..Survey::default() };
 
-        let rests = decide::needs_no_keeper(&world.core.raft.snapshot(), &survey);
+        let seconds = decide::pause(&survey).map(|it| it.as_secs());
 
-        assert_eq!(rests, expected, "{survey:?}");
+        assert_eq!(seconds, expected, "{survey:?}");
     }
 }
