@@ -253,6 +253,8 @@ impl Executor for Containerd {
         if let TaskRuntime::Attachment(_) = task.spec().runtime {
             return self.disconnected(task.id).await;
         }
+        // A restarted daemon replaces a kill switch that was killed. The managers handle an ended primary.
+        let _ = self.watch_primary(task).await;
         let ended = self.runtime.wait(task.id.as_str()).await;
         if !ended.as_ref().is_ok_and(|exit| exit.code == 0) {
             self.report_primary_first(task).await;
