@@ -91,7 +91,8 @@ impl Client {
         if name.is_empty() {
             return Ok(());
         }
-        let tasks = self.local_tasks().await?;
+        // Plain containers must work while the node changes its role, too.
+        let tasks = self.local_tasks().await.unwrap_or_default();
         let mut wanted = tasks.iter().map(|it| &it.task).filter(|task| task.wanted());
         let Some(holder) = wanted.find(|task| task.container_name() == Some(name)) else {
             return Ok(());

@@ -113,7 +113,8 @@ impl ImageSources {
         let snapshot = self.core.raft.snapshot();
         let images: Vec<String> = pinned_images(&snapshot).into_keys().collect();
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_idle = idle().as_ref().is_some_and(|(of, until)| *of == images && Instant::now() < *until);
+        let is_idle =
+            idle().as_ref().is_some_and(|(of, until)| *of == images && Instant::now() < *until);
         if images.is_empty() || is_idle {
             return Vec::new();
         }
