@@ -12,6 +12,7 @@ use immutable_chunkmap::map::Map;
 use immutable_chunkmap::set::Set;
 use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
+use swarm_types::route::Route;
 use swarm_types::spec::service::{Protocol, PublishMode};
 use swarm_types::{
     Certificate, CertificateId, Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId,
@@ -72,7 +73,7 @@ pub(crate) struct Tables {
     /// Published ports of services.
     pub(crate) ports: Keys<PortKey>,
     /// Routes of services.
-    pub(crate) routes: Keys<RouteKey>,
+    pub(crate) routes: Table<RouteKey, Route>,
     /// Tasks of services, in the order of their slots.
     pub(crate) slots: Keys<SlotKey>,
     /// Tasks that have a node.

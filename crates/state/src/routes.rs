@@ -12,18 +12,18 @@ use crate::range::range;
 /// Host name, path and service of a route. Within a group, two services can have the same address.
 pub(crate) type RouteKey = (String, String, ServiceId);
 
-fn keys(service: &Service) -> impl Iterator<Item = RouteKey> + use<> {
-    let id = service.id;
-    service.spec.routes().into_iter().map(move |route| (route.host.to_string(), route.path, id))
+fn entries(service: &Service) -> impl Iterator<Item = (RouteKey, Route)> + use<> {
+    let (id, routes) = (service.id, service.spec.routes());
+    routes.into_iter().map(move |route| ((route.host.to_string(), route.path.clone(), id), route))
 }
 
 impl Tables {
     pub(crate) fn reindex_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
-        for key in old.into_iter().flat_map(keys) {
+        for (key, _) in old.into_iter().flat_map(entries) {
             self.routes.remove_cow(&key);
         }
-        for key in new.into_iter().flat_map(keys) {
-            self.routes.insert_cow(key);
+        for (key, route) in new.into_iter().flat_map(entries) {
+            self.routes.insert_cow(key, Arc::new(route));
         }
     }
 
@@ -36,11 +36,8 @@ impl Tables {
         let (first, last) = host.map_or(("", end.as_str()), |it| (it.as_str(), it.as_str()));
         let first = (first.to_owned(), String::new(), ServiceId::MIN);
         let last = (last.to_owned(), end.clone(), ServiceId::MAX);
-        range(self.routes.root(), first, last).filter_map(|((host, path, id), ())| {
-            let service = self.services.get(id)?;
-            let mut routes = service.spec.routes().into_iter();
-            Some((service, routes.find(|it| it.host.as_str() == host && it.path == *path)?))
-        })
+        let found = range(self.routes.root(), first, last);
+        found.filter_map(|((_, _, id), route)| Some((self.services.get(id)?, Route::clone(route))))
     }
 }
 
