@@ -14,7 +14,7 @@ use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{derived_prefix, original};
-use swarm_types::{Object, ObjectId, Role};
+use swarm_types::{Object, ObjectId, Principal, Role};
 
 use crate::denied::{ADMIN, Grant};
 use crate::{Caller, Denied};
@@ -178,9 +178,18 @@ impl<'a> Ownership<'a> {
         let (id, annotations) = (payload.id(), payload.annotations());
         let object = format!("{} {}", id.kind(), annotations.name);
         check_stack(self.caller, &object, payload.stack())?;
-        if let Some(user) = self.powerful.iter().find(|it| names_payload(&it.task, id, annotations))
-        {
+        if let Some(user) = self.powerful.iter().find(|it| names_payload(it, id, annotations)) {
             return Err(self.reserved(&object, user, "has host access"));
+        }
+        // A container has no grants, and keeps the routes that an admin has written.
+        let is_user = matches!(self.caller.principal, Principal::User(_));
+        for (service, route) in self.state.routes().filter(|_| is_user) {
+            let is_granted = self.caller.rights.has_hostname(&route.host);
+            if !is_granted && is_certificate(&service.spec, id, annotations) {
+                let host = route.host.as_str();
+                let action = format!("change or use {object}, the certificate of {host}");
+                return Err(self.caller.deny(action, Grant::Hostnames(host)));
+            }
         }
         let backup = self.state.cluster().and_then(|it| it.spec.backup.as_ref());
         if matches!(id, ObjectId::Secret(_))
@@ -263,11 +272,20 @@ impl<'a> Ownership<'a> {
     }
 }
 
-/// Whether the task gets this secret or config, now or after a rotation.
-fn names_payload(task: &TaskSpec, id: ObjectId, annotations: &Annotations) -> bool {
+/// Whether this is a version of a secret with the service's certificate or its key.
+fn is_certificate(spec: &ServiceSpec, id: ObjectId, annotations: &Annotations) -> bool {
+    let name = annotations.version_of().unwrap_or(&annotations.name);
+    let names = [name, annotations.name.as_str()];
+    matches!(id, ObjectId::Secret(_))
+        && spec.certificate_secrets().any(|it| names.iter().any(|name| it.eq_ignore_ascii_case(name)))
+}
+
+/// Whether the service gets this secret or config, now or after a rotation.
+fn names_payload(spec: &ServiceSpec, id: ObjectId, annotations: &Annotations) -> bool {
+    let task = &spec.task;
     let has_name = task.container().is_some_and(|container| match id {
         ObjectId::Secret(_) => container.secrets.iter().any(|it| annotations.had_name(&it.name)),
         _ => container.configs.iter().any(|it| annotations.had_name(&it.name)),
     });
-    has_name || task.payloads().any(|it| it == id)
+    has_name || task.payloads().any(|it| it == id) || is_certificate(spec, id, annotations)
 }

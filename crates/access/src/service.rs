@@ -237,8 +237,7 @@ fn check_hostnames(
 ) -> Result<(), Denied> {
     let known = granted.map(ServiceSpec::routes).unwrap_or_default();
     let is_granted = |host: &HostName| {
-        known.iter().any(|it| it.host == *host)
-            || own.caller.rights.hostnames.iter().any(|pattern| host.matches(pattern))
+        known.iter().any(|it| it.host == *host) || own.caller.rights.has_hostname(host)
     };
     let hosts = spec.routes().into_iter().map(|route| route.host);
     let missing: BTreeSet<HostName> = hosts.filter(|host| !is_granted(host)).collect();

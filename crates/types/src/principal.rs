@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::UserId;
+use crate::route::HostName;
 
 /// The identity of a caller. The socket or the certificate of a connection settles it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -53,6 +54,12 @@ impl Rights {
             ports: BTreeSet::new(),
             hostnames: BTreeSet::new(),
         }
+    }
+
+    /// Whether a grant includes the host name.
+    #[must_use]
+    pub fn has_hostname(&self, host: &HostName) -> bool {
+        self.hostnames.iter().any(|pattern| host.matches(pattern))
     }
 
     /// The rights of an admin.

@@ -55,3 +55,21 @@ fn rollback_restores_no_host_name_without_a_grant() {
 
     assert_verdict(world.write(&ann(), &[back]), "--hostname-add bank.example", "rollback");
 }
+
+#[test]
+fn certificate_of_an_admins_route_is_reserved() {
+    for (service, host, expected) in [
+        ("shop_sibling", "shop.example", ""),
+        ("shop_sibling", "bank.example", "the certificate of bank.example"),
+        ("shop_agent", "shop.example", "service shop_agent"),
+    ] {
+        let mut world = World::new();
+        world.apply(&[create_secret(named("shop_pem", "shop"))]);
+        world.apply(&[world.update(service, |spec| {
+            label(spec, LABEL, host);
+            label(spec, CERTIFICATE_LABEL, "SHOP_pem");
+        })]);
+
+        assert_spec(&world, |spec| world.add_secret(spec, "shop_pem"), expected, host);
+    }
+}
