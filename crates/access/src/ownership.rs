@@ -277,7 +277,9 @@ fn is_certificate(spec: &ServiceSpec, id: ObjectId, annotations: &Annotations) -
     let name = annotations.version_of().unwrap_or(&annotations.name);
     let names = [name, annotations.name.as_str()];
     matches!(id, ObjectId::Secret(_))
-        && spec.certificate_secrets().any(|it| names.iter().any(|name| it.eq_ignore_ascii_case(name)))
+        && spec
+            .certificate_secrets()
+            .any(|it| names.iter().any(|name| it.eq_ignore_ascii_case(name)))
 }
 
 /// Whether the service gets this secret or config, now or after a rotation.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::route::{Route, RouteStatus, UnknownPort};
-use swarm_types::{Service, Task, Timestamp, proxy};
+use swarm_types::{Service, Timestamp, proxy};
 
 /// A route counts as stuck if the next attempt for its certificate is further away than this.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
@@ -39,7 +39,12 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             error: error.to_string(),
             is_stuck: true,
         });
-        let obstacle = no_port.or_else(|| proxy.clone()).or(uncertified);
+        let idle = (!runs(view, service)).then(|| Obstacle {
+            waits_for: RouteStatus::NO_TASK,
+            error: last_error.clone(),
+            is_stuck: false,
+        });
+        let obstacle = no_port.or_else(|| proxy.clone()).or(uncertified).or(idle);
         let Obstacle { waits_for, error, is_stuck } =
             obstacle.unwrap_or(Obstacle { waits_for: "", error: last_error, is_stuck: false });
         RouteStatus {
@@ -68,14 +73,18 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
     ports.filter(|port| *port != Err(UnknownPort::NotReported)).try_fold(0, |_, port| port)
 }
 
+/// Whether the service has a healthy task.
+fn runs(view: &Snapshot, service: &Service) -> bool {
+    view.tasks_of_service(&service.id).any(|task| task.status.is_healthy() && !view.is_lost(task))
+}
+
 /// `None` if the proxy runs on at least one node.
 fn proxy_obstacle(view: &Snapshot) -> Option<Obstacle> {
-    let service = view.service_by_name(proxy::NAME);
-    let tasks = service.into_iter().flat_map(|it| view.tasks_of_service(&it.id));
-    let tasks: Vec<&Task> = tasks.map(|task| &**task).collect();
-    if tasks.iter().any(|task| task.status.is_healthy() && !view.is_lost(task)) {
+    let service = view.proxy();
+    if service.is_some_and(|it| runs(view, it)) {
         return None;
     }
+    let tasks = Vec::from_iter(service.into_iter().flat_map(|it| view.tasks_of_service(&it.id)));
     let cause = match tasks.iter().rfind(|task| !task.status.err.is_empty()) {
         Some(task) => Some(task.status.err.as_str()),
         None if service.is_some() && tasks.is_empty() => {

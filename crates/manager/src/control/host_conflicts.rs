@@ -10,8 +10,9 @@ use swarm_state::Snapshot;
 use swarm_types::Node;
 use swarm_types::object::host_facts::{ENCRYPTION_REMEDY, HostSubnets};
 use swarm_types::object::node::NodeState;
+use swarm_types::route::PROXY_PORTS;
 use swarm_types::spec::network::NetworkSpec;
-use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
+use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use tonic::Status;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
@@ -38,6 +39,20 @@ pub(super) fn check_ports(
             protocol.as_str(),
             unless_gone(snapshot, listens)
         )))
+    })
+}
+
+/// Warns at the first route about nodes on which the proxy will not get its ports.
+pub(super) fn proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<String> {
+    if !spec.is_routed() || snapshot.proxy().is_some() {
+        return None;
+    }
+    PROXY_PORTS.into_iter().find_map(|port| {
+        let nodes = names(snapshot, |node| node.description.host.listens(Protocol::Tcp, port))?;
+        Some(format!(
+            "the proxy needs port {port}, which a process or container of {nodes} uses: stop that, \
+             or select other nodes with `swarm update --proxy-constraint`"
+        ))
     })
 }
 
@@ -140,7 +155,6 @@ fn names(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> Option<String>
 #[cfg(test)]
 mod tests {
     use swarm_types::spec::network::{IpamConfig, IpamSpec};
-    use swarm_types::spec::service::Protocol;
 
     use super::*;
     use crate::testing::World;

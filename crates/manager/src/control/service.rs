@@ -320,6 +320,7 @@ pub(super) fn warnings(
     let mut warnings =
         stored.map_or_else(|| host_conflicts::firewalls(snapshot, spec), |_| Vec::new());
     warnings.extend(shared_ports(spec));
+    warnings.extend(host_conflicts::proxy_ports(snapshot, spec));
     warnings.extend(spec_warnings(spec).into_iter().filter(|it| !known.contains(it)));
     warnings.extend(stored.into_iter().flat_map(|stored| changed_volumes(stored, spec)));
     warnings

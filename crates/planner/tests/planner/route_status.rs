@@ -63,7 +63,7 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
         (expired, after(5), "the certificate", false),
         (after(60), None, "", false),
     ] {
-        let (mut world, _) = routed(&[80]);
+        let (mut world, web) = routed(&[80]);
         let issued = not_after.map(|not_after| Issued {
             pair: KeyPair::default(),
             names: vec!["shop.example".to_owned()],
@@ -90,5 +90,9 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
 
         assert_eq!((&*route.waits_for, route.is_stuck), (waits_for, is_stuck), "{route:?}");
         assert_eq!((&*route.error, route.expires_at), ("no DNS", not_after));
+        world.scale(web, 0);
+        world.run();
+        let without_tasks = if waits_for.is_empty() { RouteStatus::NO_TASK } else { waits_for };
+        assert_eq!(status(&world).waits_for, without_tasks);
     }
 }

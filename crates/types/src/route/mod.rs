@@ -127,6 +127,11 @@ pub struct RouteStatus {
     pub is_stuck: bool,
 }
 
+impl RouteStatus {
+    /// The value of `waits_for` if the route lacks only a running task.
+    pub const NO_TASK: &str = "a task";
+}
+
 impl Route {
     /// The routes that the labels of a service describe.
     ///

@@ -43,7 +43,10 @@ pub(crate) async fn served(
             answer => answer?.value,
         };
         routes.retain(|route| specs.iter().any(|it| it.annotations.name == route.service_name));
-        let waiting: Vec<_> = routes.iter().filter(|it| !it.waits_for.is_empty()).collect();
+        // The caller has waited for the tasks, and a service may be scaled to 0.
+        let waits =
+            |it: &&RouteStatus| !["", RouteStatus::NO_TASK].contains(&it.waits_for.as_str());
+        let waiting: Vec<_> = routes.iter().filter(waits).collect();
         let lines: Vec<String> = waiting.iter().copied().map(describe).collect();
         if !waiting.is_empty() && !waiting.iter().any(|it| it.is_stuck) {
             pending_at = Instant::now();
