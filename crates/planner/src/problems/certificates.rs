@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::Timestamp;
-use swarm_types::object::certificate::Certificate;
+use swarm_types::object::certificate::{Certificate, CertificateSource};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::{Timestamp, proxy};
 
-use super::{fault, in_words};
+use super::{fault, in_words, service_key};
 
 /// How long the first order may take without an error.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the first order may fail: its check can precede the start of the proxy.
+const FIRST_RETRY: Duration = Duration::from_secs(15);
 /// How long before its end a certificate is a problem. A short one is not before its renewal is late.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
@@ -21,11 +23,20 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
         view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
     let page = view.cluster().and_then(|it| it.spec.https.ui_host()).map(|host| (host, ""));
     let hosts: BTreeMap<_, &str> = routes.chain(page).collect();
-    let problems = hosts.into_iter().filter_map(|(host, stack)| {
-        let problem = problem(view.certificate_by_name(host.as_str())?, now)?;
-        Some(Problem { stack: stack.to_owned(), ..problem })
-    });
-    problems.collect()
+    let (mut all, mut first_with_error) = (Vec::new(), BTreeMap::new());
+    for (host, stack) in hosts {
+        let Some(certificate) = view.certificate_by_name(host.as_str()) else { continue };
+        let Some(problem) = problem(certificate, now) else { continue };
+        let cause = match certificate.error().map(|error| error.replace(host.as_str(), "")) {
+            // Equal errors have one cause, such as an authority that is down.
+            Some(error) => first_with_error.entry(error).or_insert(problem.key.clone()).clone(),
+            // An order waits for the proxy.
+            None => service_key(proxy::NAME),
+        };
+        let cause = Some(cause).filter(|cause| *cause != problem.key);
+        all.push(Problem { stack: stack.to_owned(), cause, ..problem });
+    }
+    all
 }
 
 fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
@@ -33,7 +44,8 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
     let (severity, since, text) = match &certificate.issued {
         None => {
             let since = certificate.meta.wall_created_at();
-            if error.is_none() && now.since(since) < ORDER_TIMEOUT {
+            let timeout = if error.is_some() { FIRST_RETRY } else { ORDER_TIMEOUT };
+            if now.since(since) < timeout {
                 return None;
             }
             (Severity::Fault, Some(since), format!("{host} has no certificate"))
@@ -56,14 +68,19 @@ fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
         }
     };
     let text = error.map_or(text.clone(), |error| format!("{text}: {error}"));
-    let advice = "see `swarm route ls`; for a certificate of your own, rotate its secrets";
+    let advice = match certificate.issued.as_ref().map(|it| it.source) {
+        Some(CertificateSource::Secret) => {
+            "give its secrets a new certificate: `swarm secret rotate`"
+        }
+        _ => "see `swarm route ls`",
+    };
     let fault = fault(format!("host/{host}"), ProblemKind::Certificate, host, &text);
     Some(Problem { severity, since, advice: advice.to_owned(), ..fault })
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::object::certificate::{Attempts, CertificateSource, Issued, KeyPair};
+    use swarm_types::object::certificate::{Attempts, Issued, KeyPair};
     use swarm_types::spec::Annotations;
     use swarm_types::{CertificateId, Meta};
 
@@ -76,7 +93,8 @@ mod tests {
         for (is_issued, error, today, expected) in [
             (false, "", 0, None),
             (false, "", 1, Some((Fault, "a.example has no certificate"))),
-            (false, "no such name", 0, Some((Fault, "has no certificate: no such name"))),
+            (false, "no such name", 0, None),
+            (false, "no such name", 1, Some((Fault, "has no certificate: no such name"))),
             (true, "", 61, None),
             (true, "refused", 60, Some((Warning, "expires in 4 weeks: refused"))),
             (true, "", 80, Some((Warning, "expires in 10 days"))),
