@@ -123,12 +123,13 @@ pub(crate) fn config(cx: &Context<'_>, it: &mut v1::Config) -> Checked {
     show(cx, &stack, it, |it| it.spec.iter_mut().for_each(|spec| spec.data.clear()))
 }
 
-/// Visible are the networks of the caller's stacks, the ingress network, granted networks, and networks
-/// that its services use.
+/// Visible are the networks of the caller's stacks, those of the routing mesh and of the proxy, granted
+/// networks, and networks that its services use.
 pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
     let annotations = it.spec.as_ref().and_then(|it| it.annotations.as_ref());
     let is_granted = annotations.is_some_and(|it| cx.caller.rights.networks.contains(&it.name));
-    let is_ingress = it.spec.as_ref().is_some_and(|it| it.ingress);
+    let is_implicit = it.spec.as_ref().is_some_and(|it| it.ingress)
+        || annotations.is_some_and(|it| swarm_types::proxy::is_name(&it.name));
     let is_joined = || {
         let target = field::id(&it.id, "id").ok().map(NetworkTarget::Network);
         let services = cx.state.into_iter().flat_map(|state| state.services());
@@ -136,7 +137,7 @@ pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
         own.flat_map(|it| &it.spec.task.networks).any(|it| Some(it.target) == target)
     };
     let read = cx.authorize(Action::Read(&stack(annotations)));
-    read.or_else(|denied| (is_granted || is_ingress || is_joined()).then_some(()).ok_or(denied))
+    read.or_else(|denied| (is_granted || is_implicit || is_joined()).then_some(()).ok_or(denied))
 }
 
 pub(crate) fn volume(cx: &Context<'_>, it: &mut v1::ListedVolume) -> Checked {

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
-use crate::spec::service::ServiceSpec;
+use crate::spec::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use crate::{Role, log};
 
 /// Where a Docker Engine keeps its files.
@@ -23,6 +23,15 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
         if !idle.is_empty() {
             spec_warnings.push(format!("these log options have no effect: {}", idle.join(", ")));
         }
+    }
+    let is_alone = spec.mode == ServiceMode::Replicated { replicas: 1 };
+    let stops_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StopFirst);
+    if is_alone && stops_first && spec.default_update_order() == UpdateOrder::StartFirst {
+        spec_warnings.push(format!(
+            "the routes of service {} answer 503 during each update, because its only task stops \
+             first: set the update order start-first",
+            spec.annotations.name
+        ));
     }
     let Some(container) = spec.task.container() else { return spec_warnings };
     spec_warnings.extend(socket_rights(&spec.annotations.name, container));

@@ -35,7 +35,7 @@ struct UpdateFlags {
     #[arg(long, value_name = "RATIO", value_parser = grammar::ratio, allow_hyphen_values = true)]
     update_max_failure_ratio: Option<u32>,
     /// Whether to stop the old task or start the new one first: stop-first, start-first [default:
-    /// stop-first]
+    /// stop-first; start-first with the label swarm.https and no writable mount]
     #[arg(long, value_name = "ORDER", value_parser = order)]
     update_order: Option<UpdateOrder>,
 }
@@ -81,8 +81,9 @@ impl Rolling {
 
     /// Applies the given flags.
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
-        self.update.given().apply(&mut spec.update);
-        self.rollback.given().apply(&mut spec.rollback);
+        let order = spec.default_update_order();
+        self.update.given().apply(&mut spec.update, order);
+        self.rollback.given().apply(&mut spec.rollback, order);
     }
 }
 
@@ -122,11 +123,11 @@ impl RollingValues {
             || self.order.is_some()
     }
 
-    fn apply(self, config: &mut Option<UpdateConfig>) {
+    fn apply(self, config: &mut Option<UpdateConfig>, order: UpdateOrder) {
         if !self.is_any() {
             return;
         }
-        let old = config.take().unwrap_or_default();
+        let old = config.take().unwrap_or(UpdateConfig { order, ..UpdateConfig::default() });
         *config = Some(UpdateConfig {
             parallelism: self.parallelism.unwrap_or(old.parallelism),
             delay: self.delay.unwrap_or(old.delay),
