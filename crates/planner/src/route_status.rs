@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::route::{Route, RouteStatus, UnknownPort};
-use swarm_types::{Service, Timestamp, proxy};
+use swarm_types::{Service, TaskState, Timestamp, proxy};
 
 /// A route counts as stuck if the next attempt for its certificate is further away than this.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
@@ -44,7 +44,9 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             error: last_error.clone(),
             is_stuck: false,
         });
-        let obstacle = no_port.or_else(|| proxy.clone()).or(uncertified).or(idle);
+        let rejected = idle.clone().zip(rejection(view, service));
+        let rejected = rejected.map(|(idle, error)| Obstacle { error, ..idle });
+        let obstacle = no_port.or(rejected).or_else(|| proxy.clone()).or(uncertified).or(idle);
         let Obstacle { waits_for, error, is_stuck } =
             obstacle.unwrap_or(Obstacle { waits_for: "", error: last_error, is_stuck: false });
         RouteStatus {
@@ -71,6 +73,13 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
     let tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
     let ports = tasks.map(|task| route.port_of(task));
     ports.filter(|port| *port != Err(UnknownPort::NotReported)).try_fold(0, |_, port| port)
+}
+
+/// Why a node rejected the last task that has ended, such as an image without a single port.
+fn rejection(view: &Snapshot, service: &Service) -> Option<String> {
+    let statuses = view.tasks_of_service(&service.id).map(|task| &task.status);
+    let last = statuses.filter(|status| status.state.is_terminal()).last()?;
+    (last.state == TaskState::Rejected).then(|| last.err.clone())
 }
 
 /// Whether the service has a healthy task.

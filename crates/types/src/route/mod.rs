@@ -190,14 +190,22 @@ impl Route {
     ///
     /// [`UnknownPort::NotReported`] passes by itself; the others need the label.
     pub fn port_of(&self, task: &Task) -> Result<u16, UnknownPort> {
-        if let Some(port) = self.port {
-            return Ok(port);
+        match task.status.container.as_ref().filter(|_| task.image_id().is_some()) {
+            Some(container) => self.port_among(&container.exposed_ports),
+            None => self.port.ok_or(UnknownPort::NotReported),
         }
-        let container = task.status.container.as_ref().filter(|_| task.image_id().is_some());
-        match container.ok_or(UnknownPort::NotReported)?.exposed_ports.as_slice() {
-            [] => Err(UnknownPort::NoneExposed),
-            [port] => Ok(*port),
-            several => Err(UnknownPort::Several(several.to_vec())),
+    }
+
+    /// The port of the label, or else the only one of the `exposed` TCP ports of an image.
+    ///
+    /// # Errors
+    ///
+    /// Without the label, the image exposes no port or several.
+    pub fn port_among(&self, exposed: &[u16]) -> Result<u16, UnknownPort> {
+        match (self.port, exposed) {
+            (Some(port), _) | (None, &[port]) => Ok(port),
+            (None, []) => Err(UnknownPort::NoneExposed),
+            (None, several) => Err(UnknownPort::Several(several.to_vec())),
         }
     }
 }

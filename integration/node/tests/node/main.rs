@@ -32,6 +32,7 @@ mod refusals;
 mod restarts;
 mod roles;
 mod rollback;
+mod routes;
 mod scale;
 mod services;
 mod sidecars;
