@@ -306,6 +306,13 @@ impl Tables {
         let mode =
             if other.mode == PublishMode::Ingress { "an ingress" } else { "a host-published" };
         let name = self.services.get(&other.service).map_or("", |it| &it.spec.annotations.name);
+        if name == swarm_types::proxy::NAME {
+            return Err(Refusal::Taken(format!(
+                "port {} is in use by service {name}, which serves the routes: reach the service \
+                 by the label swarm.https instead, or first remove all routes (`swarm route ls`)",
+                port.published
+            )));
+        }
         Err(Refusal::Taken(format!(
             "port '{}' is already in use by service '{name}' ({}) as {mode} port",
             port.published, other.service
