@@ -18,7 +18,9 @@ use swarm_proto::v1;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_raft::MemberId;
 use swarm_types::spec::node::NodeRole;
-use swarm_types::{Change, ClusterId, IdSource, Meta, NodeId, Service, SessionId, Task, Timestamp};
+use swarm_types::{
+    Change, Cluster, ClusterId, IdSource, Meta, NodeId, Service, SessionId, Task, Timestamp,
+};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -37,7 +39,7 @@ struct Caller {
 /// All data that a rejected call must not change.
 #[derive(PartialEq, Debug)]
 struct Facts {
-    cluster: Meta,
+    cluster: Cluster,
     nodes: Vec<(NodeId, NodeRole, u64, Option<SessionId>)>,
     services: Vec<Arc<Service>>,
     tasks: Vec<Arc<Task>>,
@@ -59,8 +61,10 @@ fn facts(seat: &Seat) -> Facts {
         let session = node.session.as_ref().map(|session| session.id);
         (node.id, node.role, node.meta.spec_version, session)
     });
+    // The leader adds the internal root by itself, soon after the start.
+    let cluster = Cluster::clone(snapshot.cluster().unwrap());
     Facts {
-        cluster: snapshot.cluster().unwrap().meta,
+        cluster: Cluster { meta: Meta::default(), internal_root: None, ..cluster },
         nodes: nodes.collect(),
         services: snapshot.services().cloned().collect(),
         tasks: snapshot.tasks().cloned().collect(),

@@ -70,6 +70,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "tests make ids, apply does not")]
     fn only_a_name_that_a_user_newly_takes_from_another_service_is_refused() {
         let create = |service: &str, name: &str| {
             let service = Service::new(IdSource::system().draw(), spec(service, name));
