@@ -55,7 +55,7 @@ case_protocols() {
     # By default, Traefik ends the body of a request after 60 s.
     sleep $((began + 65 > SECONDS ? began + 65 - SECONDS : 0))
     stop_clients
-    on m1 --quiet service rm echo calls >/dev/null
+    on m1 service rm echo calls >/dev/null
 }
 
 # The service has no health check and no settings for updates.
@@ -70,13 +70,13 @@ case_updates() {
     on m1 --quiet service update --env-add VERSION=2 steady >/dev/null
     on m1 --quiet service rollback steady >/dev/null
     on m1 --quiet service scale steady=3 >/dev/null
-    on m1 --quiet node update --availability drain m3 >/dev/null
+    on m1 node update --availability drain m3 >/dev/null
     on m1 --quiet service scale steady=4 >/dev/null
     on m1 --quiet service scale steady=1 >/dev/null
     eventually has_one_task steady
     stop_clients
-    on m1 --quiet node update --availability active m3 >/dev/null
-    on m1 --quiet service rm steady >/dev/null
+    on m1 node update --availability active m3 >/dev/null
+    on m1 service rm steady >/dev/null
 }
 
 has_one_task() { [ "$(on m1 service ps "$1" --format '{{.CurrentState}}' | grep -c ^Running)" = 1 ]; }
@@ -99,7 +99,7 @@ http:
   services: {web: {loadBalancer: {servers: [{url: "http://fast"}]}}}
 tls: {certificates: [{certFile: /hand/hand.pem, keyFile: /hand/hand.key}]}
 END
-    on m1 --quiet network create --driver overlay hand >/dev/null
+    on m1 network create --driver overlay hand >/dev/null
     on m1 --quiet service create --name fast --network hand --label swarm.https=fast.internal "${place[@]}" nginx:1 >/dev/null
     on m1 --quiet service create --name hand --network hand --publish mode=host,published=8443,target=443 "${place[@]}" \
         --mount "type=bind,source=$dir,target=/hand,readonly" traefik:v3.7 \
@@ -114,5 +114,5 @@ END
         middle = int((NR + 1) / 2)
         printf "https_requests %d 1/s\nhttps_requests_vs_by_hand %.2f x\n", rate[middle], ratio[middle]
         printf "https_requests_vs_by_hand_min %.2f x\nhttps_requests_vs_by_hand_max %.2f x\n", ratio[1], ratio[NR] }'
-    on m1 --quiet service rm fast hand >/dev/null
+    on m1 service rm fast hand >/dev/null
 }
