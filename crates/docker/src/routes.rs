@@ -109,9 +109,8 @@ fn node_routes() -> Vec<Route> {
         refused("GET", "/plugins/privileges", "Swarm has no plugins"),
         refused("POST", "/plugins/create", "Swarm has no plugins"),
         refused("POST", "/plugins/pull", "Swarm has no plugins"),
-        post("/build", build::build).differs(
-            "buildah builds, in the network of the host; no containers stay, whatever `rm` says",
-        ),
+        post("/build", build::build)
+            .differs("buildah builds; no containers stay, whatever `rm` says"),
         post("/build/prune", build::prune)
             .differs("removes the whole cache; with filters, nothing"),
         refused("POST", "/session", build::buildkit::SETUP),

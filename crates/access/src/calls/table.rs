@@ -297,7 +297,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Images/Remove", Admin),
     Call::new("Images/Save", Admin),
     Call::new("Images/Login", Admin),
-    // The steps of a build run as root, in the network of the host.
+    // buildah works as root on the files of the host, and a step may ask for its network.
     Call::new("Images/Build", Admin)
         .alternative("`swarm up --build` builds with `docker buildx` on your machine"),
     Call::new("Images/BuildCache", Admin),
