@@ -16,7 +16,8 @@ fn problems_of_a_volume_and_its_service_name_their_first_cause() {
         (|rig, home| rig.create_on(1 - home, "pg"), &[(NoBackup, None), (StaleCopy, None)]),
         (
             |rig, home| rig.world.set_availability(rig.nodes[home], Availability::Drain),
-            &[(VolumeUnavailable, None), (ShortOfTasks, Some(VolumeUnavailable)), (NoBackup, None)],
+            // The old task serves until the drain gives up on its replacement.
+            &[(VolumeUnavailable, None), (NoBackup, None)],
         ),
         (
             |rig, home| rig.world.down(rig.nodes[home]),
