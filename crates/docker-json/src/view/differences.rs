@@ -139,7 +139,7 @@ fn collect_entry(
     };
     match (old, new) {
         (Some(old), None) => match (after.values().find(|it| is_same(old, it)), payload(old)) {
-            (None, _) => found.push(difference(path, Edit::Removed(rendered(old)))),
+            (None, _) => found.push(difference(path, Edit::Removed(rendered_entry(old)))),
             (Some(_), Some(name)) => {
                 found.push(difference(path, Edit::NewVersion(name.to_owned())))
             }
@@ -150,7 +150,7 @@ fn collect_entry(
             }
         },
         (None, Some(new)) if !before.values().any(|it| is_same(new, it)) => {
-            found.push(difference(path, Edit::Added(rendered(new))));
+            found.push(difference(path, Edit::Added(rendered_entry(new))));
         }
         _ => {}
     }
@@ -164,6 +164,14 @@ fn payload(entry: &Value) -> Option<&str> {
 fn difference(path: &[String], edit: Edit) -> Difference {
     let path = path.join(".");
     Difference { path: path.strip_prefix("TaskTemplate.").unwrap_or(&path).to_owned(), edit }
+}
+
+/// A secret or config is shown by its name and its file.
+fn rendered_entry(entry: &Value) -> String {
+    match (payload(entry), entry["File"]["Name"].as_str()) {
+        (Some(name), Some(file)) => format!("{name} as {file}"),
+        _ => rendered(entry),
+    }
 }
 
 fn rendered(value: &Value) -> String {
@@ -233,6 +241,16 @@ mod tests {
         let spec = |keep: &str| json!({"Mounts": [{"Target": "/data", "Labels": {"keep": keep}}]});
 
         assert_eq!(differences(&spec("1"), &spec("2")), ["Mounts./data.Labels.keep: 1 -> 2"]);
+    }
+
+    #[test]
+    fn another_config_is_shown_by_name() {
+        let spec = |name: &str| json!({"Configs": [{"ConfigName": name, "File": {"Name": "/x"}}]});
+
+        assert_eq!(
+            differences(&spec("a"), &spec("b")),
+            ["Configs: - a as /x", "Configs: + b as /x"]
+        );
     }
 
     #[test]

@@ -163,9 +163,6 @@
     byId('filter').focus()
   })
 
-  // On a phone, the navigation scrolls sideways.
-  const current = document.querySelector('#nav [aria-current]')
-  if (current && matchMedia('(max-width: 800px)').matches) current.parentNode.scrollLeft = current.offsetLeft - 100
   tellTimes()
   connect()
 }

@@ -84,7 +84,7 @@ fn rollout(deployment: &DeploymentView) -> Markup {
             tr {
                 td { (service_link(&service.name)) }
                 td.text {
-                    (badge(tone(service.state), word))
+                    (badge(tone(deployment, service.state), word))
                     @if !cause.is_empty() { p.dim { (message(cause)) } }
                 }
                 td.mono.text { (versions(service).replace("->", "→")) }
@@ -94,12 +94,14 @@ fn rollout(deployment: &DeploymentView) -> Markup {
     parts::table(&["Service", "State", "Image"], rows)
 }
 
-const fn tone(state: RolloutState) -> Tone {
+const fn tone(deployment: &DeploymentView, state: RolloutState) -> Tone {
     match state {
         RolloutState::Healthy => Tone::Good,
-        RolloutState::InProgress | RolloutState::RollingBack => Tone::Busy,
+        RolloutState::InProgress | RolloutState::RollingBack if deployment.state.is_active() => {
+            Tone::Busy
+        }
         RolloutState::RolledBack | RolloutState::Retained => Tone::Warning,
         RolloutState::Failed => Tone::Bad,
-        RolloutState::Unchanged | RolloutState::Cancelled => Tone::Neutral,
+        _ => Tone::Neutral,
     }
 }

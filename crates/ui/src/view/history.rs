@@ -17,7 +17,7 @@ pub(super) fn list(changes: &[StackChange], service: &str) -> Markup {
                 @let origin = &change.origin;
                 li {
                     p.origin {
-                        b { @if origin.command.is_empty() { "changed" } @else { (origin.command) } }
+                        @if origin.command.is_empty() { "changed" } @else { code { (origin.command) } }
                         span.dim {
                             " by "
                             @if origin.caller.is_empty() { "the managers" } @else { (origin.caller) }
@@ -32,19 +32,18 @@ pub(super) fn list(changes: &[StackChange], service: &str) -> Markup {
     }
 }
 
-/// What a command did to each object. The differences of the service `own` need no heading.
+/// What a command did to each object. On the page of the service `own`, its differences need no
+/// heading, and a config of the same name is left out.
 pub(super) fn objects(change: &StackChange, own: Option<&str>) -> Markup {
     html! {
-        @for object in change.visible() {
+        @for object in change.visible().filter(|it| own.is_none() || it.title().0 == "service") {
             @let (kind, name) = object.title();
             @let differences = differences_of(change, object);
             div.change {
-                @if differences.is_empty() || kind != "service" || own != Some(name.as_str()) {
+                @if differences.is_empty() || own != Some(name.as_str()) {
                     p { span.dim { (kind) } " " b { (name) } " " (change.verb(object)) }
                 }
-                @if !differences.is_empty() {
-                    dl.diff { @for difference in &differences { (line(difference)) } }
-                }
+                @if !differences.is_empty() { (table(&differences, own.is_some())) }
             }
         }
     }
@@ -55,19 +54,33 @@ fn differences_of(change: &StackChange, object: &SpecChange) -> Vec<Difference> 
     specs.map(|(old, new)| differences(&spec(old), &spec(new))).unwrap_or_default()
 }
 
-fn line(difference: &Difference) -> Markup {
+/// The differences under their paths. With `folds_values`, the values of variables need a click.
+fn table(differences: &[Difference], folds_values: bool) -> Markup {
     html! {
-        dt { (difference.path) }
-        dd {
-            @match &difference.edit {
-                Edit::Changed(old, new) => {
-                    del { (short_digests(old)) }
-                    ins { (short_digests(new)) }
+        dl.diff {
+            @for group in differences.chunk_by(|a, b| a.path == b.path) {
+                @let path = group.first().map_or("", |it| it.path.as_str());
+                @let edits = html! { @for it in group { (edit(&it.edit)) } };
+                dt { (path) }
+                dd {
+                    @if folds_values && path.starts_with("ContainerSpec.Env.") {
+                        details { summary { "values" } (edits) }
+                    } @else {
+                        (edits)
+                    }
                 }
-                Edit::Added(entry) => { ins { (short_digests(entry)) } }
-                Edit::Removed(entry) => { del { (short_digests(entry)) } }
-                Edit::NewVersion(name) => { (name) " has new data" }
             }
         }
+    }
+}
+
+fn edit(edit: &Edit) -> Markup {
+    match edit {
+        Edit::Changed(old, new) => {
+            html! { del { (short_digests(old)) } ins { (short_digests(new)) } }
+        }
+        Edit::Added(entry) => html! { ins { (short_digests(entry)) } },
+        Edit::Removed(entry) => html! { del { (short_digests(entry)) } },
+        Edit::NewVersion(name) => html! { p { (name) " has new data" } },
     }
 }

@@ -96,12 +96,12 @@ pub(super) fn runs(scene: &Scene<'_>, service: &Service) -> Markup {
         return empty("No runs yet", Markup::default());
     }
     let rows = html! {
-        @for (iteration, tasks) in runs.iter().rev().take(MAX_RUNS) { (run(service, *iteration, tasks)) }
+        @for (iteration, tasks) in runs.iter().rev().take(MAX_RUNS) { (run(scene, service, *iteration, tasks)) }
     };
     parts::table(&["Started", "Result", "Took", "Tasks", ""], rows)
 }
 
-fn run(service: &Service, iteration: u64, all: &[&Task]) -> Markup {
+fn run(scene: &Scene<'_>, service: &Service, iteration: u64, all: &[&Task]) -> Markup {
     let Some(last) = all.iter().max_by_key(|it| (it.status.at, it.id)) else {
         return Markup::default();
     };
@@ -114,7 +114,7 @@ fn run(service: &Service, iteration: u64, all: &[&Task]) -> Markup {
         Some((_, Some(run))) if run.iteration == iteration => outcome(run.outcome),
         Some((present, _)) if present == iteration => badge(Tone::Busy, "running"),
         _ if last.status.state == TaskState::Complete => outcome(RunOutcome::Succeeded),
-        _ => badge(tasks::state(last).0, tasks::state(last).1),
+        _ => tasks::state_badge(scene.cluster, last),
     };
     html! {
         tr {

@@ -29,12 +29,12 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
     let pending = on(None);
     let body = html! {
         (problems::list(&cluster.problems_where(|it| it.node.is_some())))
-        @if !pending.is_empty() { (card("pending", "Waiting for a node", squares(&pending))) }
+        @if !pending.is_empty() { (card("pending", "Waiting for a node", squares(cluster, &pending))) }
         div.grid id="nodes" {
             @for node in &cluster.nodes {
                 section.card id={ "node-" (node.id.as_str()) } data-name=(host(node)) {
                     div.body { (summary(scene, node)) }
-                    (squares(&on(Some(node.id))))
+                    (squares(cluster, &on(Some(node.id))))
                 }
             }
         }
@@ -44,7 +44,7 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
 
 /// A line for each service, with a square for each task. The node's page lists them for keyboards and
 /// screen readers.
-fn squares(tasks: &[&Task]) -> Markup {
+fn squares(cluster: &Cluster, tasks: &[&Task]) -> Markup {
     html! {
         ul.squares {
             @for group in tasks.chunk_by(|a, b| a.service() == b.service()) {
@@ -53,7 +53,7 @@ fn squares(tasks: &[&Task]) -> Markup {
                     span.sr { (counted(group.len(), "task")) }
                     span aria-hidden="true" {
                         @for task in group.iter().take(MAX_SQUARES) {
-                            @let (tone, word) = tasks::state(task);
+                            @let (tone, word) = tasks::state(cluster, task);
                             a class=(tone.class()) href=(Address::Task(task.id)) tabindex="-1"
                                 title={ (tasks::name(task)) " " (word) } {}
                         }

@@ -52,15 +52,17 @@ fn is_caused_by(effect: &Problem, cause: &Problem) -> bool {
 }
 
 fn row(problem: &Problem) -> Markup {
+    let (title, detail) = problem.text.split_once(": ").unwrap_or((problem.text.as_str(), ""));
     html! {
         div.problem {
             (badge(tone(&[problem]).unwrap_or(Tone::Neutral), problem.severity.as_str()))
             div {
                 @if let Some(address) = address(problem) {
-                    a href=(address) { (message(&problem.text)) }
+                    a href=(address) { (message(title)) }
                 } @else {
-                    b { (message(&problem.text)) }
+                    b { (message(title)) }
                 }
+                @if !detail.is_empty() { p.clamp { (message(detail)) } }
                 @if !problem.advice.is_empty() { p.dim { (message(&problem.advice)) } }
             }
             @if let Some(since) = problem.since { (time(since)) }

@@ -30,7 +30,7 @@ pub(super) fn table(cluster: &Cluster, rows: &[ServiceRow]) -> Markup {
                 td.mono.text { (familiar(row.service.spec.image())) }
                 td.text {
                     @for route in routes_of(cluster, row) { (routes::link(route)) " " }
-                    span.dim { (ports(&row.service)) }
+                    span.dim { @for port in published(&row.service) { ":" (port.published) " " } }
                 }
             }
         }
@@ -72,8 +72,8 @@ fn replicas(row: &ServiceRow) -> Markup {
 /// Published ports, each with that of the container.
 fn ports(service: &Service) -> String {
     let port =
-        |it: &PortConfig| format!(":{}→{}/{}", it.published, it.target, it.protocol.as_str());
-    published(service).iter().map(port).collect::<Vec<_>>().join(" ")
+        |it: &PortConfig| format!("{} → {}/{}", it.published, it.target, it.protocol.as_str());
+    published(service).iter().map(port).collect::<Vec<_>>().join(", ")
 }
 
 pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
@@ -93,7 +93,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (card("tasks", "Tasks", tasks::table(cluster, &tasks::current(cluster))))
         }
         (failures::list(cluster, &all))
-        (tasks::graphs(scene, None))
+        @if !service.spec.mode.is_job() { (tasks::graphs(scene, None)) }
         @if !routes.is_empty() { (card("routes", "Routes", routes::table(&routes))) }
         @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
         @if let Some(container) = service.spec.task.container() {
@@ -154,7 +154,8 @@ fn facts(scene: &Scene<'_>, row: &ServiceRow) -> Markup {
 /// The settings that explain most failures. `swarm service inspect` has the rest.
 fn settings(service: &Service, container: &ContainerSpec, role: Role) -> Markup {
     let (task, limits) = (&service.spec.task, &service.spec.task.resources.limits);
-    let command = [container.command.as_slice(), container.args.as_slice()].concat().join(" ");
+    let command = container.command.iter().chain(&container.args).map(String::as_str).map(quoted);
+    let command = command.collect::<Vec<_>>().join(" ");
     let mounts = container.mounts.iter().map(|it| match it.source.as_str() {
         "" => it.target.clone(),
         source => format!("{source} → {}", it.target),
@@ -171,6 +172,10 @@ fn settings(service: &Service, container: &ContainerSpec, role: Role) -> Markup 
         (fact("Limits", lines(cpus.into_iter().chain(memory))))
     };
     html! { @if !facts.0.is_empty() { (card("settings", "Settings", html! { dl.settings { (facts) } })) } }
+}
+
+fn quoted(word: &str) -> String {
+    if word.contains(char::is_whitespace) { format!("{word:?}") } else { word.to_owned() }
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> Markup {

@@ -38,12 +38,14 @@ pub(super) fn name(task: &Task) -> String {
     }
 }
 
-/// The state of a task in a word.
-pub(super) fn state(task: &Task) -> (Tone, &'static str) {
+/// The state of a task in a word. The last report of a node that is down does not count.
+pub(super) fn state(cluster: &Cluster, task: &Task) -> (Tone, &'static str) {
+    let node = task.node.and_then(|id| cluster.node(id));
     match task.status.state {
         _ if task.has_failed() => (Tone::Bad, "failed"),
         TaskState::Complete => (Tone::Neutral, "completed"),
         state if state.is_terminal() => (Tone::Neutral, "stopped"),
+        _ if node.is_some_and(|node| !node.may_run_tasks()) => (Tone::Neutral, "unknown"),
         _ if !task.wanted() => (Tone::Neutral, "stopping"),
         _ if task.status.unready || task.status.unhealthy => (Tone::Warning, "unhealthy"),
         TaskState::Running => (Tone::Good, "running"),
@@ -52,8 +54,8 @@ pub(super) fn state(task: &Task) -> (Tone, &'static str) {
     }
 }
 
-fn state_badge(task: &Task) -> Markup {
-    let (tone, word) = state(task);
+pub(super) fn state_badge(cluster: &Cluster, task: &Task) -> Markup {
+    let (tone, word) = state(cluster, task);
     badge(tone, word)
 }
 
@@ -75,7 +77,7 @@ pub(super) fn table(cluster: &Cluster, tasks: &[&Task]) -> Markup {
     }
     let (mut tasks, reasons) = (tasks.to_vec(), reasons(&cluster.tasks));
     tasks.sort_by(|a, b| {
-        let is_fine = |task: &Task| matches!(state(task).0, Tone::Good | Tone::Neutral);
+        let is_fine = |task: &Task| matches!(state(cluster, task).0, Tone::Good | Tone::Neutral);
         (is_fine(a), service_name(a)).cmp(&(is_fine(b), service_name(b)))
     });
     let rows = html! {
@@ -83,7 +85,7 @@ pub(super) fn table(cluster: &Cluster, tasks: &[&Task]) -> Markup {
             tr {
                 td { a href=(Address::Task(task.id)) { (name(task)) } }
                 td.text {
-                    (state_badge(task))
+                    (state_badge(cluster, task))
                     @if let Some(reason) = reasons.get(&task.id) { p.dim.clamp { (message(reason)) } }
                 }
                 td data-label="on" { (node_link(cluster, task.node)) }
@@ -139,19 +141,19 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
         @if task.ran_at != Timestamp::default() { (graphs(scene, Some(task))) }
         (failures::list(cluster, &earlier))
     };
-    Some(frame(task, body))
+    Some(frame(cluster, task, body))
 }
 
 pub(super) fn logs(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
     let task = scene.cluster.task(id)?;
-    Some(frame(task, viewer(&Source::Task(id))))
+    Some(frame(scene.cluster, task, viewer(&Source::Task(id))))
 }
 
-fn frame(task: &Task, body: Markup) -> Page {
+fn frame(cluster: &Cluster, task: &Task, body: Markup) -> Page {
     let mut parents = stacks::parents(task.template.service_annotations.stack());
     parents.push((service_name(task).to_owned(), Address::Service(service_name(task).to_owned())));
     let source = Some(Source::Task(task.id));
-    Page { parents, badge: state_badge(task), source, ..Page::new(&name(task), body) }
+    Page { parents, badge: state_badge(cluster, task), source, ..Page::new(&name(task), body) }
 }
 
 fn facts(cluster: &Cluster, task: &Task) -> Markup {
@@ -161,7 +163,8 @@ fn facts(cluster: &Cluster, task: &Task) -> Markup {
     html! {
         dl.card.facts id="facts" {
             (fact("Node", node_link(cluster, task.node)))
-            (fact("State", html! { (task.status.state.as_str()) ", " (time(task.status.at)) }))
+            (fact("State", task.status.state.as_str()))
+            (fact("Since", time(task.status.at)))
             (fact("Image", image(image_of(task))))
             (fact("Addresses", addresses.join(", ")))
             @if let Some(code) = container.and_then(|it| it.exit_code) { (fact("Exit code", code)) }
