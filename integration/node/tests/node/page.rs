@@ -127,7 +127,7 @@ fn browser_has_the_rights_of_its_user_until_the_session_ends() {
     assert!(history.contains("user ann") && history.contains("page scale"), "{history}");
 
     let stream = ann.live();
-    swarm(&node, "user update ann --role viewer");
+    swarm(&node, "user update ann --role viewer --all-stacks");
     assert!(stream.ended().success());
     let page = ann.gets("GET /services/web", 200);
     assert!(!page.contains("data-ask") && !page.contains("WORD=hidden"), "{page}");
