@@ -84,8 +84,8 @@ def create_user(name, *options):
 def chromium():
     playwright = sync_playwright().start()
     atexit.register(playwright.stop)
-    program = "/usr/lib/chromium/chromium-headless-shell"
-    return playwright.chromium.launch(executable_path=program, args=["--no-sandbox", "--no-proxy-server"])
+    environment = dict(os.environ, MANAGER=swarm("info", "--format", "{{.Swarm.NodeAddr}}"))
+    return playwright.chromium.launch(executable_path=Path(__file__).with_name("chromium"), env=environment)
 
 
 def origin_of(address):
