@@ -132,9 +132,11 @@ async fn read_usage(
     }
 }
 
+/// Without the tasks of nodes that are down, whose silence would delay the graphs.
 fn started_tasks(cluster: &Cluster) -> Vec<TaskId> {
+    let is_up = |id: NodeId| cluster.node(id).is_some_and(|node| node.is_up());
     let started = cluster.tasks.iter().filter(|task| task.ran_at != Timestamp::default());
-    started.map(|task| task.id).collect()
+    started.filter(|task| task.node.is_some_and(is_up)).map(|task| task.id).collect()
 }
 
 /// Lists the backups of the page's volume, and again after each new backup. Never returns.

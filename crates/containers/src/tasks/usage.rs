@@ -91,7 +91,8 @@ pub(super) async fn of_tasks(local: &LocalNode, places: TasksByNode) -> Vec<v1::
 /// The total usage of each node. Nodes that do not answer are left out.
 pub(super) async fn of_nodes(cluster: &Cluster) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
-    let others = raft.snapshot().nodes().map(|node| (node.id, Vec::new())).collect::<Vec<_>>();
+    let others: Vec<(NodeId, Vec<TaskId>)> =
+        raft.snapshot().nodes().filter(|it| it.is_up()).map(|it| (it.id, Vec::new())).collect();
     let others = others.into_iter().filter(|(node, _)| node != own);
     let mut usage = of_others(local, others).await;
     usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });
