@@ -24,8 +24,10 @@ const POLL: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(200))
     .backoff(1.5)
     .timeout(Duration::from_secs(90));
-/// Wait that replaces the check. Traefik listens about a second after its task runs.
+/// How long the proxy gets to start. Traefik has its routes a second or two after its task runs.
 const PROXY_START: Duration = Duration::from_secs(3);
+/// Time between two probes during that start.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum wait after an error of the server or of the connection to it.
 const MIN_WAIT: Duration = Duration::from_secs(10);
 /// Wait after a rate limit without `Retry-After`.
@@ -58,8 +60,7 @@ impl Client {
         if config.acme_skip_check {
             sleep(PROXY_START).await;
         } else {
-            let (host, required) = (certificate.host(), schedule::required_addresses(certificate));
-            let checked = dns_check::leads_here(host, port, &key.thumbprint, required).await;
+            let checked = check_name(certificate, port, &key.thumbprint).await;
             checked.map_err(|error| Stage::Check.failure(error))?;
         }
         let transport = Transport::new(&config.acme_ca).await;
@@ -106,6 +107,18 @@ impl Client {
         }
         order.finalize_csr(request).await?;
         order.poll_certificate(&POLL).await
+    }
+}
+
+/// The first attempt waits for a proxy that starts, so that a normal deploy shows no error.
+async fn check_name(certificate: &Certificate, port: u16, thumbprint: &str) -> Result<(), String> {
+    let (started, required) = (Instant::now(), schedule::required_addresses(certificate));
+    loop {
+        let checked = dns_check::leads_here(certificate.host(), port, thumbprint, required).await;
+        if checked.is_ok() || certificate.attempts.is_some() || started.elapsed() >= PROXY_START {
+            return checked;
+        }
+        sleep(PROBE_INTERVAL).await;
     }
 }
 
