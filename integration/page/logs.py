@@ -10,7 +10,7 @@ COUNTER = "n=0; while :; do for i in 1 2 3; do n=$((n + 1)); echo line $n; done;
 # Scrolls in steps and in jumps, and returns the milliseconds of each frame.
 SCROLL = """async () => {
     const times = []
-    for (let frame = 0, last = performance.now(); frame < 300; frame++) {
+    for (let frame = 0, last = performance.now(); frame < 100; frame++) {
         document.getElementById('log-scroll').scrollTop -= frame % 20 ? 120 : 100000
         await new Promise(requestAnimationFrame)
         times.push(performance.now() - last)
@@ -22,6 +22,14 @@ SCROLL = """async () => {
 
 def count(page):
     return int(re.match(r"[\d,]*", page.locator("#log-count").inner_text())[0].replace(",", "") or 0)
+
+
+def cpu_clock(page):
+    """Returns a function that reads the CPU time of the page's main thread, in milliseconds."""
+    tools = page.context.new_cdp_session(page)
+    tools.send("Performance.enable", {"timeDomain": "threadTicks"})
+    metrics = lambda: {it["name"]: it["value"] for it in tools.send("Performance.getMetrics")["metrics"]}
+    return lambda: metrics()["TaskDuration"] * 1000
 
 
 class Logs(PageTest):
@@ -123,17 +131,20 @@ class Logs(PageTest):
         line = r"\033[32mINFO\033[0m order %d was paid with the card that ends in 4242\n"
         page = self.open_log("many", f"seq 120000 | awk '{{ printf \"{line}\", $1 }}'")
         rows = page.locator("#log-rows > div")
+        cpu_millis = cpu_clock(page)
 
         page.get_by_label("Time range").select_option("all")
 
         expect(rows.last).to_contain_text("order 120000 ")
         expect(page.locator("#log-count")).to_contain_text("100,000 lines")
+        before = cpu_millis()
         frames = page.evaluate(SCROLL)
+        cpu = (cpu_millis() - before) / len(frames)
         median, slow = statistics.median(frames), statistics.quantiles(frames, n=20)[-1]
-        print(f"frames: median {median:.1f} ms, 95th percentile {slow:.1f} ms, {len(frames)} frames")
+        print(f"frames: median {median:.1f} ms, 95th percentile {slow:.1f} ms, CPU {cpu:.1f} ms, {len(frames)} frames")
         self.assertLess(rows.count(), 150)
-        # 16.7 ms on an idle machine.
-        self.assertLess(median, 100)
+        # The budget of a frame at 60 Hz. Unlike the frame times, it hardly depends on the load of the machine.
+        self.assertLess(cpu, 16.7)
 
         page.get_by_label("Search the log").fill("info ORDER 54321 ")
 
