@@ -36,7 +36,7 @@ def swarm(*arguments, user=None):
 
 
 def dev(command, *arguments):
-    return swarm("--quiet", "dev", *command.split(), "--name", os.environ["CLUSTER"], *arguments)
+    return swarm("dev", *command.split(), "--name", os.environ["CLUSTER"], *arguments)
 
 
 def wait_until(condition, what):
