@@ -106,6 +106,19 @@ pub fn issue_internal(root: &KeyPair, names: &[String], now: Timestamp) -> Resul
         .map_err(|_| CaError::BadRequest("a name is not valid in a certificate"))
 }
 
+/// Makes a self-signed certificate without names, for clients that ask for an unknown host name.
+///
+/// # Errors
+///
+/// [`CaError::Sign`] when the system has no randomness or `now` is out of range.
+pub fn generate_fallback(now: Timestamp) -> Result<KeyPair, CaError> {
+    let key = NodeKey::generate()?;
+    let mut params = params(now, now.after(ROOT_CA_EXPIRY))?;
+    params.distinguished_name.push(DnType::CommonName, "Swarm has no certificate for this name");
+    let certificate = params.self_signed(key.pair()).map_err(CaError::Sign)?;
+    Ok(KeyPair { chain: to_pem(certificate.der()), key: key.to_pem() })
+}
+
 /// Makes the key of an ACME account in PKCS#8 DER, and returns it with its thumbprint (RFC 7638).
 ///
 /// # Errors

@@ -43,7 +43,7 @@ fn only_the_proxy_reaches_routed_tasks_and_has_their_routes() {
     for url in &urls {
         in_proxy(&cluster, &format!("grep -q {url} {FILE} && wget -q -O /dev/null {url}"));
     }
-    in_proxy(&cluster, &format!("[ $(grep -c 'PRIVATE KEY' {FILE}) = 3 ]"));
+    in_proxy(&cluster, &format!("[ $(grep -c 'PRIVATE KEY' {FILE}) = 4 ]"));
     in_proxy(&cluster, "grep '/etc/swarm-proxy ramfs ro' /proc/mounts && [ $(id -u) != 0 ]");
     in_proxy(&cluster, "wget -O - http://127.0.0.1:8402/ 2>&1 | grep -q 404");
     let ask = |url: &String| format!("timeout 2 wget -q -O /dev/null {url} && echo {url} & ");

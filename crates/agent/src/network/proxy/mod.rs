@@ -14,8 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_crypto::https::generate_fallback;
 use swarm_net::ClusterNetwork;
 use swarm_proto::v1;
+use swarm_types::Timestamp;
+use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::FOLDER;
 
 use self::challenges::Challenges;
@@ -25,7 +28,7 @@ use crate::executor::ExecError;
 use crate::payloads;
 
 /// How long a routed task runs on after all nodes have written a configuration without it. Traefik
-/// reads the file within about 0.3 s, and short requests end in the remaining time.
+/// needs a fraction of that to read the file, and short requests end in the remaining time.
 pub(crate) const DRAIN: Duration = Duration::from_secs(2);
 
 /// The folder on the ramfs that Traefik sees. It exists only while the ramfs is mounted.
@@ -37,13 +40,20 @@ const FILE: &str = "routes.yml";
 pub(super) struct Proxy {
     ramfs: PathBuf,
     challenges: Challenges,
+    /// The certificate for unknown host names, made at the first use.
+    fallback: Option<KeyPair>,
     /// The values from which the file was last rendered. Most changes of networks concern neither.
     rendered: Option<(Arc<v1::ProxyUpdate>, Option<Arc<ClusterNetwork>>)>,
 }
 
 impl Proxy {
     pub(super) fn new(run_dir: &Path) -> Self {
-        Self { ramfs: ramfs(run_dir), challenges: Challenges::new(run_dir), rendered: None }
+        Self {
+            ramfs: ramfs(run_dir),
+            challenges: Challenges::new(run_dir),
+            fallback: None,
+            rendered: None,
+        }
     }
 
     /// Brings folder and responder to what the managers have sent.
@@ -61,7 +71,12 @@ impl Proxy {
         }
         match update.config.as_ref().zip(network) {
             Some((config, network)) => {
-                self.write(traefik::render(config, network).as_bytes())?;
+                let fallback = match self.fallback.clone() {
+                    Some(fallback) => fallback,
+                    None => generate_fallback(Timestamp::now()).map_err(io::Error::other)?,
+                };
+                let file = traefik::render(config, network, self.fallback.insert(fallback));
+                self.write(file.as_bytes())?;
                 self.challenges.sync(&config.thumbprint, network)?;
             }
             None => self.remove()?,

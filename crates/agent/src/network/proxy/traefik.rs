@@ -9,6 +9,7 @@ use std::net::SocketAddrV4;
 use serde_json::{Map, Value, json};
 use swarm_net::ClusterNetwork;
 use swarm_proto::v1;
+use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::CHALLENGE_PATH;
 
 use super::challenges;
@@ -17,7 +18,11 @@ use super::challenges;
 const GRPC: &str = r#"HeaderRegexp("Content-Type", "^application/grpc($|[+;])")"#;
 
 /// The file for Traefik. Equal input gives equal text.
-pub(super) fn render(config: &v1::ProxyConfig, network: &ClusterNetwork) -> String {
+pub(super) fn render(
+    config: &v1::ProxyConfig,
+    network: &ClusterNetwork,
+    fallback: &KeyPair,
+) -> String {
     let (mut routers, mut services) = (Map::new(), Map::new());
     let challenge = format!("PathPrefix({})", quoted(CHALLENGE_PATH));
     routers.insert(
@@ -59,13 +64,18 @@ pub(super) fn render(config: &v1::ProxyConfig, network: &ClusterNetwork) -> Stri
         // new task without a health check does not listen yet.
         "retry": {"retry": {"attempts": 20, "initialInterval": "100ms"}},
     });
-    let mut file =
-        json!({"http": {"routers": routers, "services": services, "middlewares": middlewares}});
-    // Traefik rejects the whole file if it has an empty section.
-    if !config.certificates.is_empty() {
-        file["tls"] =
-            json!({"certificates": Value::from_iter(config.certificates.iter().map(pair))});
-    }
+    let certificates = config
+        .certificates
+        .iter()
+        .map(|it| pair(&it.chain, it.key.as_ref().map_or(&[][..], |key| key.value.as_slice())));
+    let file = json!({
+        "http": {"routers": routers, "services": services, "middlewares": middlewares},
+        "tls": {
+            "certificates": Value::from_iter(certificates),
+            // Without it, Traefik makes an RSA key at each reload, which takes seconds on a busy node.
+            "stores": {"default": {"defaultCertificate": pair(&fallback.chain, fallback.key.expose())}},
+        },
+    });
     // Traefik runs the file as a Go template. Two opening braces can only be within a string.
     format!("{file:#}\n").replace("{{", r"{\u007b")
 }
@@ -102,9 +112,8 @@ fn balancer(scheme: &str, servers: &[SocketAddrV4]) -> Value {
 }
 
 /// Traefik takes the PEM in place of a file's name. So chain and key always change together.
-fn pair(certificate: &v1::ProxyCertificate) -> Value {
-    let key = certificate.key.as_ref().map(|key| String::from_utf8_lossy(&key.value));
-    json!({"certFile": certificate.chain, "keyFile": key.unwrap_or_default()})
+fn pair(chain: &str, key: &[u8]) -> Value {
+    json!({"certFile": chain, "keyFile": String::from_utf8_lossy(key)})
 }
 
 #[cfg(test)]
@@ -138,7 +147,11 @@ mod tests {
             service: service.as_bytes().to_vec(),
         };
         let routes = routes.iter().map(route).collect();
-        let text = render(&v1::ProxyConfig { routes, ..Default::default() }, &network());
+        let text = render(
+            &v1::ProxyConfig { routes, ..Default::default() },
+            &network(),
+            &KeyPair::default(),
+        );
         let file = serde_json::from_str(&text).unwrap();
         (text, file)
     }
@@ -155,7 +168,6 @@ mod tests {
             let service = file["http"]["routers"][router]["service"].as_str().unwrap();
             assert_eq!(file["http"]["services"][service]["loadBalancer"]["servers"], expected);
         }
-        assert_eq!(file.get("tls"), None);
     }
 
     #[test]
