@@ -48,14 +48,14 @@ def wait_until(condition, what):
 
 @functools.cache
 def cluster():
-    """Starts the first manager."""
-    dev("up", "--managers", "1", "--workers", "0")
+    """Starts the nodes that `scripts/page` has chosen for this run."""
+    dev("up", *os.environ["NODES"].split())
 
 
 @functools.cache
 def shop():
-    """Adds a manager and a worker, and deploys shop.yaml."""
-    dev("up", "--managers", "2", "--workers", "1")
+    """Deploys shop.yaml."""
+    cluster()
     image = f"{scratch.name}/image"
     options = ["--name", "web:1", "--format", "docker-archive", "--package", "busybox-static"]
     subprocess.run([os.environ["MKIMAGE"], *options, "--out", image], check=True)

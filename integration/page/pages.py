@@ -21,8 +21,8 @@ class Pages(PageTest):
         self.assertLessEqual(set(KINDS), set(screenshots.take(page, folder, "healthy")))
         page.goto("/")
 
-        swarm("service", "update", "--detach", "--constraint-add", "node.labels.disk==ssd", "shop_db")
-        self.addCleanup(swarm, "service", "update", "--constraint-rm", "node.labels.disk==ssd", "shop_db")
+        swarm("service", "update", "--detach", "--args", "sh -c 'echo no space left >&2; exit 1'", "shop_db")
+        self.addCleanup(swarm, "service", "rollback", "shop_db")
         swarm("exec", "shop_web.1", "touch", "/tmp/end")
 
         expect(page.locator("#problems")).to_contain_text("shop_db")
