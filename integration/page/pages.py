@@ -21,7 +21,9 @@ class Pages(PageTest):
         self.assertLessEqual(set(KINDS), set(screenshots.take(page, folder, "healthy")))
         page.goto("/")
 
-        swarm("service", "update", "--detach", "--args", "sh -c 'echo no space left >&2; exit 1'", "shop_db")
+        # With a short delay, the managers would remove a failed task before its page is visited.
+        failing = ["--restart-delay", "2m", "--args", "sh -c 'echo no space left >&2; exit 1'"]
+        swarm("service", "update", "--detach", *failing, "shop_db")
         self.addCleanup(swarm, "service", "rollback", "shop_db")
         swarm("exec", "shop_web.1", "touch", "/tmp/end")
 
