@@ -257,11 +257,19 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     assert_eq!(revisions.ok().lines().count(), 4, "a header and three revisions: {revisions}");
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
 
-    let create = ["service", "create", "--name", "loop", "--timeout", "4s"];
-    let what = ["busybox:test", "sh", "-c", "sleep 0.5; echo no database; exit 5"];
-    let late = folder.swarm(&[&create[..], &what].concat());
-    let error = late.refusal().split_once("not all tasks run after 4s").map_or("", |it| it.1);
-    assert!(error.contains("non-zero exit (5)"), "{late}");
+    // The first task must fail before the time is over, and stay the last one.
+    let mut seconds = 1;
+    let (error, late) = until("the wait ends after a task has failed", || {
+        seconds *= 2;
+        let (name, limit) = (format!("loop{seconds}"), format!("{seconds}s"));
+        let create = ["service", "create", "--name", &name, "--timeout", &limit];
+        let once = ["--restart-delay", "1h", "--update-monitor", "1h"];
+        let what = ["busybox:test", "sh", "-c", "echo no database; exit 5"];
+        let late = folder.swarm(&[&create[..], &once, &what].concat());
+        let error = late.refusal().split_once(&format!("not all tasks run after {limit}"));
+        let error = error.map(|it| it.1.to_owned()).filter(|it| it.contains("non-zero exit (5)"));
+        error.map(|error| (error, late.to_string())).ok_or_else(|| late.to_string())
+    });
     assert!(error.ends_with("Its last output:\n  no database"), "{late}");
 }
 
