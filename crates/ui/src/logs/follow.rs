@@ -33,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(3);
 /// A failure is shown for this long. A node that stays away causes the next one before that.
 const NOTICE: Duration = Duration::from_secs(15);
+/// Earlier lines that the tasks of one reader share. The browser keeps only [`MAX_LINES`] of them.
+const MAX_EARLIER_LINES: u64 = 10 * MAX_LINES;
 
 /// What a reader reports.
 #[derive(Debug)]
@@ -83,7 +85,8 @@ async fn follow(
                 let tasks = progress.select(tasks::writers(&found, client).await?, Instant::now());
                 if !tasks.is_empty() {
                     let places = progress.places_of(&tasks);
-                    let query = LogQuery { tasks, ..query.clone() };
+                    let tail = query.tail.map(|wanted| progress.share(wanted, tasks.len()));
+                    let query = LogQuery { tasks, tail, ..query.clone() };
                     readers.spawn(read(client.clone(), query, places, report.clone()));
                     reading += 1;
                 }
@@ -153,6 +156,10 @@ struct Progress {
     places: Places,
     /// The time and the reason of the last failure.
     failures: BTreeMap<TaskId, (Instant, String)>,
+    /// The earlier lines that each task got, if the browser wanted more.
+    share: Option<u64>,
+    /// Number of lines that were read.
+    lines: u64,
 }
 
 impl Progress {
@@ -174,6 +181,13 @@ impl Progress {
         due.into_iter().filter(|task| self.opened.insert(*task)).collect()
     }
 
+    /// How many of the `wanted` earlier lines each of that many tasks gets.
+    fn share(&mut self, wanted: u64, tasks: usize) -> u64 {
+        let share = MAX_EARLIER_LINES / tasks.max(1) as u64;
+        self.share = self.share.or((share < wanted).then_some(share));
+        share.min(wanted)
+    }
+
     fn places_of(&self, tasks: &[TaskId]) -> Places {
         tasks.iter().filter_map(|task| Some((*task, self.places.get(task)?.clone()))).collect()
     }
@@ -189,6 +203,7 @@ impl Progress {
                 }
                 LogPart::Line { task, at, stderr, data, partial } => {
                     writer = Some(task);
+                    self.lines += 1;
                     lines.push(json!([
                         at.0 / 1000,
                         stderr,
@@ -223,6 +238,11 @@ impl Progress {
         if self.surplus > 0 {
             let all = MAX_TASKS + self.surplus;
             notices.push(format!("This shows {MAX_TASKS} of {all} tasks. The download has all."));
+        }
+        if let Some(share) = self.share.filter(|share| *share <= self.lines) {
+            notices.push(format!(
+                "This shows at most {share} earlier lines of each task. The download has all."
+            ));
         }
         json!({ "tasks": tasks, "notices": notices })
     }
@@ -275,6 +295,22 @@ mod tests {
         assert_eq!(progress.places_of(&[task]), Places::from([(task, vec![1, 2])]));
         progress.add(vec![line], vec![3], now + RETRY);
         assert_eq!(progress.status(now + RETRY)["notices"], json!([]));
+    }
+
+    #[test]
+    fn many_tasks_share_the_earlier_lines() {
+        let (now, mut progress) = (Instant::now(), Progress::default());
+        let (task, at) = (writers(1)[0].id, Timestamp(0));
+        let line = LogPart::Line { task, at, stderr: false, data: Vec::new(), partial: false };
+
+        assert_eq!(progress.share(MAX_LINES, 10), MAX_LINES);
+        assert_eq!(progress.share(1000, MAX_TASKS), 1000);
+        assert_eq!(progress.share(MAX_LINES, MAX_TASKS), 5000);
+
+        assert_eq!(progress.status(now)["notices"], json!([]));
+        progress.add(vec![line; 5000], Vec::new(), now);
+        let notice = "This shows at most 5000 earlier lines of each task. The download has all.";
+        assert_eq!(progress.status(now)["notices"], json!([notice]));
     }
 
     #[test]
