@@ -4,7 +4,7 @@
 //! the next message and passes it to [`webhook`]. So a receiver that hangs delays only its own messages.
 //!
 //! The leader replicates what it has sent. A cluster without a quorum has no leader and cannot write, so
-//! every manager also reports that one problem by itself, and remembers it in memory.
+//! one of the remaining managers reports that problem by itself, and remembers it in memory.
 
 mod notify;
 pub(crate) mod webhook;
@@ -112,6 +112,9 @@ async fn serve_alert(
                     false => (None, MESSAGE_INTERVAL),
                 }
             }
+            (_, Duty::AnyManager) if is_left_to_another(core, &alert, &sightings).await => {
+                (None, CHECK_INTERVAL)
+            }
             _ => (send_next(&mut alert, &sightings).await, MESSAGE_INTERVAL),
         };
         if duty == Duty::Leader {
@@ -136,6 +139,17 @@ async fn serve_alert(
         }
     }
     alert.id
+}
+
+/// Whether the loss of the quorum is due, and another manager reports it: of those that reach each other,
+/// the one with the lowest id. The manager that has reported the loss also reports its end.
+async fn is_left_to_another(
+    core: &Core,
+    alert: &Alert,
+    sightings: &watch::Receiver<Sightings>,
+) -> bool {
+    let is_due = alert.sent.is_empty() && sightings.borrow().next_message(&[]).is_some();
+    is_due && core.raft.roll_call().await.iter().any(|node| *node < core.node)
 }
 
 /// `None` if no message is due. A message that fails is not kept: the next attempt has the present text.

@@ -62,4 +62,24 @@ mod long {
         let lost = next("200 OK");
         assert!(lost.starts_with("[ops] FAULT: no manager leads, as far as m1 knows"), "{lost}");
     }
+
+    #[test]
+    fn one_of_the_remaining_managers_reports_a_lost_quorum() {
+        let cluster = Cluster::of(4, 0);
+        let address = cluster.address("m1");
+        let ops = cluster.netns("m1").run(|| TcpListener::bind((address, 0))).unwrap();
+        let file = cluster.dir().join("ops");
+        std::fs::write(&file, format!("http://{}/", ops.local_addr().unwrap())).unwrap();
+        let file = file.display().to_string();
+        let create = ["alert", "create", "ops", "--type", "text", "--url-file", file.as_str()];
+        let _ = cluster.swarm("m1", &create).ok();
+        let _ = cluster.swarm("m2", &["alert", "ls"]).ok();
+
+        let _ = cluster.dev(&["kill", "m3,m4"]).ok();
+
+        // Three attempts take 15 s. A second sender would be due within 5 s of the first.
+        let attempts = [(); 3].map(|()| receive_request(&ops, "500 Internal Server Error").1);
+        assert!(attempts[0].starts_with("[ops] FAULT: no manager leads"), "{attempts:?}");
+        assert!(attempts.iter().all(|it| *it == attempts[0]), "{attempts:?}");
+    }
 }
