@@ -53,6 +53,7 @@ pub use proxy::{ProxyRefusal, check_proxy};
 pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use route_status::route_statuses;
+pub use schedule::constraint::met as meets_constraints;
 pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use versions::{Rotation, Version, rotation};

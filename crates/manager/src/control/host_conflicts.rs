@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use ipnetwork::{IpNetwork, Ipv4Network};
+use swarm_planner::meets_constraints;
 use swarm_state::Snapshot;
 use swarm_types::Node;
 use swarm_types::object::host_facts::{ENCRYPTION_REMEDY, HostSubnets};
@@ -17,12 +18,13 @@ use tonic::Status;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
 /// service publishes it. Otherwise that process, such as sshd, would lose its clients.
-/// Ports that `stored` already publishes are allowed.
+/// Ports that `stored` already publishes are allowed. A first route needs the ports of the proxy.
 pub(super) fn check_ports(
     snapshot: &Snapshot,
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), Status> {
+    check_proxy_ports(snapshot, spec)?;
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
     let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.try_for_each(|port| {
@@ -48,12 +50,29 @@ pub(super) fn proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<Str
         return None;
     }
     PROXY_PORTS.into_iter().find_map(|port| {
-        let nodes = names(snapshot, |node| node.description.host.listens(Protocol::Tcp, port))?;
+        let holds = |node: &Node| node.description.host.listens(Protocol::Tcp, port);
+        let nodes = names(snapshot, |node| holds(node) && is_for_proxy(snapshot, node))?;
         Some(format!(
             "the proxy needs port {port}, which a process or container of {nodes} uses: stop that, \
              or select other nodes with `swarm update --proxy-constraint`"
         ))
     })
+}
+
+/// Rejects the first route if the proxy would get its ports on no node.
+fn check_proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Result<(), Status> {
+    let Some(conflict) = proxy_ports(snapshot, spec) else { return Ok(()) };
+    let is_free = |node: &Node| {
+        !PROXY_PORTS.into_iter().any(|port| node.description.host.listens(Protocol::Tcp, port))
+    };
+    if snapshot.nodes().any(|node| is_free(node) && is_for_proxy(snapshot, node)) {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!("{conflict}; --allow-port-conflict deploys anyway")))
+}
+
+fn is_for_proxy(snapshot: &Snapshot, node: &Node) -> bool {
+    snapshot.cluster().is_none_or(|it| meets_constraints(&it.spec.https.proxy_constraints, node))
 }
 
 /// Warns about nodes whose firewall may block published ports.
@@ -188,6 +207,26 @@ mod tests {
         ] {
             check_ports(&snapshot, &publish(protocol, mode, port), None).unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn first_route_is_refused_if_no_node_has_the_ports_of_the_proxy() {
+        let mut world = World::new().await;
+        world.describe("db1", |it| it.host.tcp_ports = vec![443]).await;
+        let snapshot = world.core.raft.snapshot();
+        let mut spec = ServiceSpec::default();
+        check_ports(&snapshot, &spec, None).unwrap();
+        spec.annotations.labels.insert("swarm.https".into(), "shop.internal".into());
+
+        let refused = check_ports(&snapshot, &spec, None).unwrap_err();
+
+        for part in ["port 443", "node db1 ", "--allow-port-conflict"] {
+            assert!(refused.message().contains(part), "{refused}");
+        }
+        let mut settings = snapshot.cluster().unwrap().spec.clone();
+        settings.https.proxy_constraints = vec!["node.hostname!=db1".to_owned()];
+        world.change(swarm_types::Change::UpdateCluster(Box::new(settings))).await;
+        assert_eq!(proxy_ports(&world.core.raft.snapshot(), &spec), None);
     }
 
     #[tokio::test]
