@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use swarm_client::{Client, PageLink};
+use swarm_types::route::HostName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -42,6 +43,12 @@ pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow:
     out.note(
         "The link works once, within 5 minutes. The browser then stays logged in for 30 days.",
     );
+    if host.parse::<HostName>().ok().is_none_or(|name| name.is_internal()) {
+        out.note(
+            "Browsers warn until they trust `swarm route root`, or the page has a public name: \
+             `swarm update --ui-host NAME`.",
+        );
+    }
     if reachable.is_none() {
         let port = link.port;
         out.warn(format_args!(

@@ -4,6 +4,7 @@
 
 use swarm_client::Client;
 use swarm_client::deployment_report::{result, table};
+use swarm_types::object::certificate::CertificateSource;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
 
@@ -65,10 +66,14 @@ pub(super) async fn await_routes(
     let rows = client.stack_services(stack).await?;
     let specs: Vec<_> = rows.into_iter().map(|row| row.service.spec).collect();
     let width = specs.iter().map(|it| it.annotations.name.len()).max().unwrap_or(0);
-    for route in route::served(&specs, wait.timeout, client, out).await? {
+    let routes = route::served(&specs, wait.timeout, client, out).await?;
+    for route in &routes {
         if !out.quiet() {
             out.line(format_args!("{:<width$}   https://{}", route.service_name, route.address))?;
         }
+    }
+    if routes.iter().any(|it| it.issuer == CertificateSource::Internal.as_str()) {
+        out.note("Clients must trust the root certificate that `swarm route root` prints.");
     }
     Ok(())
 }
