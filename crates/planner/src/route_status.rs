@@ -83,7 +83,7 @@ fn rejection(view: &Snapshot, service: &Service) -> Option<String> {
 }
 
 /// Whether the service has a healthy task.
-fn runs(view: &Snapshot, service: &Service) -> bool {
+pub(crate) fn runs(view: &Snapshot, service: &Service) -> bool {
     view.tasks_of_service(&service.id).any(|task| task.status.is_healthy() && !view.is_lost(task))
 }
 

@@ -100,7 +100,18 @@ impl<'v> Review<'v> {
         }
         let slots = self.slots(service, nodes.as_ref());
         let problem = self.crash_loop(service, &slots).or_else(|| self.unhealthy(service, &slots));
-        problem.map(Verdict::Problem).or_else(|| self.shortage(service, &slots, desired))
+        let Some(mut problem) = problem else { return self.shortage(service, &slots, desired) };
+        problem.cause = problem.cause.or_else(|| self.missing_dependency(service));
+        Some(Verdict::Problem(problem))
+    }
+
+    /// Key of a service that this one depends on, and that has no healthy task.
+    fn missing_dependency(&self, service: &Service) -> Option<String> {
+        let dependencies = service.spec.depends_on.iter();
+        let servers = dependencies.filter(|it| it.condition != DependencyCondition::Completed);
+        let mut servers = servers.filter_map(|it| self.view.service_by_name(&it.service));
+        let missing = servers.find(|it| !route_status::runs(self.view, it))?;
+        Some(service_key(&missing.spec.annotations.name))
     }
 
     /// `nodes` are those on which a global service should run.

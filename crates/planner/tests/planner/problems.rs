@@ -224,6 +224,30 @@ fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
 }
 
 #[test]
+fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
+    let mut world = World::new(1);
+    let db = service(&mut world, "db", |spec| spec.task.restart.condition = RestartCondition::None);
+    world.run();
+    let api = service(&mut world, "api", |spec| {
+        let condition = DependencyCondition::Started;
+        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition }];
+    });
+    world.run();
+    let cause = |world: &World| {
+        world.problems().into_iter().find(|it| it.kind == Unhealthy).map(|it| it.cause)
+    };
+
+    let (task, err) = (world.wanted(api)[0].id, format!("{UNHEALTHY}: exit 1"));
+    let status = TaskStatus { state: TaskState::Running, err, ..TaskStatus::default() };
+    let status = TaskStatus { unhealthy: true, revision: 1, ..status };
+    world.observe(task, status).expect("the report is taken");
+    assert_eq!(cause(&world), Some(None));
+
+    end(&mut world, db, TaskState::Failed, "killed");
+    assert_eq!(cause(&world), Some(Some("service/db".to_owned())));
+}
+
+#[test]
 fn nodes_and_the_cluster_have_problems() {
     type Event = fn(&mut World, NodeId, &mut Observations);
     fn describe(world: &mut World, node: NodeId, edit: impl FnOnce(&mut NodeDescription)) {
