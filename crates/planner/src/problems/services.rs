@@ -20,6 +20,7 @@ use super::{Observations, fault, nodes, service_fault, service_key, volumes};
 use crate::deployment::jobs::{cancellation, monitor_of};
 use crate::deployment::no_suitable_node;
 use crate::orchestrate::{global_slots, unmet_dependency};
+use crate::volumes::node_name;
 use crate::{VolumeState, VolumeStatus, route_status};
 
 /// How long a task may take to start while nothing fails: for the pull, and for the services that it
@@ -163,7 +164,10 @@ impl<'v> Review<'v> {
         let (name, last) = (&service.spec.annotations.name, *crashes.first()?);
         let is_killed = last.status.container.as_ref().is_some_and(|it| it.out_of_memory);
         let memory = if is_killed { " (out of memory)" } else { "" };
-        let text = format!("service {name} is in a crash loop{memory}: {}", ending(last));
+        // A global service often fails on one node only, such as for a port of its host.
+        let node = last.node.filter(|_| service.spec.mode.is_global());
+        let place = node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
+        let text = format!("service {name} is in a crash loop{place}{memory}: {}", ending(last));
         Some(Problem {
             since: crashes.last().map(|first| self.observed.wall(first.status.applied_at)),
             advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`"),

@@ -181,6 +181,18 @@ fn tasks_of_a_service_make_one_problem() {
 }
 
 #[test]
+fn crash_loop_of_a_global_service_names_its_node() {
+    let mut world = World::new(1);
+    let agent = service(&mut world, "agent", |spec| spec.mode = ServiceMode::Global);
+    world.run();
+
+    crash(&mut world, agent, 3);
+
+    let expected = Some((CrashLoop, Fault, "service agent is in a crash loop on "));
+    assert_only(&world, &world.observations(), expected, "global");
+}
+
+#[test]
 fn slow_crash_loop_lasts_while_its_tasks_run() {
     let mut world = World::new(1);
     let web = service(&mut world, "web", |_| {});
