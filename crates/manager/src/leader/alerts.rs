@@ -1,7 +1,7 @@
 //! Sends problems and heartbeats to the addresses of alerts.
 //!
-//! One loop looks at the list of problems. Each alert has a future of its own, which asks [`notify`] for
-//! the next message and passes it to [`webhook`]. So a receiver that hangs delays only its own messages.
+//! One loop watches the problems. [`notify`] chooses an alert's next message, and [`webhook`] sends it.
+//! Alerts send concurrently, so a receiver that hangs delays only its own messages.
 //!
 //! The leader replicates what it has sent. A cluster without a quorum has no leader and cannot write, so
 //! one of the remaining managers reports that problem by itself, and remembers it in memory.
@@ -141,8 +141,8 @@ async fn serve_alert(
     alert.id
 }
 
-/// Whether the loss of the quorum is due, and another manager reports it: of those that reach each other,
-/// the one with the lowest id. The manager that has reported the loss also reports its end.
+/// Whether another manager sends the alert about a lost quorum. The reachable manager with the lowest
+/// id sends it, so that it arrives once. That manager also reports the recovery.
 async fn is_left_to_another(
     core: &Core,
     alert: &Alert,
