@@ -104,7 +104,7 @@ const fn number(count: u64) -> f64 {
 
 fn tasks(snapshot: &Snapshot) -> MetricFamily {
     let mut states = BTreeMap::<&str, u64>::new();
-    for task in snapshot.tasks() {
+    for task in snapshot.tasks_oldest_first() {
         *states.entry(task.status.state.as_str()).or_default() += 1;
     }
     let samples = states.into_iter().map(|(state, count)| ([state.to_owned()], number(count)));

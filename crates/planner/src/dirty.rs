@@ -421,7 +421,7 @@ impl Dirty {
             work.networks.extend(view.networks().map(|network| network.id));
             work.nodes.extend(view.nodes().map(|node| node.id));
             work.services.extend(view.services().map(|service| service.id));
-            view.tasks().for_each(|task| work.add(view, task));
+            view.tasks_oldest_first().for_each(|task| work.add(view, task));
             let loose = work.loose.iter().filter_map(|task| view.task(task)?.service());
             self.gone = loose.collect();
         }
@@ -476,7 +476,7 @@ impl Dirty {
         if self.node_set.as_ref().is_none_or(|node_set| node_set.applied() != view.applied()) {
             self.node_set = None;
             self.failures.retain(|service| view.service(service).is_some());
-            for task in view.tasks() {
+            for task in view.tasks_oldest_first() {
                 self.failures.note(task);
                 counted += 1;
             }

@@ -14,7 +14,7 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
     let budget = builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance);
     let (context, counted) = dirty.scheduler_context(builder.view);
     let mut balance = Balance::of(builder.view, context.node_set.clone(), Some(builder.now));
-    builder.examined += counted + builder.view.tasks().count();
+    builder.examined += counted + builder.view.tasks_oldest_first().count();
     let free = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
     for _ in 0..free {
         let Some(next) = balance.next_move().filter(|_| !builder.is_full()) else { break };

@@ -12,7 +12,6 @@ pub(crate) mod entries;
 use std::sync::Arc;
 use std::time::Duration;
 
-use immutable_chunkmap::map::Map;
 use swarm_proto::canonical;
 use swarm_proto::records::encode_object;
 use swarm_types::object::cluster::RootCa;
@@ -25,6 +24,7 @@ use swarm_types::{
 
 use crate::event::Event;
 use crate::hash::Sum;
+use crate::map::Map;
 
 /// The first level whose entries are recorded.
 pub(crate) const FIRST_LEVEL: u32 = 2;
@@ -42,7 +42,7 @@ const ENTRY: usize = 256;
 #[derive(Clone, Default)]
 pub(crate) struct History {
     /// Oldest first, numbered as they came.
-    changes: Map<u64, Arc<PastChange>, 32>,
+    changes: Map<u64, Arc<PastChange>>,
     next: u64,
     memory: usize,
     sum: Sum,
@@ -55,12 +55,12 @@ impl History {
 
     /// Oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<PastChange>> {
-        self.changes.into_iter().map(|(_, change)| change)
+        self.changes.values()
     }
 
     /// The changes of an object by the entry at `index` and by later ones, newest first.
     pub(crate) fn since(&self, index: u64, object: ObjectId) -> impl Iterator<Item = &PastChange> {
-        let newest = self.changes.into_iter().rev().map(|(_, change)| change.as_ref());
+        let newest = (0..self.next).rev().map_while(|key| self.changes.get(&key)).map(Arc::as_ref);
         newest.take_while(move |it| it.index >= index).filter(move |it| it.object == object)
     }
 
@@ -91,7 +91,7 @@ impl History {
     pub(crate) fn insert(&mut self, change: PastChange) {
         self.sum.add(Sum::of(&canonical::past_change(&change)));
         self.memory += memory(&change);
-        self.changes.insert_cow(self.next, Arc::new(change));
+        self.changes.insert(self.next, Arc::new(change));
         self.next += 1;
     }
 
@@ -104,7 +104,7 @@ impl History {
             if !is_old && self.memory <= HISTORY_MEMORY {
                 return;
             }
-            if let Some(gone) = self.changes.remove_cow(&key) {
+            if let Some(gone) = self.changes.remove(&key) {
                 self.memory -= memory(&gone);
                 self.sum.subtract(Sum::of(&canonical::past_change(&gone)));
             }

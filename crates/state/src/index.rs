@@ -8,8 +8,6 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use immutable_chunkmap::map::Map;
-use immutable_chunkmap::set::Set;
 use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
 use swarm_types::route::Route;
@@ -24,15 +22,12 @@ use crate::claims::{Claim, Holdings, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
 use crate::history::History;
-use crate::range::range;
+use crate::map::Map;
 use crate::routes::RouteKey;
+use crate::task_table::{Row, TaskTable};
 
-/// Elements per chunk: small enough that the copy a write needs is cheap, large enough that the
-/// tree above is shallow. Found by `examples/state-bench.rs`.
-const CHUNK: usize = 32;
-
-pub(crate) type Table<K, V> = Map<K, Arc<V>, CHUNK>;
-pub(crate) type Keys<K> = Set<K, CHUNK>;
+pub(crate) type Table<K, V> = Map<K, Arc<V>>;
+pub(crate) type Keys<K> = Map<K, ()>;
 
 /// An object of one kind, as the tables store it.
 pub(crate) trait Stored: Clone + 'static {
@@ -43,10 +38,10 @@ pub(crate) trait Stored: Clone + 'static {
     fn object(this: Arc<Self>) -> Object;
     fn meta(&mut self) -> &mut Meta;
     fn find(tables: &Tables, id: Self::Id) -> Option<&Arc<Self>>;
-    /// Writes the table only; [`Tables::set`] does the rest.
-    fn place(tables: &mut Tables, id: Self::Id, new: Option<Arc<Self>>);
+    /// Writes the table only, and returns the old object; [`Tables::set`] does the rest.
+    fn place(tables: &mut Tables, id: Self::Id, new: Option<Arc<Self>>) -> Option<Arc<Self>>;
     fn holdings(&self) -> Holdings;
-    /// Indexes of this kind alone.
+    /// Indexes of this kind alone. The table has been written.
     fn reindex(_: &mut Tables, _old: Option<&Self>, _new: Option<&Self>) {}
 }
 
@@ -56,7 +51,7 @@ pub(crate) struct Tables {
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) services: Table<ServiceId, Service>,
-    pub(crate) tasks: Table<TaskId, Task>,
+    pub(crate) tasks: TaskTable,
     pub(crate) networks: Table<NetworkId, Network>,
     pub(crate) secrets: Table<SecretId, Secret>,
     pub(crate) configs: Table<ConfigId, Config>,
@@ -65,9 +60,9 @@ pub(crate) struct Tables {
     pub(crate) users: Table<UserId, User>,
     pub(crate) certificates: Table<CertificateId, Certificate>,
     /// Templates in use, by service and spec version.
-    pub(crate) templates: Map<TemplateKey, SharedTemplate, CHUNK>,
+    pub(crate) templates: Map<TemplateKey, SharedTemplate>,
     /// Values that only one object may hold, each with its holder.
-    pub(crate) claims: Map<Claim, ObjectId, CHUNK>,
+    pub(crate) claims: Map<Claim, ObjectId>,
     /// Pairs of an object and a user of that object.
     pub(crate) links: Keys<(ObjectId, ObjectId)>,
     /// Published ports of services.
@@ -75,11 +70,11 @@ pub(crate) struct Tables {
     /// Routes of services.
     pub(crate) routes: Table<RouteKey, Route>,
     /// Tasks of services, in the order of their slots.
-    pub(crate) slots: Keys<SlotKey>,
+    pub(crate) slots: Map<SlotKey, Row>,
     /// Tasks that have a node.
-    pub(crate) placed: Keys<NodeTaskKey>,
+    pub(crate) placed: Map<NodeTaskKey, Row>,
     /// Tasks below ASSIGNED.
-    pub(crate) unassigned: Keys<TaskId>,
+    pub(crate) unassigned: Map<TaskId, Row>,
     /// Past changes of specs.
     pub(crate) history: History,
     /// Hash of all objects and templates.
@@ -151,9 +146,9 @@ impl Tables {
         service: ServiceId,
         first: u64,
         last: u64,
-    ) -> impl Iterator<Item = &SlotKey> {
+    ) -> impl Iterator<Item = Row> {
         let (first, last) = (SlotKey::first(service, first), SlotKey::last(service, last));
-        range(self.slots.root(), first, last).map(|(key, ())| key)
+        self.slots.range(first, last).map(|(_, row)| *row)
     }
 
     /// Tasks on a node, of one service or of all (`None`); of one service, the newest last.
@@ -161,11 +156,11 @@ impl Tables {
         &self,
         node: NodeId,
         service: Option<ServiceId>,
-    ) -> impl Iterator<Item = &NodeTaskKey> {
+    ) -> impl Iterator<Item = Row> {
         let last = service.unwrap_or(ServiceId::MAX);
         let (first, last) =
             (NodeTaskKey::first(node, service), NodeTaskKey::last(node, Some(last)));
-        range(self.placed.root(), first, last).map(|(key, ())| key)
+        self.placed.range(first, last).map(|(_, row)| *row)
     }
 
     pub(crate) fn volume_by_name(&self, name: &str) -> Option<&Arc<Volume>> {
@@ -182,7 +177,7 @@ impl Tables {
     ) -> impl Iterator<Item = &'t Arc<Volume>> + use<'t> {
         let (first, last) =
             (Claim::volume(prefix), Claim::volume(&format!("{prefix}{}", char::MAX)));
-        range(self.claims.root(), first, last).filter_map(|(_, holder)| match holder {
+        self.claims.range(first, last).filter_map(|(_, holder)| match holder {
             ObjectId::Volume(id) => self.volumes.get(id),
             _ => None,
         })
@@ -194,7 +189,7 @@ impl Tables {
         stack: &str,
     ) -> impl Iterator<Item = &'t Arc<Deployment>> + use<'t> {
         let [first, last] = [0, u64::MAX].map(|it| Claim::Revision(stack.to_owned(), it));
-        range(self.claims.root(), first, last).filter_map(|(_, holder)| match holder {
+        self.claims.range(first, last).filter_map(|(_, holder)| match holder {
             ObjectId::Deployment(id) => self.deployments.get(id),
             _ => None,
         })
@@ -202,14 +197,14 @@ impl Tables {
 
     /// Tasks on all nodes that mount a volume of that name, and may run. Reads all tasks.
     pub(crate) fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
-        let tasks = self.tasks.into_iter().map(|(_, task)| task);
+        let tasks = self.tasks.values();
         tasks.filter(move |task| task.may_run() && task.mounts_volume(name))
     }
 
     /// Tasks that mount a volume on its node, and may run.
     pub(crate) fn tasks_of_volume(&self, volume: &Volume) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = volume.node.into_iter().flat_map(|node| self.on_node(node, None));
-        let tasks = keys.filter_map(|key| self.tasks.get(&key.task));
+        let rows = volume.node.into_iter().flat_map(|node| self.on_node(node, None));
+        let tasks = self.tasks.at_rows(rows);
         tasks.filter(|task| task.may_run() && task.mounts_volume(volume.name()))
     }
 
@@ -225,7 +220,7 @@ impl Tables {
     pub(crate) fn user_of(&self, object: ObjectId) -> Option<ObjectId> {
         let first = ObjectId::Cluster(ClusterId::MIN);
         let last = ObjectId::Deployment(DeploymentId::MAX);
-        let mut users = range(self.links.root(), (object, first), (object, last));
+        let mut users = self.links.range((object, first), (object, last));
         users.next().map(|((_, user), ())| *user)
     }
 
@@ -233,7 +228,7 @@ impl Tables {
     pub(crate) fn address_holder(&self, network: NetworkId) -> Option<ObjectId> {
         let first = Claim::Address(network, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let last = Claim::Address(network, IpAddr::V6(Ipv6Addr::from_bits(u128::MAX)));
-        range(self.claims.root(), first, last).next().map(|(_, holder)| *holder)
+        self.claims.range(first, last).next().map(|(_, holder)| *holder)
     }
 
     /// Writes (`Some`) or removes (`None`) an object. Returns the old one.
@@ -256,7 +251,7 @@ impl Tables {
     /// Writes or drops an object that was checked.
     pub(crate) fn put<T: Stored>(&mut self, id: T::Id, new: Option<&Arc<T>>) -> Option<Arc<T>> {
         let me = T::object_id(id);
-        let old = T::find(self, id).cloned();
+        let old = T::place(self, id, new.cloned());
         let held = old.as_ref().map(|old| old.holdings()).unwrap_or_default();
         let wanted = new.map(|new| new.holdings()).unwrap_or_default();
         if held != wanted {
@@ -264,7 +259,6 @@ impl Tables {
             self.take(me, wanted);
         }
         T::reindex(self, old.as_deref(), new.map(|new| &**new));
-        T::place(self, id, new.cloned());
         old
     }
 
@@ -297,7 +291,7 @@ impl Tables {
     pub(crate) fn check_port(&self, port: &PortKey) -> Result<(), Refusal> {
         let first = PortKey { mode: PublishMode::Ingress, service: ServiceId::MIN, ..*port };
         let last = PortKey { mode: PublishMode::Host, service: ServiceId::MAX, ..*port };
-        let mut held = range(self.ports.root(), first, last).map(|(other, ())| other);
+        let mut held = self.ports.range(first, last).map(|(other, ())| other);
         let conflict = held.find(|other| {
             let mesh = [port.mode, other.mode].contains(&PublishMode::Ingress);
             other.service != port.service && mesh
@@ -328,75 +322,76 @@ impl Tables {
         let key = |mode, service| PortKey { protocol, published, mode, service };
         let first = key(PublishMode::Ingress, ServiceId::MIN);
         let last = key(PublishMode::Host, ServiceId::MAX);
-        range(self.ports.root(), first, last).map(|(port, ())| port.service)
+        self.ports.range(first, last).map(|(port, ())| port.service)
     }
 
     fn release(&mut self, me: ObjectId, held: &Holdings) {
         for claim in &held.claims {
-            self.claims.remove_cow(claim);
+            self.claims.remove(claim);
         }
         for target in &held.links {
-            self.links.remove_cow(&(*target, me));
+            self.links.remove(&(*target, me));
         }
         for port in &held.ports {
-            self.ports.remove_cow(port);
+            self.ports.remove(port);
         }
     }
 
     fn take(&mut self, me: ObjectId, wanted: Holdings) {
         for claim in wanted.claims {
-            self.claims.insert_cow(claim, me);
+            self.claims.insert(claim, me);
         }
         for target in wanted.links {
-            self.links.insert_cow((target, me));
+            self.links.insert((target, me), ());
         }
         for port in wanted.ports {
-            self.ports.insert_cow(port);
+            self.ports.insert(port, ());
         }
     }
 
     /// The indexes only tasks have. Slot and template of a task never change.
     pub(crate) fn reindex_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        let row = new.and_then(|task| self.tasks.row(&task.id)).unwrap_or_default();
         match (old, new) {
-            (None, Some(task)) => self.enter_task(task),
+            (None, Some(task)) => self.enter_task(task, row),
             (Some(task), None) => self.leave_task(task),
             _ => {}
         }
         let (before, after) = (old.and_then(NodeTaskKey::of), new.and_then(NodeTaskKey::of));
         if before != after {
-            before.map(|key| self.placed.remove_cow(&key));
-            after.map(|key| self.placed.insert_cow(key));
+            before.map(|key| self.placed.remove(&key));
+            after.map(|key| self.placed.insert(key, row));
         }
         let waits = |task: &&Task| task.status.state < TaskState::Assigned;
         match (old.filter(waits), new.filter(waits)) {
-            (None, Some(task)) => _ = self.unassigned.insert_cow(task.id),
-            (Some(task), None) => _ = self.unassigned.remove_cow(&task.id),
+            (None, Some(task)) => _ = self.unassigned.insert(task.id, row),
+            (Some(task), None) => _ = self.unassigned.remove(&task.id),
             _ => {}
         }
     }
 
-    fn enter_task(&mut self, task: &Task) {
+    fn enter_task(&mut self, task: &Task, row: Row) {
         let Some(service) = task.service() else { return };
-        self.slots.insert_cow(slot_key(service, task));
+        self.slots.insert(slot_key(service, task), row);
         let key = (service, task.spec_version());
-        if let Some(shared) = self.templates.get_mut_cow(&key) {
+        if let Some(shared) = self.templates.get_mut(&key) {
             shared.tasks += 1;
         } else {
             let template = Arc::clone(&task.template);
             self.sum.add(Sum::of(&canonical::template(&template)));
-            self.templates.insert_cow(key, SharedTemplate { template, tasks: 1 });
+            self.templates.insert(key, SharedTemplate { template, tasks: 1 });
         }
     }
 
     fn leave_task(&mut self, task: &Task) {
         let Some(service) = task.service() else { return };
-        self.slots.remove_cow(&slot_key(service, task));
+        self.slots.remove(&slot_key(service, task));
         let key = (service, task.spec_version());
-        let Some(shared) = self.templates.get_mut_cow(&key) else { return };
+        let Some(shared) = self.templates.get_mut(&key) else { return };
         shared.tasks -= 1;
         if shared.tasks == 0 {
             self.sum.subtract(Sum::of(&canonical::template(&task.template)));
-            self.templates.remove_cow(&key);
+            self.templates.remove(&key);
         }
     }
 }

@@ -33,11 +33,11 @@ macro_rules! stored {
             fn find(tables: &Tables, id: $id) -> Option<&Arc<Self>> {
                 tables.$table.get(&id)
             }
-            fn place(tables: &mut Tables, id: $id, new: Option<Arc<Self>>) {
+            fn place(tables: &mut Tables, id: $id, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
                 match new {
-                    Some(new) => tables.$table.insert_cow(id, new),
-                    None => tables.$table.remove_cow(&id),
-                };
+                    Some(new) => tables.$table.insert(id, new),
+                    None => tables.$table.remove(&id),
+                }
             }
             $($more)*
         }
@@ -138,8 +138,8 @@ impl Stored for Cluster {
     fn find(tables: &Tables, id: ClusterId) -> Option<&Arc<Self>> {
         tables.cluster.as_ref().filter(|cluster| cluster.id == id)
     }
-    fn place(tables: &mut Tables, _: ClusterId, new: Option<Arc<Self>>) {
-        tables.cluster = new;
+    fn place(tables: &mut Tables, _: ClusterId, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
+        std::mem::replace(&mut tables.cluster, new)
     }
     fn holdings(&self) -> Holdings {
         Holdings::default()

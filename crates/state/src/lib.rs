@@ -22,12 +22,13 @@ mod hash;
 mod history;
 mod index;
 mod kind;
-mod range;
+mod map;
 mod request;
 mod restore;
 mod routes;
 mod snapshot;
 mod state;
+mod task_table;
 
 pub use event::{Batch, Event};
 pub use history::entries::HistoryEntry;

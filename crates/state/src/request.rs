@@ -11,11 +11,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use immutable_chunkmap::map::Map;
 use swarm_proto::canonical;
 use swarm_types::{Refusal, RememberedRequest, RequestId, Timestamp};
 
 use crate::hash::Sum;
+use crate::map::Map;
 
 /// How long a request is remembered, on the state's clock.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
@@ -29,18 +29,18 @@ pub const REQUEST_MIN_ENTRIES: usize = 4096;
 /// The remembered requests.
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
-    /// Numbers, not the requests: an entry writes all over this map, and copying a chunk of it
+    /// Numbers, not the requests: an entry writes all over this map, and copying a leaf of it
     /// must not touch what each request holds.
-    by_id: Map<RequestId, u64, 32>,
-    /// Oldest first, numbered as they came.
-    by_age: Map<u64, Arc<RememberedRequest>, 32>,
+    by_id: Map<RequestId, u64>,
+    /// Oldest first, numbered as they came, each with its part of `sum`.
+    by_age: Map<u64, Arc<(RememberedRequest, Sum)>>,
     next: u64,
     sum: Sum,
 }
 
 impl Requests {
-    pub(crate) fn get(&self, id: &RequestId) -> Option<&Arc<RememberedRequest>> {
-        self.by_age.get(self.by_id.get(id)?)
+    pub(crate) fn get(&self, id: &RequestId) -> Option<&RememberedRequest> {
+        self.by_age.get(self.by_id.get(id)?).map(|it| &it.0)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -48,8 +48,8 @@ impl Requests {
     }
 
     /// Oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<RememberedRequest>> {
-        self.by_age.into_iter().map(|(_, remembered)| remembered)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RememberedRequest> {
+        self.by_age.values().map(|it| &it.0)
     }
 
     pub(crate) const fn sum(&self) -> Sum {
@@ -62,9 +62,10 @@ impl Requests {
 
     /// Adds a new request. It must be newer than all others.
     pub(crate) fn insert(&mut self, remembered: RememberedRequest) {
-        self.sum.add(Sum::of(&canonical::request(&remembered)));
-        self.by_id.insert_cow(remembered.request, self.next);
-        self.by_age.insert_cow(self.next, Arc::new(remembered));
+        let digest = Sum::of(&canonical::request(&remembered));
+        self.sum.add(digest);
+        self.by_id.insert(remembered.request, self.next);
+        self.by_age.insert(self.next, Arc::new((remembered, digest)));
         self.next += 1;
     }
 
@@ -74,12 +75,12 @@ impl Requests {
         let aging = self.len().saturating_sub(REQUEST_MIN_ENTRIES);
         let old = |it: &RememberedRequest| now.since(it.at) >= REQUEST_MEMORY;
         let all = self.by_age.into_iter().enumerate();
-        let leaving = all.take_while(|(at, (_, it))| *at < surplus || (*at < aging && old(it)));
-        let leaving: Vec<_> = leaving.map(|(_, (key, it))| (*key, it.request)).collect();
+        let leaving = all.take_while(|(at, (_, it))| *at < surplus || (*at < aging && old(&it.0)));
+        let leaving: Vec<_> = leaving.map(|(_, (key, it))| (*key, it.0.request)).collect();
         for (key, id) in leaving {
-            self.by_id.remove_cow(&id);
-            if let Some(gone) = self.by_age.remove_cow(&key) {
-                self.sum.subtract(Sum::of(&canonical::request(&gone)));
+            self.by_id.remove(&id);
+            if let Some(gone) = self.by_age.remove(&key) {
+                self.sum.subtract(gone.1);
             }
         }
     }

@@ -127,8 +127,8 @@ impl State {
     }
 
     fn verify(&self, header: &SnapshotHeader) -> Result<(), RestoreError> {
-        let missing = self.tables.links.into_iter().find(|(it, _)| !exists(&self.tables, it));
-        if let Some((&object, &user)) = missing.map(|(object, user)| (object, user)) {
+        let missing = self.tables.links.into_iter().find(|((it, _), ())| !exists(&self.tables, it));
+        if let Some((&(object, user), ())) = missing {
             return Err(RestoreError::Dangling { object, user });
         }
         let found = state_hash(&self.tables, &self.requests, self.at);

@@ -7,7 +7,6 @@ use swarm_types::{Service, ServiceId};
 
 use crate::Snapshot;
 use crate::index::Tables;
-use crate::range::range;
 
 /// Host name, path and service of a route. Within a group, two services can have the same address.
 pub(crate) type RouteKey = (String, String, ServiceId);
@@ -20,10 +19,10 @@ fn entries(service: &Service) -> impl Iterator<Item = (RouteKey, Route)> + use<>
 impl Tables {
     pub(crate) fn reindex_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
         for (key, _) in old.into_iter().flat_map(entries) {
-            self.routes.remove_cow(&key);
+            self.routes.remove(&key);
         }
         for (key, route) in new.into_iter().flat_map(entries) {
-            self.routes.insert_cow(key, Arc::new(route));
+            self.routes.insert(key, Arc::new(route));
         }
     }
 
@@ -36,7 +35,7 @@ impl Tables {
         let (first, last) = host.map_or(("", end.as_str()), |it| (it.as_str(), it.as_str()));
         let first = (first.to_owned(), String::new(), ServiceId::MIN);
         let last = (last.to_owned(), end.clone(), ServiceId::MAX);
-        let found = range(self.routes.root(), first, last);
+        let found = self.routes.range(first, last);
         found.filter_map(|((_, _, id), route)| Some((self.services.get(id)?, Route::clone(route))))
     }
 }

@@ -55,7 +55,7 @@ macro_rules! kinds {
 
         #[doc = concat!("Every ", $what, ", ordered by id.")]
         pub fn $all(&self) -> impl Iterator<Item = &Arc<$kind>> {
-            self.0.tables.$all.into_iter().map(|(_, object)| object)
+            self.0.tables.$all.values()
         }
     )*};
 }
@@ -246,11 +246,15 @@ impl Snapshot {
         !task.status.state.is_terminal() && task.node.is_some_and(|node| self.is_down(node))
     }
 
+    /// Every task, in the order of creation. In a large cluster this is faster than [`Self::tasks`].
+    pub fn tasks_oldest_first(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.0.tables.tasks.oldest_first()
+    }
+
     /// Tasks of a service, ordered by slot, index of the creating entry, and id. Tasks outlive
     /// their service.
     pub fn tasks_of_service(&self, service: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = self.0.tables.in_slots(*service, 0, u64::MAX);
-        keys.filter_map(|key| self.task(&key.task))
+        self.0.tables.tasks.at_rows(self.0.tables.in_slots(*service, 0, u64::MAX))
     }
 
     /// Tasks of one slot, oldest first. For global services the slot is 0 and holds the tasks
@@ -270,15 +274,13 @@ impl Snapshot {
         first: u64,
         last: u64,
     ) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = self.0.tables.in_slots(*service, first, last);
-        keys.filter_map(|key| self.task(&key.task))
+        self.0.tables.tasks.at_rows(self.0.tables.in_slots(*service, first, last))
     }
 
     /// Tasks on a node, also ended ones: ordered by service, index of the creating entry, and
     /// id; attachments of unmanaged containers come first.
     pub fn tasks_on_node(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = self.0.tables.on_node(*node, None);
-        keys.filter_map(|key| self.task(&key.task))
+        self.0.tables.tasks.at_rows(self.0.tables.on_node(*node, None))
     }
 
     /// Tasks of a service on a node, also ended ones, oldest first.
@@ -287,13 +289,12 @@ impl Snapshot {
         service: &ServiceId,
         node: &NodeId,
     ) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = self.0.tables.on_node(*node, Some(*service));
-        keys.filter_map(|key| self.task(&key.task))
+        self.0.tables.tasks.at_rows(self.0.tables.on_node(*node, Some(*service)))
     }
 
     /// Tasks below ASSIGNED that are wanted to run or to complete, ordered by id.
     pub fn unassigned(&self) -> impl Iterator<Item = &Arc<Task>> {
-        let tasks = self.0.tables.unassigned.into_iter().filter_map(|id| self.task(id));
+        let tasks = self.0.tables.tasks.at_rows(self.0.tables.unassigned.values().copied());
         tasks.filter(|task| task.wanted())
     }
 
@@ -308,7 +309,7 @@ impl Snapshot {
     /// The stored outcome of a request; `None` when it is unknown or forgotten.
     #[must_use]
     pub fn request(&self, id: &RequestId) -> Option<&RememberedRequest> {
-        self.0.requests.get(id).map(|remembered| &**remembered)
+        self.0.requests.get(id)
     }
 
     /// The past changes of specs that are kept, the newest first.
@@ -348,7 +349,7 @@ impl Snapshot {
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let Self(view) = self;
         let header = SnapshotHeader { applied: view.applied, at: view.at, hash: self.hash() };
-        let requests = view.requests.iter().map(|it| Record::Request((**it).clone()));
+        let requests = view.requests.iter().map(|it| Record::Request(it.clone()));
         let objects = self.objects().map(Record::Object);
         let history = view.tables.history.iter().map(|it| Record::PastChange((**it).clone()));
         std::iter::once(Record::Header(header)).chain(objects).chain(requests).chain(history)
@@ -357,7 +358,7 @@ impl Snapshot {
     fn objects(&self) -> impl Iterator<Item = Object> {
         let nodes = self.nodes().map(|it| Object::Node(Arc::clone(it)));
         let services = self.services().map(|it| Object::Service(Arc::clone(it)));
-        let tasks = self.tasks().map(|it| Object::Task(Arc::clone(it)));
+        let tasks = self.tasks_oldest_first().map(|it| Object::Task(Arc::clone(it)));
         let networks = self.networks().map(|it| Object::Network(Arc::clone(it)));
         let secrets = self.secrets().map(|it| Object::Secret(Arc::clone(it)));
         let configs = self.configs().map(|it| Object::Config(Arc::clone(it)));

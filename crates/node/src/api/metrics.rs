@@ -62,7 +62,7 @@ fn of_manager(manager: &ManagerHandle) -> v1::MetricsResponse {
     let objects: BTreeMap<_, _> = [
         ("node", snapshot.nodes().count()),
         ("service", snapshot.services().count()),
-        ("task", snapshot.tasks().count()),
+        ("task", snapshot.tasks_oldest_first().count()),
         ("network", snapshot.networks().count()),
         ("secret", snapshot.secrets().count()),
         ("config", snapshot.configs().count()),

@@ -82,7 +82,7 @@ impl NodeSet {
     /// Counts all tasks of the snapshot.
     pub(crate) fn of(view: &Snapshot) -> Self {
         let mut node_set = Self { applied: view.applied(), ..Self::default() };
-        for task in view.tasks() {
+        for task in view.tasks_oldest_first() {
             node_set.add(task);
         }
         node_set

@@ -46,8 +46,8 @@ impl Txn {
     /// Refuses while a task of the service runs or has the order to start.
     pub(super) fn need_idle(&self, object: ObjectId) -> Result<(), Refusal> {
         let ObjectId::Service(id) = object else { return invalid("only a service can be idle") };
-        let keys = self.tables.in_slots(id, 0, u64::MAX);
-        let mut tasks = keys.filter_map(|key| self.tables.tasks.get(&key.task));
+        let rows = self.tables.in_slots(id, 0, u64::MAX);
+        let mut tasks = self.tables.tasks.at_rows(rows);
         match tasks.find(|task| task.may_run() && task.may_have_started()) {
             Some(task) => Err(Refusal::InUse { object, user: format!("task {}", task.name()) }),
             None => Ok(()),

@@ -83,8 +83,8 @@ impl Txn {
             if !networks_of(&shared.template.spec).any(|network| network == id) {
                 continue;
             }
-            let keys = self.tables.in_slots(*service, 0, u64::MAX);
-            let mut tasks = keys.filter_map(|key| self.tables.tasks.get(&key.task));
+            let rows = self.tables.in_slots(*service, 0, u64::MAX);
+            let mut tasks = self.tables.tasks.at_rows(rows);
             let user = tasks
                 .find(|task| task.spec_version() == *version && !task.status.state.is_terminal());
             if let Some(task) = user {

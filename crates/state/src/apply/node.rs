@@ -115,7 +115,7 @@ impl Txn {
     }
 
     fn tasks_on(&self, node: NodeId) -> Vec<Task> {
-        let keys = self.tables.on_node(node, None);
-        keys.filter_map(|key| self.tables.tasks.get(&key.task)).map(|it| (**it).clone()).collect()
+        let rows = self.tables.on_node(node, None);
+        self.tables.tasks.at_rows(rows).map(|it| (**it).clone()).collect()
     }
 }

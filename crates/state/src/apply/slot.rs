@@ -12,6 +12,7 @@ use swarm_types::{
 };
 
 use super::{Txn, invalid};
+use crate::index::created;
 use crate::kind::networks_of;
 
 impl Txn {
@@ -63,13 +64,12 @@ impl Txn {
             let Some(node) = new.node.filter(|_| new.slot == 0) else {
                 return invalid("a task of a global service has slot 0 and a node");
             };
-            let keys = self.tables.on_node(node, Some(service));
-            keys.last().map(|key| (key.task, key.created))
+            self.tables.on_node(node, Some(service)).last()
         } else {
-            let keys = self.tables.in_slots(service, new.slot, new.slot);
-            keys.last().map(|key| (key.task, key.created))
+            self.tables.in_slots(service, new.slot, new.slot).last()
         };
-        match newest {
+        let newest = newest.and_then(|row| self.tables.tasks.at(row));
+        match newest.map(|task| (task.id, created(task))) {
             // Within one entry there is no order of age: the next round may add another.
             Some((task, created)) if created == self.index => served(new, service, task),
             Some((task, _)) if new.replaces != Some(task) => served(new, service, task),

@@ -43,16 +43,17 @@ fn two_objects_of_one_name_are_refused() {
 fn tasks_of_one_version_have_one_template() {
     let mut world = World::new();
     let service = world.service("web");
-    let (one, two) = (world.task(service, 1), world.task(service, 2));
+    world.task(service, 1);
+    let two = world.task(service, 2);
     let change = |record| match record {
-        Record::Object(Object::Task(task)) if task.id == one.max(two) => {
+        Record::Object(Object::Task(task)) if task.id == two => {
             let template = Template { global: true, ..(*task.template).clone() };
             object(Object::Task(Arc::new(Task { template: Arc::new(template), ..(*task).clone() })))
         }
         other => other,
     };
     let records = world.view().records().map(change).collect();
-    assert_eq!(restore(records), RestoreError::TwoTemplates(one.max(two)));
+    assert_eq!(restore(records), RestoreError::TwoTemplates(two));
 }
 
 #[test]

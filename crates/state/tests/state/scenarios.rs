@@ -1,5 +1,7 @@
 //! Scenarios 1-6 of the reference, and additional ones for the control plane.
 
+use std::sync::Arc;
+
 use swarm_state::{
     CHECK_EVERY, Event, Halt, REQUEST_LIMIT, REQUEST_MEMORY, REQUEST_MIN_ENTRIES, RestoreError,
     State,
@@ -314,4 +316,25 @@ fn a_rollback_swaps_specs_and_versions() {
     assert_eq!((service.meta.spec_version, service.spec.clone()), (first, spec("web")));
     let previous = service.previous.as_ref().unwrap();
     assert_eq!((previous.spec_version, &previous.spec), (second, &global("web")));
+}
+
+/// Each copy of a leaf raises the reference counts of the tasks in it.
+#[test]
+fn new_tasks_copy_one_leaf_of_old_ones() {
+    let mut world = World::new();
+    let service = world.service("web");
+    let create = |world: &mut World, slots: std::ops::Range<u64>| {
+        let tasks = slots.map(|slot| Change::CreateTask(Box::new(world.new_task(service, slot))));
+        let changes = tasks.collect();
+        world.act(changes).unwrap();
+    };
+    create(&mut world, 1..2_000);
+    let before = world.view();
+
+    create(&mut world, 2_000..2_200);
+
+    let copied = before.tasks().filter(|task| Arc::strong_count(task) > 1).count();
+    assert!((1..=32).contains(&copied), "{copied}");
+    assert!(world.view().tasks().map(|task| task.id).is_sorted());
+    assert!(world.view().tasks_oldest_first().map(|task| task.slot).eq(1..2_200));
 }
