@@ -3,6 +3,8 @@
 //! With arguments, only the shapes of those names: `planner-bench 10k_on_1k`. Rates are of the CPU
 //! time of the only thread, from `/proc/self/schedstat`, so that what else runs on the machine
 //! counts little; single rounds are too short for that clock, and are told in wall time.
+//!
+//! As in a manager, a plan is split into entries, and its snapshot is kept while they are applied.
 
 #![allow(clippy::print_stdout, reason = "figures are its results")]
 #![allow(clippy::unwrap_used, reason = "a broken bench should stop")]
@@ -14,6 +16,8 @@ use swarm_planner::{Dirty, Scope, round};
 use swarm_types::{Change, Group, IdSource, ServiceId};
 
 const SMALL: usize = 100;
+/// Changes in an entry, the most that raft puts into one.
+const PER_ENTRY: usize = 4000;
 
 /// A cluster and the replicas of the service it is given.
 struct Shape {
@@ -91,6 +95,20 @@ impl Bench {
         let applied = self.cluster.apply(groups);
         applied.results.into_iter().for_each(|result| _ = result.unwrap());
         self.dirty.note(&applied.events);
+        self.cluster.forget_log();
+    }
+
+    fn apply_plan(&mut self, groups: Vec<Group>) {
+        let (mut entry, mut changes) = (Vec::new(), 0);
+        for group in groups {
+            if changes + group.changes.len() > PER_ENTRY {
+                self.apply(std::mem::take(&mut entry));
+                changes = 0;
+            }
+            changes += group.changes.len();
+            entry.push(group);
+        }
+        self.apply(entry);
     }
 
     fn change(&mut self, change: Change) {
@@ -122,10 +140,10 @@ impl Bench {
             if plan.groups.is_empty() {
                 return spent;
             }
-            drop(view);
             spent.longest = spent.longest.max(wall);
             let start = cpu_time();
-            self.apply(plan.groups);
+            self.apply_plan(plan.groups);
+            drop(view);
             spent.applying += cpu_time() - start;
             spent.rounds += 1;
         }

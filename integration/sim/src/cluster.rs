@@ -177,6 +177,11 @@ impl Cluster {
         applied
     }
 
+    /// Drops the entries so far, as a manager does with those that it has applied.
+    pub fn forget_log(&mut self) {
+        self.log.clear();
+    }
+
     /// A node opens a session.
     pub fn up(&mut self, node: NodeId) -> Change {
         let session = self.ids.draw();

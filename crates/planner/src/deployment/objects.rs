@@ -262,7 +262,8 @@ pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change
         return Vec::new();
     }
     let previous = view.services().filter_map(|it| Some(&it.previous.as_ref()?.spec.task));
-    let running = view.tasks_oldest_first().filter(|it| !it.status.state.is_terminal()).map(|it| it.spec());
+    let running =
+        view.tasks_oldest_first().filter(|it| !it.status.state.is_terminal()).map(|it| it.spec());
     let needed: BTreeSet<ObjectId> = previous.chain(running).flat_map(|it| it.payloads()).collect();
     unused.into_iter().filter(|(id, _)| !needed.contains(id)).map(|(_, change)| change).collect()
 }
