@@ -26,20 +26,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval at which that update looks at the sidecars.
 const START_POLL: Duration = Duration::from_secs(1);
 
-/// The names of all services that have sidecars, in lower case.
-pub(crate) struct Primaries(BTreeSet<String>);
-
-impl Primaries {
-    /// Reads all services.
-    pub(crate) fn of(view: &Snapshot) -> Self {
-        let names = view.services().filter_map(|it| it.spec.task.primary());
-        Self(names.map(str::to_ascii_lowercase).collect())
-    }
-
-    /// Whether the service with this name has sidecars.
-    pub(crate) fn has(&self, service: &Annotations) -> bool {
-        !self.0.is_empty() && self.0.contains(&service.name.to_ascii_lowercase())
-    }
+/// Whether the service with this name has sidecars, with or without tasks.
+pub(crate) fn is_primary(view: &Snapshot, service: &Annotations) -> bool {
+    view.followers(&service.name).any(|it| it.spec.task.is_sidecar_of(&service.name))
 }
 
 /// The primaries that tasks of the service may have: those of its present and its previous spec.
@@ -64,7 +53,7 @@ fn sidecars_of<'v>(view: &'v Snapshot, primary: &ServiceSpec) -> Vec<&'v Service
         it.spec.task.is_sidecar_of(&primary.annotations.name)
             && it.spec.mode != ServiceMode::Replicated { replicas: 0 }
     };
-    view.services().map(AsRef::as_ref).filter(is_sidecar).collect()
+    view.followers(&primary.annotations.name).filter(is_sidecar).collect()
 }
 
 /// Whether a service has sidecars that run continuously.
@@ -73,7 +62,7 @@ pub(crate) fn has_sidecars(view: &Snapshot, service: &Service) -> bool {
 }
 
 /// The services whose tasks share a node with those of `service`, including that service. The first one is
-/// the primary of all others. Reads all services.
+/// the primary of all others.
 pub(crate) fn family<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
     let mut members = vec![chain(view, &service.spec).pop().unwrap_or(service)];
     let mut visited = 0;

@@ -18,6 +18,7 @@ use swarm_types::{
     ServiceId, Task, TaskId, TaskState, Template, User, UserId, Volume, VolumeId,
 };
 
+use crate::attributes::Attribute;
 use crate::claims::{Claim, Holdings, PortKey};
 use crate::event::Event;
 use crate::hash::Sum;
@@ -41,6 +42,9 @@ pub(crate) trait Stored: Clone + 'static {
     /// Writes the table only, and returns the old object; [`Tables::set`] does the rest.
     fn place(tables: &mut Tables, id: Self::Id, new: Option<Arc<Self>>) -> Option<Arc<Self>>;
     fn holdings(&self) -> Holdings;
+    fn attributes(&self) -> Vec<Attribute> {
+        Vec::new()
+    }
     /// Indexes of this kind alone. The table has been written.
     fn reindex(_: &mut Tables, _old: Option<&Self>, _new: Option<&Self>) {}
 }
@@ -65,6 +69,8 @@ pub(crate) struct Tables {
     pub(crate) claims: Map<Claim, ObjectId>,
     /// Pairs of an object and a user of that object.
     pub(crate) links: Keys<(ObjectId, ObjectId)>,
+    /// Pairs of an attribute and an object that has it.
+    pub(crate) attributes: Keys<(Attribute, ObjectId)>,
     /// Published ports of services.
     pub(crate) ports: Keys<PortKey>,
     /// Routes of services.
@@ -195,12 +201,6 @@ impl Tables {
         })
     }
 
-    /// Tasks on all nodes that mount a volume of that name, and may run. Reads all tasks.
-    pub(crate) fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
-        let tasks = self.tasks.values();
-        tasks.filter(move |task| task.may_run() && task.mounts_volume(name))
-    }
-
     /// Tasks that mount a volume on its node, and may run.
     pub(crate) fn tasks_of_volume(&self, volume: &Volume) -> impl Iterator<Item = &Arc<Task>> {
         let rows = volume.node.into_iter().flat_map(|node| self.on_node(node, None));
@@ -258,6 +258,8 @@ impl Tables {
             self.release(me, &held);
             self.take(me, wanted);
         }
+        let attributes = |it: Option<&Arc<T>>| it.map(|it| it.attributes()).unwrap_or_default();
+        self.reindex_attributes(me, attributes(old.as_ref()), attributes(new));
         T::reindex(self, old.as_deref(), new.map(|new| &**new));
         old
     }

@@ -10,6 +10,7 @@ use swarm_types::{
     Task, TaskId, User, UserId, Volume, VolumeId,
 };
 
+use crate::attributes::{self, Attribute};
 use crate::claims::{Claim, Holdings, NameOf, PortKey};
 use crate::index::{Stored, Tables};
 
@@ -46,6 +47,9 @@ macro_rules! stored {
 
 stored! {
     Node NodeId nodes {
+        fn attributes(&self) -> Vec<Attribute> {
+            attributes::of_node(self)
+        }
         fn holdings(&self) -> Holdings {
             let claim = |it: &swarm_types::object::node::NodeAttachment| {
                 Claim::Address(it.network, it.address.ip())
@@ -60,6 +64,9 @@ stored! {
         }
     }
     Service ServiceId services {
+        fn attributes(&self) -> Vec<Attribute> {
+            attributes::of_service(self)
+        }
         fn holdings(&self) -> Holdings {
             service_holdings(self)
         }
@@ -68,6 +75,9 @@ stored! {
         }
     }
     Task TaskId tasks {
+        fn attributes(&self) -> Vec<Attribute> {
+            attributes::of_task(self)
+        }
         fn holdings(&self) -> Holdings {
             task_holdings(self)
         }
@@ -89,6 +99,9 @@ stored! {
         }
     }
     Volume VolumeId volumes {
+        fn attributes(&self) -> Vec<Attribute> {
+            attributes::of_volume(self)
+        }
         fn holdings(&self) -> Holdings {
             Holdings { claims: vec![Claim::volume(self.name())], ..Holdings::default() }
         }

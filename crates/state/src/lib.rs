@@ -16,6 +16,7 @@
 compile_error!("a panic while applying a group must refuse the group: panic=abort is not allowed");
 
 mod apply;
+mod attributes;
 mod claims;
 mod event;
 mod hash;

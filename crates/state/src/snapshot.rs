@@ -193,11 +193,6 @@ impl Snapshot {
         self.0.tables.volume_node(volume)
     }
 
-    /// Tasks on all nodes that mount a volume of that name, and may run. Reads all tasks.
-    pub fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
-        self.0.tables.tasks_mounting(name)
-    }
-
     /// The network of the routing mesh.
     #[must_use]
     pub fn ingress(&self) -> Option<&Arc<Network>> {

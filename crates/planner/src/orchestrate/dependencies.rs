@@ -97,5 +97,6 @@ fn rolled_back(service: &Service) -> bool {
 
 /// True if another service waits for the completion of this one, so that its tasks must end.
 pub(crate) fn is_meant_to_end(view: &Snapshot, service: &Service) -> bool {
-    view.services().any(|other| other.spec.awaits_completion_of(&service.spec.annotations.name))
+    let name = &service.spec.annotations.name;
+    view.followers(name).any(|other| other.spec.awaits_completion_of(name))
 }

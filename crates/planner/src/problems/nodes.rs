@@ -34,11 +34,15 @@ pub(super) fn problems(
     observed: &Observations,
     volumes: &[VolumeStatus],
 ) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let (mut all, mut by_node) = (Vec::new(), BTreeMap::<_, Vec<&str>>::new());
+    for status in volumes.iter().filter(|it| it.volume.copy.has_data()) {
+        by_node.entry(status.node).or_default().push(status.volume.name());
+    }
     for node in view.nodes().map(Arc::as_ref) {
         if node.status.state != NodeState::Ready {
             // Its description is old.
-            all.push(down(view, observed, node, volumes));
+            let volumes = by_node.remove(&Some(node.id)).unwrap_or_default();
+            all.push(down(view, observed, node, &volumes));
             continue;
         }
         all.extend(unreachable(node, observed));
@@ -59,16 +63,15 @@ fn of_node(node: &Node, suffix: &str, kind: ProblemKind, text: &str, advice: &st
     Problem { node: Some(node.id), advice: advice.to_owned(), ..fault }
 }
 
-fn down(view: &Snapshot, observed: &Observations, node: &Node, all: &[VolumeStatus]) -> Problem {
+/// `volumes` are the names of those whose data is on the node.
+fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str]) -> Problem {
     let status = &node.status;
     let text = match status.message.as_str() {
         "" => format!(" is {}", status.state.as_str()),
         message => format!(" is {} ({message})", status.state.as_str()),
     };
-    let volumes = all.iter().filter(|it| it.node == Some(node.id) && it.volume.copy.has_data());
-    let volumes: Vec<&str> = volumes.map(|it| it.volume.name()).collect();
-    let command = node.removal_command(view.nodes().map(Arc::as_ref), volumes.len());
-    let loss = match volumes.as_slice() {
+    let command = node.removal_command(view.namesakes(node), volumes.len());
+    let loss = match volumes {
         [] => String::new(),
         names => format!(", with the data of the volumes {}", names.join(", ")),
     };

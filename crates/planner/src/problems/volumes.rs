@@ -94,7 +94,7 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             {
                 continue;
             }
-            let host = node.reference(view.nodes().map(AsRef::as_ref));
+            let host = node.reference(view.namesakes(node));
             let key = format!("{}/stale/{}/{name}", key(volume), node.id);
             let text = format!("volume {name} on {host} is a stale copy, which no task uses");
             let advice = format!(

@@ -22,7 +22,7 @@ use super::decision_tree::Level;
 use super::filter::first_refusal;
 use super::node_info::used;
 use super::requirements::Requirements;
-use crate::sidecars::Primaries;
+use crate::sidecars::is_primary;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
 const MIN_UPTIME: Duration = Duration::from_secs(60);
@@ -77,7 +77,6 @@ pub fn moves(view: &Snapshot, most: usize) -> Vec<Move<'_>> {
 /// Where the tasks of a cluster are. A task that is being replaced counts where its successor is.
 pub(crate) struct Balance<'v> {
     view: &'v Snapshot,
-    primaries: Primaries,
     node_set: NodeSet,
     /// The time; `None` for a forecast, in which all running tasks may move.
     now: Option<Timestamp>,
@@ -104,7 +103,6 @@ impl<'v> Balance<'v> {
         let (services, totals) = (BTreeMap::new(), BTreeMap::new());
         let mut balance = Self {
             view,
-            primaries: Primaries::of(view),
             node_set,
             now,
             services,
@@ -164,7 +162,7 @@ impl<'v> Balance<'v> {
         let restarts =
             spec.restart.condition == RestartCondition::Any && spec.restart.max_attempts == 0;
         let is_alone =
-            task.primary.is_none() && !self.primaries.has(&task.template.service_annotations);
+            task.primary.is_none() && !is_primary(self.view, &task.template.service_annotations);
         serves
             && is_alone
             && takes

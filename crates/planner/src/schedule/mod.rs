@@ -40,6 +40,7 @@ pub(crate) use node_info::{NodeSet, waits};
 pub(crate) use volumes::{best_node_for, group_refusal};
 
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
+use crate::sidecars::is_primary;
 use crate::volumes::placement::may_have_volumes;
 use decision_tree::{Branch, Candidate, Level};
 use failures::Many;
@@ -76,7 +77,6 @@ pub(crate) fn place(
     context: SchedulerContext<'_>,
     waiting: Vec<PendingTask>,
 ) {
-    let primaries = crate::sidecars::Primaries::of(builder.view);
     let (preset, open): (Vec<_>, Vec<_>) =
         sidecars::bind(builder, waiting).into_iter().partition(|waiting| waiting.node.is_some());
     let mut charges =
@@ -85,7 +85,7 @@ pub(crate) fn place(
     let (view, failures) = (builder.view, context.failures);
     for group in preset.into_iter().map(|waiting| vec![waiting]).chain(groups(open)) {
         let Some(first) = group.first() else { continue };
-        if first.node.is_none() && primaries.has(&first.template.service_annotations) {
+        if first.node.is_none() && is_primary(view, &first.template.service_annotations) {
             group
                 .iter()
                 .for_each(|it| sidecars::place_primary(builder, &mut charges, failures, it));

@@ -7,9 +7,9 @@ use swarm_state::Snapshot;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{NodeId, Service, Template, Volume, VolumeId};
 
-use super::mounts::{Mounter, concurrency, services_by_volume};
+use super::mounts::{Mounter, concurrency, users_of};
 use super::placement::new_volume;
-use crate::sidecars::{self, Primaries};
+use crate::sidecars::{self, is_primary};
 
 /// Maximum number of slots of a service that are examined, besides the slot of the volume.
 const MAX_SLOTS: u64 = 64;
@@ -55,7 +55,6 @@ pub(super) fn members<'v>(
     own: Vec<&Volume>,
 ) -> (Vec<&'v Service>, Vec<Volume>) {
     let mut volumes: Vec<Volume> = own.into_iter().cloned().collect();
-    let users = services_by_volume(view, slot);
     let service = template.service.and_then(|id| view.service(&id));
     let mut found: Vec<&Service> = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
     // The task may have an older spec than its service, with other volumes.
@@ -65,7 +64,7 @@ pub(super) fn members<'v>(
         let Some(service) = found.pop() else {
             let Some(volume) = volumes.get(visited) else { return (members, volumes) };
             visited += 1;
-            found.extend(users.get(volume.name()).into_iter().flatten().copied());
+            found.extend(users_of(view, volume.name(), slot));
             continue;
         };
         if members.iter().any(|member| member.id == service.id) {
@@ -94,11 +93,10 @@ pub(super) fn anchors(
     slot: u64,
     members: &[&Service],
 ) -> BTreeSet<NodeId> {
-    let primaries = Primaries::of(view);
     let others = members.iter().filter(|it| {
         Some(it.id) != template.service
             && it.spec.task.primary().is_none()
-            && primaries.has(&it.spec.annotations)
+            && is_primary(view, &it.spec.annotations)
     });
     let tasks = others.flat_map(|it| view.tasks_in_slot(&it.id, slot));
     tasks.filter(|task| sidecars::is_live(task)).filter_map(|task| task.node).collect()
@@ -111,10 +109,10 @@ struct Slot<'v> {
 }
 
 fn slots_with_volumes(view: &Snapshot, also: u64) -> Vec<Slot<'_>> {
-    let (mut slots, primaries) = (Vec::new(), Primaries::of(view));
+    let mut slots = Vec::new();
     for service in view.services() {
         let is_alone =
-            service.spec.task.primary().is_none() && !primaries.has(&service.spec.annotations);
+            service.spec.task.primary().is_none() && !is_primary(view, &service.spec.annotations);
         let family =
             if is_alone { vec![service.as_ref()] } else { sidecars::family(view, service) };
         let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();

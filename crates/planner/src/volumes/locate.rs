@@ -70,12 +70,12 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
     let mut by_slot = BTreeMap::new();
     let status = |volume: &Arc<Volume>| {
         let users =
-            by_slot.entry(volume.slot).or_insert_with(|| services_by_volume(view, volume.slot));
+            by_slot.entry(volume.slot).or_insert_with(|| services_by_volume(view, view.services().map(Arc::as_ref), volume.slot));
         let users = users.get(volume.name()).map_or(&[][..], Vec::as_slice);
         let mut services: Vec<String> =
             users.iter().map(|it| it.spec.annotations.name.clone()).collect();
         services.sort();
-        let copies: Vec<NodeId> = holders(view, volume.name()).map(|node| node.id).collect();
+        let copies: Vec<NodeId> = view.nodes_reporting(volume.name()).map(|node| node.id).collect();
         let located = locate(view, volume, |_| true);
         let found = located.as_ref().ok().copied().flatten();
         let kind = volume.operation().map(|operation| operation.kind);
@@ -145,7 +145,7 @@ pub(crate) fn discover<'v>(
     volume: Option<&Volume>,
     suitable: impl Fn(&Node) -> bool,
 ) -> Result<Option<&'v Node>, Fault> {
-    let all: Vec<&Node> = holders(view, name).collect();
+    let all: Vec<&Node> = view.nodes_reporting(name).collect();
     let fitting: Vec<&Node> = all.iter().copied().filter(|node| suitable(node)).collect();
     // Data on an unsuitable node is no reason to start empty on another one.
     let candidates = if fitting.is_empty() { all } else { fitting };
@@ -205,7 +205,7 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
         let mark = node.volume(name).and_then(|it| it.mark);
         mark.is_some_and(|it| volume.is_older_than(&it))
     };
-    let Some(node) = holders(view, name).find(is_newer).map(hostname) else { return Ok(()) };
+    let Some(node) = view.nodes_reporting(name).find(is_newer).map(hostname) else { return Ok(()) };
     let message = format!(
         "volume {name} has a newer copy on {node} than the managers know, as after a restore of the \
          cluster: to use it, run `swarm volume adopt {name} {node}`"
@@ -217,11 +217,11 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
 /// since then ends the wait.
 fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
-    let unreported = view.nodes().map(Arc::as_ref).filter(|it| it.unreported_since > chosen_at);
+    let unreported = view.unreported_nodes().filter(|it| it.unreported_since > chosen_at);
     let unreported: Vec<&Node> = unreported.collect();
     let Some(first) = unreported.first() else { return Ok(()) };
     // The node may have the only copy of this volume.
-    let remove = first.removal_command(view.nodes().map(Arc::as_ref), 1);
+    let remove = first.removal_command(view.namesakes(first), 1);
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
          cluster or --force-new-cluster ({}): start these nodes, or remove them with `{remove}`, or {}",
@@ -256,7 +256,7 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
 
 /// The advice for a node that is drained or paused.
 pub(crate) fn activation(view: &Snapshot, node: &Node) -> String {
-    let node = node.reference(view.nodes().map(Arc::as_ref));
+    let node = node.reference(view.namesakes(node));
     format!("run `swarm node update --availability active {node}`")
 }
 
@@ -282,7 +282,7 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
         mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark))
     };
     let (current, others): (Vec<&Node>, Vec<&Node>) =
-        holders(view, name).filter(is_offered).partition(is_current);
+        view.nodes_reporting(name).filter(is_offered).partition(is_current);
     let can_fail_over = volume.activity.standby_unless_older().is_some_and(|standby| {
         !view.is_down(standby.node) && standby_problem(view, volume).is_none()
     });
@@ -307,11 +307,6 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
         ),
     };
     format!("{adopt}, or start empty with `swarm volume reset {name}`")
-}
-
-/// The nodes that report a volume with that name.
-pub(crate) fn holders<'v>(view: &'v Snapshot, name: &str) -> impl Iterator<Item = &'v Node> {
-    view.nodes().map(Arc::as_ref).filter(|node| node.volume(name).is_some())
 }
 
 fn hostnames(nodes: Vec<&Node>) -> String {

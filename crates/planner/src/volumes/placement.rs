@@ -16,15 +16,15 @@ use swarm_types::{
     Change, IdSource, Meta, Node, NodeId, Task, Template, Timestamp, Volume, VolumeId,
 };
 
-use super::locate::{discover, holders, locate, unavailable};
+use super::locate::{discover, locate, unavailable};
 use super::mounts::{
-    Mounter, TrackedMount, concurrency, is_shared_by_slots, options, services_by_volume,
+    Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of,
 };
 use super::{group, hostname};
 use crate::plan_builder::NewBindings;
 use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::platform;
-use crate::sidecars::Primaries;
+use crate::sidecars::is_primary;
 
 /// Level of the cluster from which the managers track volumes.
 const TRACKED_FROM: u32 = 2;
@@ -131,14 +131,14 @@ fn rule(
         let name = volume.name();
         let is_external = |node: &&Node| node.volume(name).is_some_and(|it| it.is_external);
         let nodes: BTreeSet<NodeId> =
-            holders(view, name).filter(is_external).map(|it| it.id).collect();
+            view.nodes_reporting(name).filter(is_external).map(|it| it.id).collect();
         (!nodes.is_empty()).then(|| VolumeRule::Prepared { volume: name.to_owned(), nodes })
     };
     let mut prepared = volumes().filter(|_| !template.global).filter_map(|it| prepared(it));
     let chooses_node = !template.global && template.spec.primary().is_none();
     match prepared.next() {
         Some(prepared) => Ok(prepared),
-        None if chooses_node && Primaries::of(view).has(&template.service_annotations) => {
+        None if chooses_node && is_primary(view, &template.service_annotations) => {
             group(view, template, slot, Vec::new(), new)
         }
         None => Ok(VolumeRule::Any),
@@ -284,7 +284,7 @@ pub(crate) fn initial_scope<'s>(
     slot: u64,
 ) -> VolumeScope {
     let name = &mount.name;
-    let reported = || holders(view, name).filter_map(|node| node.volume(name));
+    let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
     let of_users = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
     let mut labels = of_users.filter(|it| it.name == *name).map(|it| it.labels);
     let chosen = VolumeScope::of_labels(&mount.labels)
@@ -309,7 +309,7 @@ pub(crate) fn new_volume(
     slot: u64,
     mount: &TrackedMount,
 ) -> Volume {
-    let users = services_by_volume(view, slot).remove(&mount.name).unwrap_or_default();
+    let users = users_of(view, &mount.name, slot);
     let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
     let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
     let same: Vec<TrackedMount> = all_mounts.filter(|it| it.name == mount.name).collect();

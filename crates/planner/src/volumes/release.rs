@@ -6,7 +6,6 @@ use swarm_state::Snapshot;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::{Change, Node, Service, Volume};
 
-use super::locate::holders;
 use super::mounts::Mounter;
 
 /// Why a volume is removed.
@@ -31,7 +30,7 @@ pub fn release_volume(
     removal: Removal,
 ) -> Result<Option<Change>, String> {
     let name = &copy.name;
-    if removal == Removal::Prune && view.nodes().any(|node| node.unreported_since != 0) {
+    if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
         return Err(format!(
             "volume {name} may belong to a service that the recovered cluster does not know: start \
              its former nodes, or remove them as `swarm doctor` advises"
@@ -76,7 +75,7 @@ pub fn release_volume(
     }
     let is_last = |volume: &Volume| {
         let is_per_node = volume.scope == VolumeScope::PerNode;
-        is_per_node && user.is_none() && holders(view, name).all(|it| it.id == node.id)
+        is_per_node && user.is_none() && view.nodes_reporting(name).all(|it| it.id == node.id)
     };
     Ok(volume.filter(|it| is_current || is_last(it)).map(|it| Change::RemoveVolume(it.id)))
 }
@@ -87,7 +86,7 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
         _ if volume.scope == VolumeScope::PerNode => false,
         Some(_) => volume.is_current_copy(node.id, &copy.name, copy.mark),
         None => {
-            let is_only = holders(view, volume.name()).all(|it| it.id == node.id);
+            let is_only = view.nodes_reporting(volume.name()).all(|it| it.id == node.id);
             let is_own = copy.mark.is_none_or(|mark| mark.volume == volume.id);
             volume.copy == CurrentCopy::Initial && is_only && is_own
         }

@@ -12,7 +12,7 @@ use super::hostname;
 use super::labels::{check_scope, follow_spec, missing_repository};
 use super::locate::{discover, locate};
 use super::mounts::{
-    Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, services_by_volume,
+    Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
 };
 use super::placement::{initial_scope, on_different_nodes, suits};
 use crate::schedule::constraint;
@@ -264,7 +264,7 @@ fn scope_and_node<'v>(
 ) -> (VolumeScope, Option<&'v Node>) {
     let suitable = |node: &Node| suits(own.1, node);
     let Some(volume) = view.volume_by_name(&mount.name) else {
-        let users = services_by_volume(view, slot).remove(&mount.name).unwrap_or_default();
+        let users = users_of(view, &mount.name, slot);
         let others = users.iter().filter(|service| service.id != own.0.id);
         let others = others.map(|service| (Mounter::of_service(service), &service.spec));
         let scope = initial_scope(view, mount, others.chain([own]), slot);

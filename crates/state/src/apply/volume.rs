@@ -203,7 +203,7 @@ impl Txn {
         node: NodeId,
         hostname: &str,
     ) -> Result<(), Refusal> {
-        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let volumes = self.tables.volumes_concerning(node);
         let lost: Vec<_> = volumes.filter(|it| it.node == Some(node)).cloned().collect();
         lost.into_iter().try_for_each(|volume| {
             let volume = Volume { removed_hostname: hostname.to_owned(), ..(*volume).clone() };

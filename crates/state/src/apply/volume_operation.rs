@@ -85,7 +85,7 @@ impl Txn {
 
     /// A node that is connected again stops the tasks that the managers no longer assign to it.
     pub(super) fn forget_orphaned_writers(&mut self, node: NodeId) -> Result<(), Refusal> {
-        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let volumes = self.tables.volumes_concerning(node);
         let affected =
             volumes.filter(|it| it.node == Some(node) && it.activity.orphaned_writer.is_some());
         for mut volume in affected.map(|it| Volume::clone(it)).collect::<Vec<_>>() {

@@ -89,6 +89,10 @@ fn check_indexes(view: &Snapshot) {
         };
         assert!(hostname.is_empty() || view.nodes().filter(has).count() == 1, "{hostname}");
     }
+    for node in view.nodes() {
+        let scan = view.nodes().filter(|other| other.has_name(&node.description.hostname));
+        assert!(view.namesakes(node).eq(scan.map(|other| &**other)));
+    }
     for service in view.services() {
         let name = &service.spec.annotations.name;
         assert_eq!(view.service_by_name(&name.to_ascii_uppercase()), Some(service));

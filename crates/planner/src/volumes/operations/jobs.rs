@@ -13,10 +13,10 @@ use super::advance::fault;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::locate;
 
-/// The jobs of a node, without their repositories. Reads all volumes.
+/// The jobs of a node, without their repositories.
 #[must_use]
 pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
-    let operations = view.volumes().filter_map(|volume| {
+    let operations = view.volumes_concerning(node).filter_map(|volume| {
         let operation = volume.operation()?;
         (volume.node == Some(node) || operation.node == node).then_some(operation.id)
     });
@@ -72,17 +72,17 @@ fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
 }
 
 /// The volumes whose new copy the node must rename and mark, so that the managers can record it
-/// without a task. Reads all volumes.
+/// without a task.
 #[must_use]
 pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let is_adopted =
         |it: &Volume| it.node == Some(node) && matches!(it.copy, CurrentCopy::Adopted(_));
-    let volumes = view.volumes().filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
+    let volumes = view.volumes_concerning(node).filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
     volumes.map(|volume| for_node(volume)).collect()
 }
 
 /// The volumes that have moved away from the node, while their old copy there still has their name. A
-/// container could otherwise write to a copy that is deleted after 7 days. Reads all volumes.
+/// container could otherwise write to a copy that is deleted after 7 days.
 #[must_use]
 pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let has_name = |volume: &Volume| {
@@ -90,5 +90,5 @@ pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
         let mark = || view.node(&node)?.volume(volume.name())?.mark;
         moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
     };
-    view.volumes().filter(|volume| has_name(volume)).map(|volume| for_node(volume)).collect()
+    view.volumes_concerning(node).filter(|volume| has_name(volume)).map(|volume| for_node(volume)).collect()
 }

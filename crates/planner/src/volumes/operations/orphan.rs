@@ -8,7 +8,6 @@ use swarm_types::{Node, Timestamp, Volume};
 
 use crate::orchestrate::FENCE_MARGIN;
 use crate::volumes::hostname;
-use crate::volumes::locate::holders;
 
 /// The orphaned task on the current copy. `None` if the host of that copy has joined again, because its
 /// agent stops the task.
@@ -23,7 +22,7 @@ pub(super) fn orphaned_writer<'v>(
         is_current && node.status.state == NodeState::Ready
     };
     let writer = volume.activity.orphaned_writer.as_ref()?;
-    (!holders(view, volume.name()).any(has_joined)).then_some(writer)
+    (!view.nodes_reporting(volume.name()).any(has_joined)).then_some(writer)
 }
 
 /// The time from which the volume is fenced: the lease of its orphaned writer has expired.

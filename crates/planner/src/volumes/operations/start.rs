@@ -17,7 +17,7 @@ use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::{activation, holders, locate};
+use crate::volumes::locate::{activation, locate};
 use crate::volumes::standby::standby_problem;
 use crate::volumes::{hostname, node_name};
 
@@ -240,7 +240,7 @@ fn check_free_name(view: &Snapshot, name: &str) -> Result<(), String> {
             "invalid volume name {name:?}: use 2 to 255 letters, digits, _ . and -"
         ));
     }
-    let holder = holders(view, name).next().map(|node| format!(" on {}", hostname(node)));
+    let holder = view.nodes_reporting(name).next().map(|node| format!(" on {}", hostname(node)));
     match holder.or_else(|| view.volume_by_name(name).map(|_| String::new())) {
         Some(place) => Err(format!("volume {name} exists{place}: remove it, or use another name")),
         None => Ok(()),

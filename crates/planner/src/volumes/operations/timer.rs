@@ -40,7 +40,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
     // A restored cluster may share the repositories with its original, until a user removes the old nodes.
-    let is_restored = || view.nodes().any(|node| node.unreported_since != 0);
+    let is_restored = || view.unreported_nodes().next().is_some();
     if due.is_empty() || !is_readable(view, volume) || is_restored() {
         return wait;
     }

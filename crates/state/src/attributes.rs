@@ -1,0 +1,216 @@
+//! A secondary index: finds objects by attributes that several of them can have.
+//!
+//! Its queries are asked for each node, volume or slot, so none of them may read a whole table. They
+//! return objects in the order of their ids.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swarm_types::spec::mount::MountKind;
+use swarm_types::{CertificateId, ClusterId, Node, NodeId, ObjectId, Service, Task, Volume};
+
+use crate::Snapshot;
+use crate::index::Tables;
+
+/// What an object is found by.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Attribute {
+    /// A node has this name or host name, in lower case.
+    NodeName(String),
+    /// A node reports a volume of this name.
+    Reports(String),
+    /// A node has not reported its volumes since a restore.
+    Unreported,
+    /// A service is a sidecar of the service with this name in lower case, or depends on it.
+    Follows(String),
+    /// The spec of a service mounts a volume of this name; `None` for a name with placeholders.
+    Source(Option<String>),
+    /// A task that may run mounts a volume of this name.
+    Mounts(String),
+    /// A volume is on this node, has moved from it, or has an operation there.
+    Concerns(NodeId),
+}
+
+pub(crate) fn of_node(node: &Node) -> Vec<Attribute> {
+    let names = [&node.spec.annotations.name, &node.description.hostname].into_iter();
+    let names = names.filter(|name| !name.is_empty()).map(|name| name.to_ascii_lowercase());
+    let volumes = node.volumes.iter().map(|volume| Attribute::Reports(volume.name.clone()));
+    let unreported = (node.unreported_since != 0).then_some(Attribute::Unreported);
+    names.map(Attribute::NodeName).chain(volumes).chain(unreported).collect()
+}
+
+pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
+    let spec = &service.spec;
+    let names = spec.depends_on.iter().map(|it| it.service.as_str()).chain(spec.task.primary());
+    let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    let sources = mounts.filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
+    let sources = sources.map(|name| (!name.contains("{{")).then(|| name.clone()));
+    let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
+    follows.chain(sources.map(Attribute::Source)).collect()
+}
+
+pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
+    let volumes = task.volumes.iter().filter(|_| task.may_run());
+    volumes.map(|volume| Attribute::Mounts(volume.mount.name.clone())).collect()
+}
+
+pub(crate) fn of_volume(volume: &Volume) -> Vec<Attribute> {
+    let moved = volume.activity.moved_from.iter().map(|copy| copy.node);
+    let nodes = moved.chain(volume.node).chain(volume.operation().map(|it| it.node));
+    nodes.map(Attribute::Concerns).collect()
+}
+
+impl Tables {
+    pub(crate) fn reindex_attributes(
+        &mut self,
+        object: ObjectId,
+        old: Vec<Attribute>,
+        new: Vec<Attribute>,
+    ) {
+        if old == new {
+            return;
+        }
+        for attribute in old {
+            self.attributes.remove(&(attribute, object));
+        }
+        for attribute in new {
+            self.attributes.insert((attribute, object), ());
+        }
+    }
+
+    fn having(&self, attribute: Attribute) -> impl Iterator<Item = &ObjectId> {
+        let first = (attribute.clone(), ObjectId::Cluster(ClusterId::MIN));
+        let last = (attribute, ObjectId::Certificate(CertificateId::MAX));
+        self.attributes.range(first, last).map(|((_, object), ())| object)
+    }
+
+    fn nodes_having(&self, attribute: Attribute) -> impl Iterator<Item = &Node> {
+        self.having(attribute).filter_map(|object| match object {
+            ObjectId::Node(id) => self.nodes.get(id).map(Arc::as_ref),
+            _ => None,
+        })
+    }
+
+    fn services_having(&self, attribute: Attribute) -> impl Iterator<Item = &Service> {
+        self.having(attribute).filter_map(|object| match object {
+            ObjectId::Service(id) => self.services.get(id).map(Arc::as_ref),
+            _ => None,
+        })
+    }
+
+    /// See [`Snapshot::tasks_mounting`].
+    pub(crate) fn tasks_mounting<'t>(
+        &'t self,
+        name: &str,
+    ) -> impl Iterator<Item = &'t Arc<Task>> + use<'t> {
+        self.having(Attribute::Mounts(name.to_owned())).filter_map(|object| match object {
+            ObjectId::Task(id) => self.tasks.get(id),
+            _ => None,
+        })
+    }
+
+    /// See [`Snapshot::volumes_concerning`].
+    pub(crate) fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        self.having(Attribute::Concerns(node)).filter_map(|object| match object {
+            ObjectId::Volume(id) => self.volumes.get(id),
+            _ => None,
+        })
+    }
+}
+
+impl Snapshot {
+    /// The nodes whose name or host name is the host name of `node`, in any ASCII case.
+    pub fn namesakes<'s>(&'s self, node: &Node) -> impl Iterator<Item = &'s Node> + use<'s> {
+        let name = node.description.hostname.to_ascii_lowercase();
+        self.tables().nodes_having(Attribute::NodeName(name))
+    }
+
+    /// The nodes that report a volume of that name.
+    pub fn nodes_reporting<'s>(&'s self, name: &str) -> impl Iterator<Item = &'s Node> + use<'s> {
+        self.tables().nodes_having(Attribute::Reports(name.to_owned()))
+    }
+
+    /// The nodes that have not reported their volumes since a restore of the cluster.
+    pub fn unreported_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.tables().nodes_having(Attribute::Unreported)
+    }
+
+    /// The sidecars of the service with that name, and the services that depend on it.
+    pub fn followers<'s>(&'s self, name: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
+        self.tables().services_having(Attribute::Follows(name.to_ascii_lowercase()))
+    }
+
+    /// The services that may mount a volume of that name in some slot: by that name, by a name with
+    /// placeholders, or as an anonymous volume, whose name begins with that of its service and a dot.
+    #[must_use]
+    pub fn possible_users(&self, volume: &str) -> Vec<&Service> {
+        let sources = [Some(volume.to_owned()), None].map(Attribute::Source).into_iter();
+        let named = sources.flat_map(|source| self.tables().services_having(source));
+        let prefixes = volume.match_indices('.').map(|(at, _)| &volume[..at]);
+        let owners = prefixes.filter_map(|name| self.service_by_name(name)).map(Arc::as_ref);
+        BTreeMap::from_iter(named.chain(owners).map(|it| (it.id, it))).into_values().collect()
+    }
+
+    /// Tasks on all nodes that mount a volume of that name, and may run.
+    pub fn tasks_mounting<'s>(
+        &'s self,
+        name: &str,
+    ) -> impl Iterator<Item = &'s Arc<Task>> + use<'s> {
+        self.tables().tasks_mounting(name)
+    }
+
+    /// The volumes that are on the node, have moved from it, or have an operation there.
+    pub fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        self.tables().volumes_concerning(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::mount::Mount;
+    use swarm_types::spec::service::{Dependency, ServiceSpec};
+    use swarm_types::spec::task::TaskRuntime;
+    use swarm_types::{Change, ServiceId};
+
+    use super::*;
+    use crate::State;
+
+    fn id(name: &str) -> ServiceId {
+        format!("{name:0>25}").parse().unwrap()
+    }
+
+    fn spec(name: &str, volume: &str, awaited: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        name.clone_into(&mut spec.annotations.name);
+        spec.depends_on = vec![Dependency { service: awaited.to_owned(), ..Dependency::default() }];
+        if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+            let (kind, source) = (MountKind::Volume, volume.to_owned());
+            container.mounts = vec![Mount { kind, source, ..Mount::default() }];
+        }
+        spec
+    }
+
+    fn names<'s>(services: impl IntoIterator<Item = &'s Service>) -> Vec<&'s str> {
+        services.into_iter().map(|it| it.spec.annotations.name.as_str()).collect()
+    }
+
+    #[test]
+    fn queries_visit_only_the_services_concerned() {
+        let create = |(name, volume, awaited): (&str, &str, &str)| {
+            Change::CreateService(Box::new(Service::new(id(name), spec(name, volume, awaited))))
+        };
+        let all = [("a", "pg", "DB"), ("b", "logs", "db"), ("c", "v{{.Task.Slot}}", "web")];
+        let view = State::new().snapshot().after(&all.map(create)).unwrap();
+
+        assert_eq!(names(view.followers("Db")), ["a", "b"]);
+        assert_eq!(names(view.possible_users("pg")), ["a", "c"]);
+        assert_eq!(names(view.possible_users("b.1.data")), ["b", "c"]);
+
+        let update = Change::UpdateService(id("a"), Box::new(spec("a", "logs", "web")));
+        let view = view.after(&[update, Change::RemoveService(id("c"))]).unwrap();
+
+        assert_eq!(names(view.followers("db")), ["b"]);
+        assert_eq!(names(view.followers("web")), ["a"]);
+        assert!(view.possible_users("pg").is_empty());
+    }
+}
