@@ -1,7 +1,7 @@
 //! Subnet, gateway, VXLAN identifier and MTU of a network.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_types::defaults::INGRESS_SIZE;
@@ -58,19 +58,16 @@ fn subnets(
     let size = if network.spec.ingress { cluster.subnet_size.max(16) } else { cluster.subnet_size };
     let pools = cluster.ipv4_pools();
     let hosts = subnets_of_hosts(builder, &pools);
-    let is_clear = |subnet: &Ipv4Network, used: &BTreeSet<Ipv4Network>| {
-        !used.iter().any(|other| subnet.overlaps(*other))
-    };
     // The ingress network needs an address for each node, and the proxy's network one for each
     // routed task. So a larger subnet is tried first.
     let is_roomy = |pool: &&Ipv4Network| network.spec.is_implicit() && pool.prefix() < INGRESS_SIZE;
     let large =
         || pools.iter().filter(is_roomy).flat_map(|pool| cut(*pool, size.min(INGRESS_SIZE)));
     let usual = || pools.iter().flat_map(|pool| cut(*pool, size));
-    let free = || large().chain(usual()).filter(|it| is_clear(it, &taken));
+    let free = || large().chain(usual()).filter(|it| !taken.overlaps(*it));
     // If every subnet overlaps one that some host uses, take an overlapping one. Otherwise a few
     // nodes could prevent all new networks.
-    let subnet = free().find(|it| is_clear(it, &hosts)).or_else(|| free().next())?;
+    let subnet = free().find(|it| !hosts.overlaps(*it)).or_else(|| free().next())?;
     builder.given.subnets.push(subnet);
     let config = IpamConfig {
         subnet: IpNetwork::V4(subnet),
@@ -81,9 +78,34 @@ fn subnets(
     Some(vec![with_gateway(config)])
 }
 
+/// Subnets in use, for checks in O(log n). They are sorted by their first address, and each has the
+/// highest address of all up to it.
+struct Subnets(Vec<(Ipv4Addr, Ipv4Addr)>);
+
+impl Subnets {
+    fn overlaps(&self, subnet: Ipv4Network) -> bool {
+        let below = self.0.partition_point(|(first, _)| *first <= subnet.broadcast());
+        self.0[..below].last().is_some_and(|(_, highest)| *highest >= subnet.network())
+    }
+}
+
+impl FromIterator<Ipv4Network> for Subnets {
+    fn from_iter<I: IntoIterator<Item = Ipv4Network>>(subnets: I) -> Self {
+        let mut all: Vec<_> =
+            subnets.into_iter().map(|it| (it.network(), it.broadcast())).collect();
+        all.sort_unstable();
+        let mut highest = Ipv4Addr::UNSPECIFIED;
+        for (_, last) in &mut all {
+            highest = highest.max(*last);
+            *last = highest;
+        }
+        Self(all)
+    }
+}
+
 /// Subnets of all networks, including those that are only requested, and the addresses of nodes. A
 /// network that contains a node's address would cut that node off.
-fn taken_subnets(builder: &PlanBuilder<'_>) -> BTreeSet<Ipv4Network> {
+fn taken_subnets(builder: &PlanBuilder<'_>) -> Subnets {
     let asked = |network: &Network| {
         let ipam = network.spec.ipam.as_ref();
         ipam.map(|ipam| ipam.configs.clone()).unwrap_or_default()
@@ -107,7 +129,7 @@ fn taken_subnets(builder: &PlanBuilder<'_>) -> BTreeSet<Ipv4Network> {
 
 /// Subnets that hosts use. From a network that overlaps one of them, tasks could not reach other
 /// hosts there.
-fn subnets_of_hosts(builder: &PlanBuilder<'_>, pools: &[Ipv4Network]) -> BTreeSet<Ipv4Network> {
+fn subnets_of_hosts(builder: &PlanBuilder<'_>, pools: &[Ipv4Network]) -> Subnets {
     let nodes = builder.view.nodes();
     nodes.flat_map(|node| node.description.host.subnets_beside(pools).avoided).collect()
 }
@@ -149,4 +171,20 @@ fn default_mtu(builder: &PlanBuilder<'_>, network: &Network) -> u32 {
     let lowest = reported.filter(|mtu| *mtu >= MIN_UNDERLAY_MTU).min().unwrap_or(DEFAULT_MTU);
     let underlay = if network.spec.ingress { lowest.min(DEFAULT_MTU) } else { lowest };
     largest_mtu(underlay, network.spec.is_encrypted())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subnets_overlap_if_any_of_them_does() {
+        let subnet = |text: &str| text.parse::<Ipv4Network>().unwrap();
+        let used = ["10.0.9.0/24", "10.0.0.0/22", "10.0.1.7/32", "10.0.6.9/32"].map(subnet);
+        let all = Subnets::from_iter(used);
+
+        for new in [21, 23, 24].into_iter().flat_map(|size| cut(subnet("10.0.0.0/19"), size)) {
+            assert_eq!(all.overlaps(new), used.iter().any(|it| it.overlaps(new)), "{new}");
+        }
+    }
 }

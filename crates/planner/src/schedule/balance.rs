@@ -101,15 +101,8 @@ impl<'v> Balance<'v> {
     /// Counts the tasks of the snapshot, to which the node set belongs.
     pub(crate) fn of(view: &'v Snapshot, node_set: NodeSet, now: Option<Timestamp>) -> Self {
         let (services, totals) = (BTreeMap::new(), BTreeMap::new());
-        let mut balance = Self {
-            view,
-            node_set,
-            now,
-            services,
-            totals,
-            moving: 0,
-            steady_at: None,
-        };
+        let mut balance =
+            Self { view, node_set, now, services, totals, moving: 0, steady_at: None };
         for service in view.services().filter(|service| !service.spec.mode.is_job()) {
             if let Some(placed) = balance.count(service) {
                 balance.services.insert(service.id, placed);

@@ -69,8 +69,9 @@ pub(crate) struct Fault {
 pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
     let mut by_slot = BTreeMap::new();
     let status = |volume: &Arc<Volume>| {
-        let users =
-            by_slot.entry(volume.slot).or_insert_with(|| services_by_volume(view, view.services().map(Arc::as_ref), volume.slot));
+        let users = by_slot.entry(volume.slot).or_insert_with(|| {
+            services_by_volume(view, view.services().map(Arc::as_ref), volume.slot)
+        });
         let users = users.get(volume.name()).map_or(&[][..], Vec::as_slice);
         let mut services: Vec<String> =
             users.iter().map(|it| it.spec.annotations.name.clone()).collect();

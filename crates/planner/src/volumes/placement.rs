@@ -17,9 +17,7 @@ use swarm_types::{
 };
 
 use super::locate::{discover, locate, unavailable};
-use super::mounts::{
-    Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of,
-};
+use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
 use super::{group, hostname};
 use crate::plan_builder::NewBindings;
 use crate::schedule::constraint::{self, Constraints};

@@ -77,7 +77,9 @@ fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
 pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let is_adopted =
         |it: &Volume| it.node == Some(node) && matches!(it.copy, CurrentCopy::Adopted(_));
-    let volumes = view.volumes_concerning(node).filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
+    let volumes = view
+        .volumes_concerning(node)
+        .filter(|it| is_adopted(it) && locate(view, it, |_| true).is_ok());
     volumes.map(|volume| for_node(volume)).collect()
 }
 
@@ -90,5 +92,8 @@ pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
         let mark = || view.node(&node)?.volume(volume.name())?.mark;
         moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
     };
-    view.volumes_concerning(node).filter(|volume| has_name(volume)).map(|volume| for_node(volume)).collect()
+    view.volumes_concerning(node)
+        .filter(|volume| has_name(volume))
+        .map(|volume| for_node(volume))
+        .collect()
 }
