@@ -10,6 +10,7 @@ mod agents;
 mod builds;
 mod cgroup;
 mod cluster;
+mod conntrack;
 mod containers;
 mod control;
 mod create;
@@ -50,7 +51,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 20] = [
+const BENCHES: [Bench; 23] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -58,6 +59,9 @@ const BENCHES: [Bench; 20] = [
     Bench { name: "updates", run: updates::run },
     Bench { name: "cluster", run: cluster::run },
     Bench { name: "networks", run: networks::run },
+    Bench { name: "published", run: networks::published },
+    Bench { name: "ready", run: networks::ready },
+    Bench { name: "conntrack", run: conntrack::run },
     Bench { name: "volumes", run: volumes::run },
     Bench { name: "images", run: images::run },
     Bench { name: "builds", run: builds::run },

@@ -17,7 +17,7 @@ use node_test::{Netns, until};
 use crate::cluster::HostLoad;
 use crate::figure::{figure, note, spread};
 use crate::process::resident;
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, conntrack};
 use by_hand::{Published, Tunnel};
 use traffic::{Requests, requests, throughput};
 
@@ -28,20 +28,30 @@ const PORT: u16 = 8080;
 const SERVICES: usize = 20;
 
 pub(crate) fn run(effort: Effort) -> Outcome {
-    let (rounds, services) = match effort {
-        Effort::Full => (9, 100),
-        Effort::Smoke => (1, 2),
-    };
     let host = HostLoad::look()?;
-    let cluster = Cluster::of(1, 4);
-    cluster.load_image();
-    let _ = cluster.swarm("m1", &["network", "create", "-d", "overlay", "back"]).ok();
+    let cluster = with_overlay(1);
     let ends = Ends::start(&cluster);
-    between_containers(&cluster, &ends, rounds)?;
-    published(&cluster, &ends, rounds)?;
-    ready::run(&cluster, services)?;
+    between_containers(&cluster, &ends, if effort == Effort::Full { 9 } else { 1 })?;
     memory(&cluster)?;
     host.report()
+}
+
+/// From a running task to its name and its port on five nodes. They share the kernel's conntrack table,
+/// so each node has a fifth of the connections.
+pub(crate) fn ready(effort: Effort) -> Outcome {
+    let cluster = with_overlay(4);
+    for node in NODES {
+        conntrack::fill(&cluster.netns(node), conntrack::connections(effort) / 5)?;
+    }
+    ready::run(&cluster, if effort == Effort::Full { 100 } else { 2 })
+}
+
+/// A manager and some workers, with the network `back`.
+fn with_overlay(workers: u8) -> Cluster {
+    let cluster = Cluster::of(1, workers);
+    cluster.load_image();
+    let _ = cluster.swarm("m1", &["network", "create", "-d", "overlay", "back"]).ok();
+    cluster
 }
 
 /// Two containers on two nodes that do nothing: the traffic comes from threads in their networks.
@@ -102,8 +112,11 @@ fn between_containers(cluster: &Cluster, ends: &Ends, rounds: usize) -> Outcome 
 }
 
 /// A published port of the node where the container is, against a plain DNAT there.
-fn published(cluster: &Cluster, ends: &Ends, rounds: usize) -> Outcome {
-    let plain = Published::new(cluster, "w1");
+pub(crate) fn published(effort: Effort) -> Outcome {
+    let rounds = if effort == Effort::Full { 13 } else { 1 };
+    let cluster = with_overlay(1);
+    let ends = Ends::start(&cluster);
+    let plain = Published::new(&cluster, "w1");
     let client = cluster.netns("m1");
     let mesh = SocketAddr::from((cluster.address("w1"), PORT));
     let (mut own, mut by_hand) = (Vec::new(), Vec::new());
@@ -128,16 +141,11 @@ fn ratio(name: &str, ours: &[f64], floor: &[f64]) {
 
 /// Memory of daemon and resolver on a manager and a worker with a task of each of 20 services.
 fn memory(cluster: &Cluster) -> Outcome {
-    let elsewhere = NODES[2..]
-        .iter()
-        .flat_map(|node| ["--constraint".to_owned(), format!("node.hostname!={node}")]);
-    let elsewhere: Vec<String> = elsewhere.collect();
-    let elsewhere: Vec<&str> = elsewhere.iter().map(String::as_str).collect();
     for number in 0..SERVICES {
         let name = format!("idle{number}");
         let line = ["service", "create", "--name", &name, "--network", "back", "--mode", "global"];
         let what = ["busybox:test", "sleep", "1000000"];
-        let _ = cluster.swarm("m1", &[&line[..], &elsewhere, &what].concat()).ok();
+        let _ = cluster.swarm("m1", &[&line[..], &what].concat()).ok();
     }
     for (role, node) in [("manager", "m1"), ("worker", "w1")] {
         let daemon = cluster.status(node)["Pid"].as_u64().and_then(|pid| u32::try_from(pid).ok());

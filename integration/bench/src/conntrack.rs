@@ -1,0 +1,137 @@
+//! The cost of a task on a node that tracks many connections, against the same node when it is idle.
+//!
+//! Processor time is that of the whole machine, because the kernel walks its conntrack table on
+//! threads of its own.
+
+use std::error::Error;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::thread::sleep;
+use std::time::Duration;
+
+use netns_test::{Cluster, get, http_server, resolve};
+use node_test::{Netns, until};
+
+use crate::figure::{figure, median, note, spread};
+use crate::{Effort, Outcome};
+
+const NODE: &str = "m1";
+const PORT: u16 = 8080;
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for the work that follows the end of a task, in the daemon and in the kernel.
+const AFTERMATH: Duration = Duration::from_millis(500);
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Number of tracked connections.
+pub(crate) const fn connections(effort: Effort) -> u32 {
+    match effort {
+        Effort::Full => 200_000,
+        Effort::Smoke => 1000,
+    }
+}
+
+pub(crate) fn run(effort: Effort) -> Outcome {
+    // The full size ends more than 256 tasks, so it includes a removal of retired namespaces.
+    let (residents, singles, replicas, batches) = match effort {
+        Effort::Full => (10, 11, 50, 5_usize),
+        Effort::Smoke => (1, 1, 2, 1),
+    };
+    let cluster = Cluster::of(1, 0);
+    cluster.load_image();
+    let _ = cluster.swarm(NODE, &["network", "create", "-d", "overlay", "back"]).ok();
+    create(&cluster, "resident", residents, &["busybox:test", "sleep", "1000000"]);
+    let callers = tasks(&cluster);
+    let measure = |batches: usize| -> Result<(Vec<f64>, f64)> {
+        let single = (0..singles).map(|_| cycle(&cluster, &callers, 1)).collect::<Result<_>>()?;
+        let many = (0..batches).map(|_| cycle(&cluster, &callers, replicas));
+        Ok((single, many.sum::<Result<f64>>()? / batches as f64))
+    };
+    // The first task of a node also prepares the image.
+    cycle(&cluster, &callers, 1)?;
+    let (mut idle, idle_many) = measure(batches.div_ceil(3))?;
+    fill(&cluster.netns(NODE), connections(effort))?;
+    let (mut busy, busy_many) = measure(batches)?;
+
+    note(format_args!("conntrack: n = {singles} single tasks, {batches} times {replicas} tasks"));
+    spread("conntrack_task_cpu_idle", &mut idle, "ms");
+    spread("conntrack_task_cpu_busy", &mut busy, "ms");
+    figure("conntrack_task_cpu_to_idle", median(&mut busy) / median(&mut idle), "ratio");
+    figure("conntrack_replica_cpu_idle", idle_many, "ms");
+    figure("conntrack_replica_cpu_busy", busy_many, "ms");
+    figure("conntrack_replica_cpu_to_idle", busy_many / idle_many, "ratio");
+    Ok(())
+}
+
+/// Gives a namespace this many entries. They stay until the namespace ends.
+pub(crate) fn fill(netns: &Netns, count: u32) -> Outcome {
+    const LIFETIME: &str = "/proc/sys/net/netfilter/nf_conntrack_udp_timeout";
+    let tracked = netns.run(|| {
+        let usual = fs::read_to_string(LIFETIME)?;
+        fs::write(LIFETIME, "3600")?;
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        for number in 0..count {
+            socket.send_to(&[], (Ipv4Addr::from_bits(0x7f01_0000 + number), 9))?;
+        }
+        fs::write(LIFETIME, usual)?;
+        fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count")
+    })?;
+    if tracked.trim().parse::<u32>()? < count {
+        return Err(format!("raise net.netfilter.nf_conntrack_max above {count}").into());
+    }
+    Ok(())
+}
+
+/// Starts a service, calls it at its published port and from each caller, and removes it. Returns
+/// milliseconds of processor time for each task.
+fn cycle(cluster: &Cluster, callers: &[Netns], replicas: usize) -> Result<f64> {
+    let before = machine_cpu()?;
+    let server = [vec!["--publish".to_owned(), format!("{PORT}:{PORT}")], http_server(PORT)].concat();
+    create(cluster, "web", replicas, &server.iter().map(String::as_str).collect::<Vec<_>>());
+    let call = |from: &Netns, to: Ipv4Addr| {
+        let to = SocketAddr::from((to, PORT));
+        until("the service answers", || {
+            from.run(|| get(to, TIMEOUT)).map(drop).map_err(|error| error.to_string())
+        });
+    };
+    call(&cluster.netns(NODE), Ipv4Addr::LOCALHOST);
+    for caller in callers {
+        let service = until("the name resolves", || {
+            let found = caller.run(|| resolve("web", TIMEOUT));
+            found.map_err(|error| error.to_string())?.pop().ok_or_else(String::new)
+        });
+        call(caller, service);
+    }
+    let _ = cluster.swarm(NODE, &["service", "rm", "web"]).ok();
+    until("the tasks are gone", || match tasks(cluster).len() {
+        count if count == callers.len() => Ok(()),
+        count => Err(format!("{count} namespaces")),
+    });
+    sleep(AFTERMATH);
+    Ok((machine_cpu()? - before) / replicas as f64)
+}
+
+/// Returns when all tasks run.
+fn create(cluster: &Cluster, name: &str, replicas: usize, rest: &[&str]) {
+    let replicas = replicas.to_string();
+    let line = ["service", "create", "--name", name, "--replicas", &replicas, "--network", "back"];
+    let _ = cluster.swarm(NODE, &[&line[..], &["--stop-signal", "SIGKILL"], rest].concat()).ok();
+}
+
+/// The namespaces of the node's tasks.
+fn tasks(cluster: &Cluster) -> Vec<Netns> {
+    let all = cluster.namespaces(NODE).into_iter();
+    let tasks = all.filter(|(name, _)| name.starts_with("sw-") && name != "sw-ingress");
+    tasks.map(|(_, netns)| netns).collect()
+}
+
+/// Milliseconds that all processors have worked.
+fn machine_cpu() -> Result<f64> {
+    let stat = fs::read_to_string("/proc/stat")?;
+    let words = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
+    let ticks: Vec<f64> = words.filter_map(|word| word.parse().ok()).collect();
+    let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else {
+        return Err("/proc/stat has no times".into());
+    };
+    Ok((user + nice + system + irq + softirq) * 10.0)
+}
