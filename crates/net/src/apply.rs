@@ -12,9 +12,9 @@ use tracing::warn;
 
 use crate::diff::{Change, Op};
 use crate::error::NetError;
-use crate::names::{TABLE, link as link_of};
+use crate::names::{RETIRED, TABLE, link as link_of};
 use crate::netlink::neighbour::{
-    Forwarding, Neighbour, add_forwarding, add_neighbour, delete_neighbour,
+    Forwarding, Neighbour, add_forwarding, add_neighbour, delete_forwarding, delete_neighbour,
 };
 use crate::netlink::nft::{self, Family};
 use crate::netlink::route::{self, Pair, RouteSocket};
@@ -98,6 +98,12 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             return absent(kernel.route.send([delete_neighbour(&neighbour)]));
         }
         Op::DeleteLink(link) => return absent(kernel.route.send([route::delete_link(link)])),
+        Op::Retire(name, mac) => {
+            let link = index(&mut kernel.route, name)?;
+            let entry = Forwarding { mac: *mac, link, remote: None };
+            absent(kernel.route.send([delete_forwarding(&entry)]))?;
+            route::set_alias(name, RETIRED)
+        }
         Op::CreatePair(mac, mtu) => {
             let master = bridge(kernel, scope)?;
             let inside = inside(kernel)?;

@@ -41,6 +41,8 @@ pub(crate) enum Op {
     /// Removes the entries that [`Op::Pin`] added.
     Unpin(Ipv4Addr),
     DeleteLink(String),
+    /// Cuts a port off without taking it down: the bridge drops frames without a forwarding entry.
+    Retire(String, Mac),
     /// Changes of nftables that take effect all together or not at all.
     Tables(Vec<Change>),
     MakeNetns,
@@ -273,8 +275,16 @@ fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task)
     ops
 }
 
+/// What becomes of the host's link to a task that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Delete,
+    /// It ends with the task's namespace, see [`crate::retired`].
+    Retire,
+}
+
 /// Steps that remove a task's network. Ports come first, so that no new connection arrives.
-pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task) -> Vec<Op> {
+pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task, ending: Ending) -> Vec<Op> {
     let mut ops = Vec::new();
     let elements = lease.map(ruleset::elements).unwrap_or_default();
     // If a port leads elsewhere, another task has taken it since.
@@ -284,7 +294,13 @@ pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task) -> Vec<Op> {
         ops.push(Op::Tables(changes));
         ops.extend(lease.filter(|lease| sticks(lease)).and_then(|it| it.address).map(Op::Forget));
     }
-    if seen.port.is_some() {
+    let is_locked =
+        seen.port.as_ref().is_some_and(|it| it.master == seen.bridge && it.isolated && !it.open);
+    let retires =
+        lease.and_then(Lease::on_bridge).filter(|_| is_locked && ending == Ending::Retire);
+    if let Some((address, mac)) = retires {
+        ops.extend([Op::Unpin(address), Op::Retire(link_of(id), mac)]);
+    } else if seen.port.is_some() {
         ops.push(Op::DeleteLink(link_of(id)));
         ops.extend(lease.and_then(|lease| lease.address).map(Op::Unpin));
     }

@@ -82,7 +82,7 @@ fn a_port_taken_over_by_another_task_is_not_removed() {
     let seen =
         Task { elements: ruleset::elements(&other).into_iter().collect(), ..Task::default() };
 
-    assert_eq!(gone("a", Some(&own), &seen), [Op::RemoveNetns]);
+    assert_eq!(gone("a", Some(&own), &seen, Ending::Delete), [Op::RemoveNetns]);
 }
 
 /// A host with all shared objects, and without tasks.

@@ -18,7 +18,7 @@ use self::removal::{clear, leave_external, remove_networks, strays};
 use crate::apply::{Scope, apply};
 use crate::attach::{AttachRequest, Attached, Mode, Options};
 use crate::cluster::{ClusterNetwork, FIRST_LOCAL, MeshPort, NetworkAttachment};
-use crate::diff::{self, DesiredHost, DesiredTask};
+use crate::diff::{self, DesiredHost, DesiredTask, Ending};
 use crate::encryption::Encryption;
 use crate::error::{Lack, NetError};
 use crate::lease::{Ipam, Lease};
@@ -27,6 +27,7 @@ use crate::mesh::Balancer;
 use crate::netlink::route;
 use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
+use crate::retired::{self, Retired};
 use crate::{datagrams, firewall, host_settings, ipv6, names, netns, ports, ruleset, subnet};
 
 #[derive(Debug)]
@@ -44,6 +45,7 @@ pub(crate) struct HostNetwork {
     pub(crate) encryption: Encryption,
     /// Ids of tasks whose links are being removed.
     leaving: Mutex<BTreeSet<String>>,
+    retired: Retired,
     /// Idle kernel sockets for reuse.
     kernels: Mutex<Vec<Kernel>>,
     pub(crate) listening: Mutex<ListeningPorts>,
@@ -93,6 +95,7 @@ impl HostNetwork {
             networks,
             encryption: Encryption::default(),
             leaving,
+            retired: Retired::default(),
             kernels,
             listening: Mutex::default(),
             underlay_mtu: AtomicU32::new(0),
@@ -133,6 +136,9 @@ impl HostNetwork {
 
     /// Restores the objects that all tasks share.
     pub(crate) fn repair(&self) -> Result<(), NetError> {
+        if !retired::is_busy() {
+            self.retired.clear();
+        }
         self.with(|kernel| self.repair_with(kernel))
     }
 
@@ -197,7 +203,8 @@ impl HostNetwork {
         let request = self.external_request(id, &netns, request)?;
         let request = gateway_or_none(&request, &networks)?;
         ipv6::check(&request, &networks)?;
-        self.unlink_task(id, &self.left(id, &request.networks))?;
+        self.unlink_task(id, &self.left(id, &request.networks), None)?;
+        self.trim_retired();
         let before = self.leases().get(id).map(ruleset::elements).unwrap_or_default();
         let lease = self.lease(id, &request, ipv6::lead_out(&networks))?;
         self.sync_ipv6_if_used()?;
@@ -292,15 +299,30 @@ impl HostNetwork {
         self.networks.distrust(id);
         let lease = self.leases().get(id).cloned();
         let networks = lease.as_ref().map(|lease| lease.networks.clone()).unwrap_or_default();
-        self.unlink_task(id, &networks)?;
         let netns = self.namespaces.join(names::netns(id));
-        if lease.as_ref().is_some_and(|lease| lease.external.is_some()) {
+        let is_external = lease.as_ref().is_some_and(|lease| lease.external.is_some());
+        let retired = match !is_external && retired::is_busy() {
+            true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))?,
+            false => None,
+        };
+        self.unlink_task(id, &networks, retired.as_ref())?;
+        if is_external {
             leave_external(&netns)?;
         }
-        self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref()))?;
+        let ending = if retired.is_some() { Ending::Retire } else { Ending::Delete };
+        self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref(), ending))?;
         self.leases().release(id)?;
+        if let Some(netns) = retired {
+            self.retired.push(netns);
+            self.trim_retired();
+        }
         self.sync_ipv6_if_used()?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
+    }
+
+    fn trim_retired(&self) {
+        let tasks = self.leases().all().len();
+        self.retired.trim(tasks);
     }
 
     /// Ids of all namespaces, links and leases, including those left by a crash.

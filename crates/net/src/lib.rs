@@ -16,6 +16,8 @@
 //! - `data_port`: limits the senders of VXLAN packets; `encryption`: encrypted networks.
 //! - `overlay`: the namespace of a cluster network; `links`: a task's links to them; `networks`:
 //!   applies the networks that managers send; `scope`: finds the parts that a change affects.
+//! - `reset`: ends connections to tasks that are gone; `peers`: finds the tasks that may have some;
+//!   `retired`: namespaces that a busy host removes later.
 //! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
 //! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
@@ -62,9 +64,11 @@ mod observe;
 mod on_demand;
 mod overlay;
 mod paths;
+mod peers;
 mod ports;
 mod private;
 mod reset;
+mod retired;
 mod ruleset;
 mod scope;
 mod shared;

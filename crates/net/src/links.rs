@@ -123,6 +123,19 @@ pub(crate) fn remove(overlay: &mut RouteSocket, id: &str) -> Result<(), NetError
     done.map_err(|source| NetError::kernel(format!("disconnect {id}"), source))
 }
 
+/// Removes the task's link from an overlay, but leaves the task's end up. The outer end moves into the
+/// task's namespace `netns`, where it stays down.
+pub(crate) fn retire(
+    overlay: &mut RouteSocket,
+    id: &str,
+    netns: BorrowedFd<'_>,
+) -> Result<(), NetError> {
+    let failed = |source| NetError::kernel(format!("disconnect {id}"), source);
+    let Some(end) = route::link(overlay, &names::link(id)).map_err(failed)? else { return Ok(()) };
+    apply::absent(overlay.send([route::move_link(end.index, netns, names::RETIRED)]))
+        .map_err(failed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

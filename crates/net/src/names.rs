@@ -16,6 +16,8 @@ pub(crate) const INGRESS_LINK: &str = "sw-ing";
 pub(crate) const EXTERNAL_GATEWAY: &str = "swarm-gw";
 /// Id of the host on the bridge of a local network.
 pub(crate) const HOST: &str = "host";
+/// Alias of the host's link to a retired namespace, and name of its other links' outer ends.
+pub(crate) const RETIRED: &str = "retired";
 const LOCAL_LINK: &str = "sw-net";
 const OVERLAY: &str = "ov-";
 const LINK_DIGITS: usize = 13;

@@ -22,7 +22,7 @@ use crate::netlink::conntrack::Connection;
 use crate::netlink::route::{self, RouteSocket};
 use crate::netlink::{Socket, nft};
 use crate::scope::{Named, Scope, Stale};
-use crate::{diff, host_settings, ipv6, names, netns, reset, sysctl, virtual_ip};
+use crate::{diff, host_settings, ipv6, names, netns, peers, reset, sysctl, virtual_ip};
 
 /// The subnets of a task except the ingress network, each with the task's address.
 fn users(networks: &[Arc<ClusterNetwork>], lease: &Lease) -> Vec<(Ipv4Network, Ipv4Addr)> {
@@ -155,7 +155,12 @@ impl HostNetwork {
         for (id, _) in self.connected() {
             outcome.note(self.clear(&names::netns(&id), &mut stale).map(drop));
         }
-        let ended = self.clear(&names::ingress(), &mut stale);
+        // `move_datagrams` has dealt with the tasks that leave.
+        let ended = match self.networks.all().iter().any(|it| it.ingress && stale.has_ended_on(it))
+        {
+            true => self.clear(&names::ingress(), &mut stale),
+            false => Ok(Vec::new()),
+        };
         let reset = |mut ended: Vec<Connection>| {
             ended.extend_from_slice(&stale.ended_by_ipvs);
             let failed = |source| NetError::kernel("reset clients of published ports", source);
@@ -244,7 +249,8 @@ impl HostNetwork {
             let generation = nft::generation(&mut nft)?;
             let mut written = false;
             if known != Some(Some(generation)) {
-                written = virtual_ip::table(id, &networks).sync(&mut nft)?;
+                written = peers::sync(&mut nft, lease, &networks)?;
+                written |= virtual_ip::table(id, &networks).sync(&mut nft)?;
                 if let Some(side) = &side {
                     written |= mesh::task_table(side).sync(&mut nft)?;
                 }

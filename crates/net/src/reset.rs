@@ -3,7 +3,6 @@
 //! A task that stops normally closes its own connections. But if its node died, clients that only
 //! read would wait forever, because the kernel detects the loss only when they send.
 
-use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,31 +10,30 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
 
-use crate::netlink::conntrack::{Connection, Filter, Flow, TCP};
+use crate::netlink::conntrack::{Connection, Flow, TCP};
 use crate::netlink::{Socket, conntrack, sockets};
-use crate::scope::{Fate, Named, Stale};
-use crate::sysctl;
+use crate::peers;
+use crate::scope::{Fate, Named, Search, Stale};
+
+/// Looking up more sockets takes longer than a walk of the table.
+const MAX_LOOKUPS: usize = 5000;
 
 /// Ends or redirects connections in the calling thread's namespace that use a stale address.
 /// Returns the ended ones. `named` returns the present networks. IPv6 connections are
 /// included if `with_ipv6` is true.
-///
-/// The kernel searches the connections of all namespaces for this, which takes milliseconds. Reading
-/// them can take seconds on a busy host.
 pub(crate) fn clear(
     stale: &mut Stale,
     with_ipv6: bool,
     named: impl Fn() -> Named,
 ) -> io::Result<Vec<Connection>> {
-    let count = sysctl::read("net/netfilter/nf_conntrack_count").and_then(|it| it.parse().ok());
+    let count = conntrack::count();
     if count == Some(0) {
         return Ok(Vec::new());
     }
     let mut nft = Socket::open()?;
-    let mut connections = Vec::new();
-    let filters = stale.filters(count.unwrap_or_default());
-    for filter in filters.into_iter().chain(with_ipv6.then_some(Filter::AllIpv6)) {
-        connections.extend(conntrack::connections(&mut nft, filter)?);
+    let connections = candidates(&mut nft, stale, count.unwrap_or_default(), with_ipv6)?;
+    if connections.is_empty() {
+        return Ok(Vec::new());
     }
     // A new task may have got a stale address while the connections were read.
     stale.update(&named());
@@ -61,6 +59,31 @@ pub(crate) fn clear(
     Ok(ended)
 }
 
+/// Reads every connection that may not stay, in a namespace with `count` entries.
+fn candidates(
+    nft: &mut Socket,
+    stale: &Stale,
+    count: usize,
+    with_ipv6: bool,
+) -> io::Result<Vec<Connection>> {
+    let flows = match stale.search(peers::read(nft)?.as_deref()) {
+        Search::Nowhere => Some(Vec::new()),
+        Search::Sockets => Some(sockets::flows(&mut Socket::open_diag()?)?),
+        Search::Table => None,
+    };
+    let mut connections = Vec::new();
+    if let Some(flows) = flows.filter(|flows| flows.len() <= MAX_LOOKUPS) {
+        for flow in flows {
+            connections.extend(conntrack::lookup(nft, flow)?);
+        }
+    } else {
+        for filter in stale.filters(count, with_ipv6) {
+            connections.extend(conntrack::connections(nft, filter)?);
+        }
+    }
+    Ok(connections)
+}
+
 /// Resets the clients of published ports whose connections `ended` in the ingress namespace. The
 /// calling thread is in the host's namespace.
 ///
@@ -69,19 +92,12 @@ pub(crate) fn clear(
 /// once. The client answers with the numbers of its existing connection, and the kernel resets that
 /// connection.
 pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Result<()> {
-    let is_open = |it: &&Connection| it.protocol == TCP && !it.closed;
-    let ended = ended.iter().filter(is_open).map(|it| it.call.reversed());
-    let ended: HashSet<Flow> = ended.collect();
-    if ended.is_empty() {
-        return Ok(());
-    }
-    let mut all = conntrack::connections(nft, Filter::All)?;
-    if ended.iter().any(|flow| flow.to.0.is_ipv6()) {
-        all.extend(conntrack::connections(nft, Filter::AllIpv6)?);
-    }
-    for client in all.iter().filter(is_open).filter(|it| ended.contains(&it.reply)) {
+    let is_open = |it: &Connection| it.protocol == TCP && !it.closed;
+    for reply in ended.iter().filter(|it| is_open(it)).map(|it| it.call.reversed()) {
+        let found = conntrack::lookup(nft, reply)?;
+        let Some(client) = found.filter(|it| is_open(it) && it.reply == reply) else { continue };
         // If the entry is gone, the client has opened a new connection from the same port.
-        if !conntrack::delete(nft, client)? {
+        if !conntrack::delete(nft, &client)? {
             continue;
         }
         match begin(client.call.reversed()) {

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use swarm_types::spec::service::Protocol;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
-use crate::netlink::conntrack::{Connection, Filter, UDP};
+use crate::netlink::conntrack::{Connection, Filter, TCP, UDP};
 use crate::netlink::ipv6;
+use crate::peers::Peer;
 
 /// Every network by its id.
 pub(crate) type Named = BTreeMap<String, Arc<ClusterNetwork>>;
@@ -32,6 +33,9 @@ pub(crate) struct Scope {
 pub(crate) struct Stale {
     /// Tasks that have ended. Connections with them end, too.
     pub(crate) ended: BTreeSet<Ipv4Addr>,
+    /// Those of `ended` that served until their end, as the tasks of a lost node do. Connections that
+    /// they never answered leave entries without a socket.
+    pub(crate) lost: BTreeSet<Ipv4Addr>,
     /// Networks in which every address without an endpoint is stale, because tasks may have ended
     /// while no daemon was running.
     pub(crate) unlisted: Named,
@@ -54,6 +58,16 @@ pub(crate) enum Fate {
     Ends,
 }
 
+/// Where the connections of a namespace that do not stay are found. Ordered by cost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Search {
+    Nowhere,
+    /// Among the connections of its TCP sockets.
+    Sockets,
+    /// In the conntrack table, which all namespaces share.
+    Table,
+}
+
 impl Stale {
     pub(crate) fn is_empty(&self) -> bool {
         self.ended.is_empty()
@@ -64,6 +78,7 @@ impl Stale {
 
     pub(crate) fn extend(&mut self, other: Self) {
         self.ended.extend(other.ended);
+        self.lost.extend(other.lost);
         self.unlisted.extend(other.unlisted);
         self.leaving.extend(other.leaving);
         self.ipv6.extend(other.ipv6);
@@ -86,16 +101,35 @@ impl Stale {
         }
     }
 
-    /// Filters that find every IPv4 connection that does not stay, in a table with `count` entries.
-    pub(crate) fn filters(&self, count: usize) -> Vec<Filter> {
+    /// The search in the namespace of a task with these peers; `None` if they are not known.
+    pub(crate) fn search(&self, peers: Option<&[Peer]>) -> Search {
+        let Some(peers) = peers.filter(|_| self.unlisted.is_empty()) else { return Search::Table };
+        let search = |&(address, protocol): &Peer| match self.is_in(&self.ended, address) {
+            true if protocol == TCP && !self.is_in(&self.lost, address) => Search::Sockets,
+            true => Search::Table,
+            false if protocol == UDP && self.is_in(&self.leaving, address) => Search::Table,
+            false => Search::Nowhere,
+        };
+        peers.iter().map(search).max().unwrap_or(Search::Nowhere)
+    }
+
+    /// Whether a task on this network may have ended.
+    pub(crate) fn has_ended_on(&self, network: &ClusterNetwork) -> bool {
+        !self.unlisted.is_empty() || self.ended.iter().any(|it| network.subnet.contains(*it))
+    }
+
+    /// Filters that find every connection that does not stay, in a namespace with `count` entries.
+    pub(crate) fn filters(&self, count: usize, with_ipv6: bool) -> Vec<Filter> {
         /// For each filter the kernel walks its whole table. That costs about as much as reading
         /// this many entries.
         const WALK: usize = 1000;
+        /// More walks take longer than reading every entry, however many there are.
+        const MAX_WALKS: usize = 8;
         let ended =
             self.ended.iter().flat_map(|it| [Filter::CalledBy(*it), Filter::AnsweredBy(*it)]);
-        let filters: Vec<_> =
-            ended.chain((!self.leaving.is_empty()).then_some(Filter::Udp)).collect();
-        if self.unlisted.is_empty() && filters.len() * WALK <= count {
+        let filters = ended.chain((!self.leaving.is_empty()).then_some(Filter::Udp));
+        let filters: Vec<_> = filters.chain(with_ipv6.then_some(Filter::AllIpv6)).collect();
+        if self.unlisted.is_empty() && filters.len() <= MAX_WALKS.min(count / WALK) {
             filters
         } else {
             vec![Filter::All]
@@ -150,13 +184,17 @@ impl Scope {
             before.get(*id).is_none_or(|old| old != *network)
         };
         let changed = named.iter().filter(differs).map(|(id, _)| id.clone()).collect();
-        let (mut ended, mut leaving) = (BTreeSet::new(), BTreeSet::new());
+        let (mut ended, mut lost, mut leaving) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let (mut leaving_mesh, mut ipv6) = (BTreeSet::new(), BTreeMap::new());
         for (id, old) in before {
             let Some(new) = named.get(id).filter(|new| *new != old) else { continue };
             for (address, endpoint) in &old.endpoints {
                 match new.endpoints.get(address) {
-                    None => drop(ended.insert(*address)),
+                    None => {
+                        ended.insert(*address);
+                        lost.extend(endpoint.serving.then_some(*address));
+                    }
                     Some(now) if endpoint.serving && !now.serving => {
                         leaving.insert(*address);
                         leaving_mesh.extend(gets_datagrams(now).then_some(*address));
@@ -166,7 +204,7 @@ impl Scope {
                 ipv6.extend(endpoint.ipv6.map(|own| (own, *address)));
             }
         }
-        let stale = Stale { ended, leaving, ipv6, ..Stale::default() };
+        let stale = Stale { ended, lost, leaving, ipv6, ..Stale::default() };
         let local = |all: &Named| -> Vec<Arc<ClusterNetwork>> {
             all.values().filter(|network| network.is_local()).cloned().collect()
         };
@@ -239,12 +277,38 @@ mod tests {
         assert_eq!(fates(&left), [Fate::Stays, Fate::Moves, Fate::Stays, Fate::Stays]);
         assert_eq!(fates(&ended), [Fate::Ends, Fate::Ends, Fate::Ends, Fate::Stays]);
         let of_b = [Filter::CalledBy(B.into()), Filter::AnsweredBy(B.into())];
-        assert_eq!(left.stale.filters(5000), [Filter::Udp]);
-        assert_eq!(ended.stale.filters(5000), of_b);
-        assert_eq!(ended.stale.filters(50), [Filter::All]);
-        assert_eq!(Scope::first(one.clone()).stale.filters(5000), [Filter::All]);
+        assert_eq!(left.stale.filters(5000, false), [Filter::Udp]);
+        assert_eq!(ended.stale.filters(5000, false), of_b);
+        assert_eq!(ended.stale.filters(50, false), [Filter::All]);
+        assert_eq!(Scope::first(one.clone()).stale.filters(5000, false), [Filter::All]);
         let same = Scope::between(&one, one.clone());
         assert!(same.changed.is_empty() && same.stale.is_empty());
+    }
+
+    #[test]
+    fn only_peers_that_sockets_cannot_show_cost_a_walk() {
+        use Search::{Nowhere, Sockets, Table};
+        let (both, one) = (named(&[(A, true), (B, true)]), named(&[(A, true), (B, false)]));
+        let searches = |before: &Named, after: Named| {
+            let stale = Scope::between(before, after).stale;
+            assert_eq!(stale.search(None), Table);
+            [(A, TCP), (A, UDP), (B, TCP), (B, UDP)]
+                .map(|(address, protocol)| stale.search(Some(&[(address.into(), protocol)])))
+        };
+
+        assert_eq!(searches(&both, one.clone()), [Nowhere, Nowhere, Nowhere, Table]);
+        assert_eq!(searches(&one, named(&[(A, true)])), [Nowhere, Nowhere, Sockets, Table]);
+        assert_eq!(searches(&both, named(&[(A, true)])), [Nowhere, Nowhere, Table, Table]);
+        assert_eq!(Scope::first(one).stale.search(Some(&[])), Table);
+    }
+
+    #[test]
+    fn many_ended_tasks_cost_one_walk() {
+        let tasks: Vec<_> = (10..20).map(|last| ([10, 0, 1, last], true)).collect();
+
+        let stale = Scope::between(&named(&tasks), named(&[])).stale;
+
+        assert_eq!(stale.filters(200_000, true), [Filter::All]);
     }
 
     #[test]

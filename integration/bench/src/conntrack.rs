@@ -86,7 +86,8 @@ pub(crate) fn fill(netns: &Netns, count: u32) -> Outcome {
 /// milliseconds of processor time for each task.
 fn cycle(cluster: &Cluster, callers: &[Netns], replicas: usize) -> Result<f64> {
     let before = machine_cpu()?;
-    let server = [vec!["--publish".to_owned(), format!("{PORT}:{PORT}")], http_server(PORT)].concat();
+    let server =
+        [vec!["--publish".to_owned(), format!("{PORT}:{PORT}")], http_server(PORT)].concat();
     create(cluster, "web", replicas, &server.iter().map(String::as_str).collect::<Vec<_>>());
     let call = |from: &Netns, to: Ipv4Addr| {
         let to = SocketAddr::from((to, PORT));

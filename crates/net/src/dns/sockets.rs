@@ -113,7 +113,7 @@ pub(super) fn redirect(port: u16) -> io::Result<()> {
     let chain = RuleChain::base("output", "nat", Hook::Output, -100, vec![rule]);
     let mut socket = Socket::open()?;
     let table = Table { family: Family::Inet, name: TABLE, chains: vec![chain] };
-    if table.sync(&mut socket)? {
+    if table.sync(&mut socket)? && conntrack::count() != Some(0) {
         // Conntrack applies NAT rules only to the first packet of a flow. Without this, later queries from
         // the client port of a query that came before the rule would be refused, too.
         let is_refused = |flow: &Connection| {

@@ -11,13 +11,15 @@ use super::{namespaces, state};
 use crate::apply::{Scope, apply};
 use crate::attach::Options;
 use crate::data_port::rules;
+use crate::diff::Ending;
 use crate::error::NetError;
 use crate::lease::Lease;
 use crate::local::guard::keep_only;
 use crate::netlink::{Socket, route};
 use crate::observe::{self, Kernel};
 use crate::{
-    diff, dns, encryption, host_settings, ipv6, mesh, names, netns, overlay, ruleset, virtual_ip,
+    diff, dns, encryption, host_settings, ipv6, mesh, names, netns, overlay, peers, ruleset,
+    virtual_ip,
 };
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
@@ -28,7 +30,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     for id in strays(&mut kernel, &namespaces)? {
         let netns = namespaces.join(names::netns(&id));
         leave_external(&netns)?;
-        clear(&mut kernel, &options.bridge, &id, &netns, None)?;
+        clear(&mut kernel, &options.bridge, &id, &netns, None, Ending::Delete)?;
     }
     let seen = observe::host(&mut kernel, &options.bridge, std::iter::empty())?;
     keep_only(&mut kernel, &options.bridge, &[])?;
@@ -71,10 +73,11 @@ pub(super) fn clear(
     id: &str,
     netns: &Path,
     lease: Option<&Lease>,
+    ending: Ending,
 ) -> Result<(), NetError> {
     let keys = lease.map(ruleset::elements).unwrap_or_default();
     let seen = observe::outside(kernel, id, bridge, keys.into_iter().map(|(key, _)| key))?;
-    apply(kernel, Scope { bridge, id, netns, inside: "" }, &diff::gone(id, lease, &seen))
+    apply(kernel, Scope { bridge, id, netns, inside: "" }, &diff::gone(id, lease, &seen, ending))
 }
 
 /// Ids of namespace files and of links.
@@ -101,6 +104,7 @@ pub(super) fn leave_external(path: &Path) -> Result<(), NetError> {
         let mut nft = Socket::open()?;
         dns::no_redirect().sync(&mut nft)?;
         virtual_ip::none().sync(&mut nft)?;
+        peers::none().sync(&mut nft)?;
         Ok(())
     };
     netns::visit(&found, remove).map_err(failed)

@@ -121,7 +121,8 @@ pub(crate) fn sync_host(
     bridge: (&str, Ipv4Network),
 ) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("publish the ports of services", source);
-    if rules::host(mesh, bridge).sync(&mut kernel.nft).map_err(failed)? {
+    let changed = rules::host(mesh, bridge).sync_chains(&mut kernel.nft).map_err(failed)?;
+    if changed.iter().any(|chain| rules::leads_datagrams(chain)) {
         forget_outdated(kernel, &mesh.ports, mesh, bridge.1).map_err(failed)?;
     }
     Ok(())

@@ -176,6 +176,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_change_of_a_udp_port_costs_a_walk_of_conntrack() {
+        let walks = |port: Port, local| {
+            let task = Backend { address: Ipv4Addr::new(10, 255, 0, 1), local, serving: true };
+            let mut mesh = Mesh {
+                own: Ipv4Network::from(Ipv4Addr::new(10, 255, 0, 3)),
+                node: Ipv4Addr::new(192, 0, 2, 1),
+                ports: [((6, 80), vec![task]), ((17, 53), vec![task])].into(),
+                host_ports: BTreeSet::new(),
+                balancer: Balancer::Nftables,
+                ipv6: true,
+            };
+            let chains = |mesh: &Mesh| rules::host(mesh, ("swarm0", mesh.own)).chains;
+            let before = chains(&mesh);
+            mesh.ports.insert(port, vec![task]);
+            chains(&mesh).iter().any(|it| !before.contains(it) && rules::leads_datagrams(&it.name))
+        };
+
+        for local in [None, Some((Ipv4Addr::new(172, 29, 0, 2), 80))] {
+            assert!(!walks((6, 8080), local));
+            assert!(walks((17, 8080), local));
+        }
+    }
+
+    #[test]
     fn the_ingress_namespace_always_leads_to_a_task_that_serves() {
         let one = Backend { address: Ipv4Addr::new(10, 255, 0, 1), local: None, serving: true };
         let local = Some((Ipv4Addr::new(172, 29, 0, 2), 80));

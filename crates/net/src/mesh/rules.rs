@@ -12,6 +12,7 @@ use super::{Backend, Balancer, INNER, MARK, Mesh, nodes};
 use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
+use crate::netlink::conntrack::UDP;
 use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
@@ -19,6 +20,8 @@ use crate::ruleset::LOOPBACK;
 use crate::{balance, mac};
 
 const TABLE: &str = "swarm-mesh";
+/// The chain of the host for published ports of TCP and SCTP.
+const PUBLISH: &str = "publish";
 /// The chain of the ingress namespace that distributes connections to tasks.
 const BALANCE: &str = "balance";
 /// The chain that the ingress namespace has instead if IPVS distributes the connections.
@@ -48,27 +51,6 @@ pub(crate) fn sample() -> Table {
 /// bridge.
 pub(super) fn host(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Table {
     let link = || INGRESS_LINK.to_owned();
-    let (near, far): (Vec<_>, Vec<_>) = mesh
-        .serving()
-        .into_iter()
-        .partition(|(_, tasks)| tasks.iter().any(|task| task.local.is_some()));
-    let mut publish = Vec::new();
-    if !near.is_empty() {
-        let leads = near.iter().map(|(port, _)| (*port, chain_of(port))).collect();
-        publish.push(Rule(vec![Expr::Ipv4, Expr::ToThisHost, Expr::ByPort(leads)]));
-    }
-    if !far.is_empty() {
-        let ports = Expr::AtPort(far.iter().map(|(port, _)| *port).collect());
-        let lead = Expr::TranslateTo(INNER.into());
-        publish.push(Rule(vec![Expr::Ipv4, Expr::ToThisHost, ports, lead]));
-    }
-    if mesh.ipv6 && !(near.is_empty() && far.is_empty()) {
-        let ports = Expr::AtPort(near.iter().chain(&far).map(|(port, _)| *port).collect());
-        let lead = Expr::TranslateTo(counterpart(INNER).into());
-        // The kernel cannot forward packets from `::1`. They are refused, and clients use 127.0.0.1.
-        let to_host = [Expr::Ipv6, Expr::NotToIpv6Loopback, Expr::ToThisHost];
-        publish.push(Rule(to_host.into_iter().chain([ports, lead]).collect()));
-    }
     // At the task, these source addresses would mean another machine or none, so they are
     // translated.
     let hidden = |source, link: &str| {
@@ -108,18 +90,56 @@ pub(super) fn host(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Table 
                 Rule(vec![Expr::From(link()), Expr::Unknown, Expr::Drop]),
             ],
         ),
-        RuleChain::base("publish", "nat", Hook::Prerouting, -100, publish.clone()),
-        RuleChain::base("publish-local", "nat", Hook::Output, -100, publish),
         // This chain runs before the gateway bridge's own table, which would hide the client's
         // address.
         RuleChain::base("leave", "nat", Hook::Postrouting, 99, leave),
+    ];
+    let (udp, others): (Vec<_>, Vec<_>) =
+        mesh.serving().into_iter().partition(|((protocol, _), _)| *protocol == UDP);
+    chains.extend(publish(PUBLISH, others, mesh));
+    if !udp.is_empty() {
+        chains.extend(publish("udp", udp, mesh));
+    }
+    Table { family: Family::Inet, name: TABLE, chains }
+}
+
+/// Whether a change of this chain of [`host`] can leave datagram flows on an outdated way.
+pub(super) fn leads_datagrams(chain: &str) -> bool {
+    let is_port = chain.starts_with("port-") && !chain.starts_with(&format!("port-{UDP}-"));
+    !(is_port || chain.starts_with(PUBLISH))
+}
+
+/// The chains of the host for some published ports. The names of the base chains begin with `name`.
+fn publish(name: &str, ports: Vec<(Port, Vec<Backend>)>, mesh: &Mesh) -> Vec<RuleChain> {
+    let (near, far): (Vec<_>, Vec<_>) =
+        ports.into_iter().partition(|(_, tasks)| tasks.iter().any(|task| task.local.is_some()));
+    let mut rules = Vec::new();
+    if !near.is_empty() {
+        let leads = near.iter().map(|(port, _)| (*port, chain_of(port))).collect();
+        rules.push(Rule(vec![Expr::Ipv4, Expr::ToThisHost, Expr::ByPort(leads)]));
+    }
+    if !far.is_empty() {
+        let ports = Expr::AtPort(far.iter().map(|(port, _)| *port).collect());
+        let lead = Expr::TranslateTo(INNER.into());
+        rules.push(Rule(vec![Expr::Ipv4, Expr::ToThisHost, ports, lead]));
+    }
+    if mesh.ipv6 && !(near.is_empty() && far.is_empty()) {
+        let ports = Expr::AtPort(near.iter().chain(&far).map(|(port, _)| *port).collect());
+        let lead = Expr::TranslateTo(counterpart(INNER).into());
+        // The kernel cannot forward packets from `::1`. They are refused, and clients use 127.0.0.1.
+        let to_host = [Expr::Ipv6, Expr::NotToIpv6Loopback, Expr::ToThisHost];
+        rules.push(Rule(to_host.into_iter().chain([ports, lead]).collect()));
+    }
+    let mut chains = vec![
+        RuleChain::base(name, "nat", Hook::Prerouting, -100, rules.clone()),
+        RuleChain::base(&format!("{name}-local"), "nat", Hook::Output, -100, rules),
     ];
     chains.extend(near.iter().map(|(port, tasks)| RuleChain {
         name: chain_of(port),
         hook: None,
         rules: choose(tasks),
     }));
-    Table { family: Family::Inet, name: TABLE, chains }
+    chains
 }
 
 fn chain_of((protocol, port): &Port) -> String {

@@ -1,4 +1,7 @@
 //! The kernel's table of connections (conntrack).
+//!
+//! All namespaces share one hash table. For [`connections`] and [`forget`] the kernel walks all of it,
+//! whatever the filter: 75 ms with 200,000 entries. [`lookup`] and [`delete`] take constant time.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -7,6 +10,7 @@ use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
 use super::message::{Message, find};
 use super::socket::Socket;
+use crate::sysctl;
 
 const SUBSYSTEM: u16 = 1 << 8;
 const GET: u16 = SUBSYSTEM | 1;
@@ -24,6 +28,7 @@ const IP: u16 = 1;
 const PROTO: u16 = 2;
 
 /// The header of a message about connections of one family.
+const ANY: [u8; 4] = [0; 4];
 const IPV4: [u8; 4] = [2, 0, 0, 0];
 const IPV6: [u8; 4] = [10, 0, 0, 0];
 
@@ -72,7 +77,7 @@ impl Connection {
 /// The filters by address select only IPv4 connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filter {
-    /// All connections over IPv4.
+    /// All connections over IPv4 and IPv6.
     All,
     /// Datagram flows over IPv4.
     Udp,
@@ -89,7 +94,11 @@ impl Filter {
     fn request(self) -> Message {
         const SOURCE: u32 = 1 << 0;
         const PROTOCOL: u32 = 1 << 3;
-        let family = if matches!(self, Self::AllIpv6 | Self::UdpIpv6) { IPV6 } else { IPV4 };
+        let family = match self {
+            Self::All => ANY,
+            Self::AllIpv6 | Self::UdpIpv6 => IPV6,
+            Self::Udp | Self::CalledBy(_) | Self::AnsweredBy(_) => IPV4,
+        };
         let dump = Message::new(GET, NLM_F_DUMP, &family);
         let only = |tuple, flag: u32, part, value: &[u8]| {
             // The flags for a direction have the same number as its tuple.
@@ -126,6 +135,31 @@ pub(crate) fn connections(socket: &mut Socket, filter: Filter) -> io::Result<Vec
     let all = all.iter().filter_map(|answer| parse(answer.body.get(4..)?));
     // Linux before 5.8 ignores the filter.
     Ok(all.filter(|connection| filter.matches(connection)).collect())
+}
+
+/// Number of entries in the calling thread's namespace; `None` if the kernel does not tell.
+pub(crate) fn count() -> Option<usize> {
+    sysctl::read("net/netfilter/nf_conntrack_count")?.parse().ok()
+}
+
+/// The TCP connection that has this flow as one of its directions, unless it is in TIME_WAIT.
+pub(crate) fn lookup(socket: &mut Socket, flow: Flow) -> io::Result<Option<Connection>> {
+    let address = |ip: Message, kind: u16, address: IpAddr| match address {
+        IpAddr::V4(address) => ip.attr(kind, &address.octets()),
+        IpAddr::V6(address) => ip.attr(kind + 2, &address.octets()),
+    };
+    let family = if flow.to.0.is_ipv6() { IPV6 } else { IPV4 };
+    let request = Message::new(GET, 0, &family).nest(TUPLE_ORIG, |tuple| {
+        let tuple = tuple.nest(IP, |ip| address(address(ip, 1, flow.from.0), 2, flow.to.0));
+        tuple.nest(PROTO, |proto| {
+            let proto = proto.attr(1, &[TCP]).attr(2, &flow.from.1.to_be_bytes());
+            proto.attr(3, &flow.to.1.to_be_bytes())
+        })
+    });
+    match socket.ask(request) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        answers => Ok(answers?.iter().find_map(|answer| parse(answer.body.get(4..)?))),
+    }
 }
 
 fn parse(attributes: &[u8]) -> Option<Connection> {

@@ -198,6 +198,16 @@ pub(crate) fn set_up(name: &str) -> Message {
     link_is(LinkUnspec::new_with_name(name).up().build(), 0)
 }
 
+pub(crate) fn set_alias(name: &str, alias: &str) -> Message {
+    link_is(LinkUnspec::new_with_name(name).alias(alias).build(), 0)
+}
+
+/// Takes a link down and moves it to another namespace. There its name is `prefix` and a number.
+pub(crate) fn move_link(index: u32, netns: BorrowedFd<'_>, prefix: &str) -> Message {
+    let link = LinkUnspec::new_with_index(index).name(format!("{prefix}%d"));
+    link_is(link.setns_by_fd(netns.as_raw_fd()).build(), 0)
+}
+
 pub(crate) fn delete_link(name: &str) -> Message {
     let link = LinkUnspec::new_with_name(name).build();
     question(RouteNetlinkMessage::DelLink(link), NLM_F_ACK)

@@ -1,5 +1,5 @@
-//! Sockets of other programs, through the kernel's `sock_diag`: lists the listening ones and aborts
-//! TCP connections.
+//! Sockets of other programs, through the kernel's `sock_diag`: lists them, and aborts TCP
+//! connections.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -82,24 +82,44 @@ pub(crate) fn listeners(socket: &mut Socket) -> io::Result<Vec<Listener>> {
     Ok(all)
 }
 
+/// The flow that each TCP socket of the socket's namespace sends, without listeners and closed
+/// connections.
+pub(crate) fn flows(socket: &mut Socket) -> io::Result<Vec<Flow>> {
+    /// All states of the kernel's `tcp_states.h` but `TIME_WAIT`, `CLOSE` and `LISTEN`.
+    const OPEN: u32 = 0xfff & !(1 << 6 | 1 << 7 | 1 << 10);
+    let mut all = Vec::new();
+    for family in [IPV4, IPV6] {
+        let wanted = [&[family, 6, 0, 0][..], &OPEN.to_ne_bytes(), &[0; NAME]].concat();
+        let answers = socket.ask(Message::new(FIND, NLM_F_DUMP, &wanted))?;
+        all.extend(answers.iter().filter_map(|answer| {
+            Some(Flow { from: end(&answer.body, 0)?, to: end(&answer.body, 1)? })
+        }));
+    }
+    Ok(all)
+}
+
+/// Address and port in an answer of the kernel. `side` is 0 for the local end, 1 for the remote one.
+fn end(body: &[u8], side: usize) -> Option<(IpAddr, u16)> {
+    let port = body.get(4 + 2 * side..)?.first_chunk::<2>()?;
+    let address = body.get(8 + 16 * side..)?.first_chunk::<16>()?;
+    let address = match body[0] {
+        IPV4 => IpAddr::from([address[0], address[1], address[2], address[3]]),
+        _ => Ipv6Addr::from(*address).to_canonical(),
+    };
+    Some((address, u16::from_be_bytes(*port)))
+}
+
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 
 fn listener(protocol: Protocol, body: &[u8]) -> Option<Listener> {
     // Offsets in the kernel's answer.
-    const PORT: usize = 4;
-    const ADDRESS: usize = 8;
     const INODE: usize = 68;
     const ATTRIBUTES: usize = 72;
     const ONLY_IPV6: u16 = 11;
-    let address: [u8; 16] = body.get(ADDRESS..ADDRESS + 16)?.try_into().ok()?;
-    let address = match body[0] {
-        IPV4 => IpAddr::from([address[0], address[1], address[2], address[3]]),
-        _ => Ipv6Addr::from(address).to_canonical(),
-    };
+    let (address, port) = end(body, 0)?;
     let only_ipv6 = message::find(body.get(ATTRIBUTES..)?, ONLY_IPV6) == [1];
     let is_only_ipv6 = address.is_ipv6() && (only_ipv6 || !address.is_unspecified());
-    let port = u16::from_be_bytes([body[PORT], body[PORT + 1]]);
     let inode = message::number(body, INODE);
     (port > 0).then_some(Listener {
         protocol,

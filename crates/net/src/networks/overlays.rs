@@ -1,6 +1,7 @@
 //! The overlays of this host's networks, and the links of tasks to them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
@@ -130,11 +131,13 @@ impl HostNetwork {
         Ok(())
     }
 
-    /// Removes a task's links, so that its addresses are no longer reachable.
+    /// Removes a task's links, so that its addresses are no longer reachable. `retired` is the
+    /// task's namespace if its ends of the links should stay up.
     pub(crate) fn unlink_task(
         &self,
         id: &str,
         networks: &[NetworkAttachment],
+        retired: Option<&File>,
     ) -> Result<(), NetError> {
         if networks.is_empty() {
             return Ok(());
@@ -148,7 +151,10 @@ impl HostNetwork {
         for file in files.iter().filter(|file| names::is_overlay(file)) {
             self.with(|kernel| {
                 let place = OverlayNetns::find(&kernel.route, &self.namespaces.join(file))?;
-                place.map_or(Ok(()), |mut place| links::remove(&mut place.route, id))
+                place.map_or(Ok(()), |mut place| match retired {
+                    Some(netns) => links::retire(&mut place.route, id, netns.as_fd()),
+                    None => links::remove(&mut place.route, id),
+                })
             })?;
         }
         Ok(())

@@ -46,7 +46,11 @@ fn run_until(options: &Options, steps: usize, goes: bool) -> bool {
         let keys = || ruleset::elements(&lease).into_iter().map(|(key, _)| key);
         if goes {
             let seen = observe::outside(&mut kernel, "task", "swarm0", keys()).unwrap();
-            return go(&mut kernel, "task", diff::gone("task", Some(&lease), &seen));
+            return go(
+                &mut kernel,
+                "task",
+                diff::gone("task", Some(&lease), &seen, diff::Ending::Delete),
+            );
         }
         let seen = observe::task(&mut kernel, "task", (&file, "eth0"), "swarm0", keys()).unwrap();
         let task =

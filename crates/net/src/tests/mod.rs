@@ -2,6 +2,7 @@
 
 mod attach;
 mod cluster;
+mod conntrack;
 mod crash;
 mod data_port;
 mod dns;

@@ -141,6 +141,14 @@ pub(super) fn not_in(list: Message, name: &str, id: u32) -> Message {
     one(list, "lookup", |data| data.text(1, name).be32(2, REGISTER).be32(4, id).be32(5, INVERTED))
 }
 
+/// Adds the address at `offset` of the packet, with the packet's protocol, to a set of the table.
+pub(super) fn add_peer(list: Message, set: &str, key: Type, offset: u32) -> Message {
+    const ADD: u32 = 0;
+    let length = key.length - 4;
+    let list = meta(payload(list, 1, offset, length, 0), L4PROTO, length / 4);
+    one(list, "dynset", |data| data.text(1, set).be32(3, ADD).be32(4, REGISTER))
+}
+
 /// Loads a counter that runs from 0 to `count` - 1.
 pub(super) fn turn(list: Message, count: u32) -> Message {
     one(list, "numgen", |data| data.be32(1, REGISTER).be32(2, count).be32(3, 0))

@@ -8,10 +8,10 @@ use super::super::message::Message;
 use super::super::route::Mac;
 use super::encode::{
     ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, L4PROTO, NEW, REGISTER,
-    RELATED, SOURCE_NAT, VERDICT, bits, compare, ct, destination, equal, host_order, ipv6_source,
-    is_in, limit_segments, lookup, meta, nat, nat_ipv6_with_port, nat_to, nat_with_port, not_in,
-    octets, one, padded, payload, port_in_register, port_key, set_source, socket,
-    socket_in_registers, to_this_host, translate, turn, type_of, value_in, verdict,
+    RELATED, SOURCE_NAT, VERDICT, add_peer, bits, compare, ct, destination, equal, host_order,
+    ipv6_source, is_in, limit_segments, lookup, meta, nat, nat_ipv6_with_port, nat_to,
+    nat_with_port, not_in, octets, one, padded, payload, port_in_register, port_key, set_source,
+    socket, socket_in_registers, to_this_host, translate, turn, type_of, value_in, verdict,
     will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
@@ -33,6 +33,7 @@ pub(crate) enum Expr {
     Ipv6,
     /// Matches IPv6 packets to any address but `::1`.
     NotToIpv6Loopback,
+    Tcp,
     Udp,
     /// Matches ICMP messages of this type. Only for IPv4.
     Icmp(u8),
@@ -109,6 +110,11 @@ pub(crate) enum Expr {
     ZoneBySender(Vec<(Mac, u32)>),
     /// Marks the connection with the number of its sender's hardware address.
     MarkBySender(Vec<(Mac, u32)>),
+    /// Adds the source and the protocol to this set. Its keys are [`Type::PEER`] or
+    /// [`Type::IPV6_PEER`].
+    AddSource(&'static str, Type),
+    /// The same for the destination.
+    AddDestination(&'static str, Type),
     /// Matches the first packet of a connection.
     New,
     /// Matches connections with a mark.
@@ -240,6 +246,7 @@ impl Expr {
             Self::NotToIpv6Loopback => {
                 compare(payload(list, 1, 24, 16, 0), 1, &Ipv6Addr::LOCALHOST.octets())
             }
+            Self::Tcp => equal(meta(list, L4PROTO, 0), &[6]),
             Self::Udp => equal(meta(list, L4PROTO, 0), &[17]),
             Self::Icmp(kind) => {
                 let icmp = equal(meta(list, L4PROTO, 0), &[1]);
@@ -264,6 +271,12 @@ impl Expr {
             Self::SourceBySender(map) => set_source(value_in(payload(list, 0, 6, 6, 0), map)),
             Self::Among(set) => {
                 is_in(payload(is_in(payload(list, 1, 12, 4, 0), set), 1, 16, 4, 0), set)
+            }
+            Self::AddSource(set, key) => {
+                add_peer(list, set, *key, if *key == Type::PEER { 12 } else { 8 })
+            }
+            Self::AddDestination(set, key) => {
+                add_peer(list, set, *key, if *key == Type::PEER { 16 } else { 24 })
             }
             Self::Masquerade => one(list, "masq", |data| data),
             Self::LimitSegments(size) => limit_segments(list, *size),

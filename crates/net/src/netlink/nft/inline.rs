@@ -10,7 +10,7 @@ use super::{DATA_VALUE, Family, LIST_ELEM, NEWSET, NEWSETELEM};
 const PART: usize = 1000;
 
 /// The type of a key or value, as `nft` shows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Type {
     pub(super) number: u32,
     pub(super) length: u32,
@@ -29,6 +29,9 @@ impl Type {
     pub(super) const LINK: Self = Self { number: 9 << 6 | 7, length: 12 };
     pub(crate) const MAC: Self = Self { number: 9, length: 6 };
     pub(super) const MARK: Self = Self { number: 19, length: 4 };
+    /// Address and protocol, the protocol padded to 4 bytes.
+    pub(crate) const PEER: Self = Self { number: 7 << 6 | 12, length: 8 };
+    pub(crate) const IPV6_PEER: Self = Self { number: 8 << 6 | 12, length: 20 };
     /// Protocol and port, each padded to 4 bytes.
     pub(crate) const PORT: Self = Self { number: 12 << 6 | 13, length: 8 };
     /// Protocol, port and address.

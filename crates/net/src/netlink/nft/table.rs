@@ -9,9 +9,12 @@ use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE};
 use super::super::message::Message;
 use super::super::socket::Socket;
 use super::{
-    DELCHAIN, DELTABLE, Family, FoundChain, Hook, NEWCHAIN, NEWRULE, NEWTABLE, OwnChains, Rule,
-    batch, commented, delete_rules, own_rules,
+    DELCHAIN, DELTABLE, Family, FoundChain, Hook, NEWCHAIN, NEWRULE, NEWSET, NEWTABLE, OwnChains,
+    Rule, Type, batch, commented, delete_rules, own_rules,
 };
+
+/// The name of a set that rules fill, and the type of its keys.
+type Set = (&'static str, Type);
 
 /// A table with only chains and rules. Without chains it should not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +60,34 @@ impl Table {
     /// Changes the table in the socket's namespace to this state, all at once. Unchanged chains are
     /// not touched. Returns whether anything was changed.
     pub(crate) fn sync(&self, socket: &mut Socket) -> io::Result<bool> {
+        self.sync_with_sets(socket, &[])
+    }
+
+    /// As [`Table::sync`], for a table whose rules fill sets with these names and keys.
+    pub(crate) fn sync_with_sets(&self, socket: &mut Socket, sets: &[Set]) -> io::Result<bool> {
         let found = own_rules(socket, self.family, self.name)?;
-        let changes = self.changes(&found);
+        self.write(socket, &found, sets)
+    }
+
+    /// As [`Table::sync`]. Returns the names of the chains that were added, changed or removed.
+    pub(crate) fn sync_chains(&self, socket: &mut Socket) -> io::Result<Vec<String>> {
+        let mut found = own_rules(socket, self.family, self.name)?;
+        if !self.write(socket, &found, &[])? {
+            return Ok(Vec::new());
+        }
+        let mut changed = Vec::new();
+        for chain in &self.chains {
+            let old = found.remove(&chain.name);
+            if old.is_none_or(|(old, comments)| !chain.is(&old) || comments != chain.comments()) {
+                changed.push(chain.name.clone());
+            }
+        }
+        changed.extend(found.into_keys());
+        Ok(changed)
+    }
+
+    fn write(&self, socket: &mut Socket, found: &OwnChains, sets: &[Set]) -> io::Result<bool> {
+        let changes = self.changes(found, sets);
         if changes.is_empty() {
             return Ok(false);
         }
@@ -66,24 +95,34 @@ impl Table {
         Ok(true)
     }
 
+    /// Creates the table and its sets, unless they exist.
+    fn create(&self, sets: &[Set]) -> Vec<Message> {
+        const FILLED_BY_RULES: u32 = 1 << 5;
+        let set = |(name, key): &Set| {
+            let set = self.message(NEWSET, NLM_F_CREATE).text(2, name).be32(3, FILLED_BY_RULES);
+            set.be32(4, key.number).be32(5, key.length).be32(10, 0)
+        };
+        [self.message(NEWTABLE, NLM_F_CREATE)].into_iter().chain(sets.iter().map(set)).collect()
+    }
+
     fn message(&self, kind: u16, flags: u16) -> Message {
         Message::new(kind, NLM_F_ACK | flags, &self.family.generic()).text(1, self.name)
     }
 
     /// Messages that change `found` to this table.
-    fn changes(&self, found: &OwnChains) -> Vec<Message> {
+    fn changes(&self, found: &OwnChains, sets: &[Set]) -> Vec<Message> {
         if self.chains.is_empty() {
             let there = !found.is_empty();
             return there.then(|| self.message(DELTABLE, 0)).into_iter().collect();
         }
-        let mut changes = vec![self.message(NEWTABLE, NLM_F_CREATE)];
+        let mut changes = self.create(sets);
         let misfit =
             |chain: &RuleChain| found.get(&chain.name).is_some_and(|(found, _)| !chain.is(found));
         if self.chains.iter().any(misfit) {
             // The hook of a chain cannot be changed. Another version created it, so replace the
             // table.
             changes.push(self.message(DELTABLE, 0));
-            changes.push(self.message(NEWTABLE, NLM_F_CREATE));
+            changes.extend(self.create(sets));
             changes.extend(self.repair(&OwnChains::new()));
             return changes;
         }

@@ -1,0 +1,126 @@
+//! Tests that the start and the end of a task make the kernel walk no conntrack table.
+
+use std::io::{ErrorKind, Read};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::path::Path;
+
+use swarm_types::spec::service::Protocol::{Tcp, Udp};
+
+use super::cluster::{Lan, endpoint, network, service};
+use super::world::{
+    TIMEOUT, ask, ask_briefly, flush_ruleset, links, question, serve, wait_until, within,
+};
+use crate::netlink::Socket;
+use crate::netlink::conntrack::{TCP, UDP};
+use crate::peers::{self, Peer};
+use crate::{names, retired};
+
+const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
+const CALLEE: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
+const OTHER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 13);
+const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 2);
+
+fn peers_of(netns: &Path) -> Option<Vec<Peer>> {
+    let mut peers = within(Some(netns), || peers::read(&mut Socket::open().unwrap()).unwrap())?;
+    peers.sort_unstable();
+    Some(peers)
+}
+
+#[test]
+fn tasks_record_their_peers_and_know_when_some_are_missing() {
+    let lan = Lan::new();
+    let node = lan.node(1);
+    let mut back = network(1);
+    let tasks = [(CALLER, "caller", "x"), (CALLEE, "callee", "web"), (OTHER, "other", "y")];
+    back.endpoints.extend(tasks.map(|(ip, task, service)| (ip, endpoint(&node, task, service))));
+    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
+    node.apply(&[&back]).unwrap();
+    let [caller, callee, other] =
+        tasks.map(|(ip, task, _)| node.attach(task, &[(&back, ip)]).netns);
+
+    for protocol in [Tcp, Udp] {
+        serve(Some(&callee), protocol, 80);
+        ask(Some(&caller), protocol, (VIRTUAL, 80).into()).unwrap();
+    }
+
+    assert_eq!(peers_of(&caller), Some(vec![(CALLEE.into(), TCP), (CALLEE.into(), UDP)]));
+    assert_eq!(peers_of(&callee), Some(vec![(CALLER.into(), TCP)]));
+    assert_eq!(peers_of(&other), Some(Vec::new()));
+    flush_ruleset(Some(&caller));
+    wait_until(|| ask_briefly(Some(&caller), (VIRTUAL, 80).into()).is_ok());
+    assert_eq!(peers_of(&caller), None);
+}
+
+/// The node finds these connections by their sockets.
+#[test]
+fn connections_that_a_stopped_task_could_not_close_are_reset() {
+    let lan = Lan::new();
+    let (one, two) = (lan.node(1), lan.node(2));
+    let mut back = network(1);
+    back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
+    back.endpoints.insert(CALLEE, endpoint(&two, "callee", "web"));
+    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
+    one.apply(&[&back]).unwrap();
+    two.apply(&[&back]).unwrap();
+    let caller = one.attach("caller", &[(&back, CALLER)]).netns;
+    serve(Some(&two.attach("callee", &[(&back, CALLEE)]).netns), Tcp, 80);
+    let connect = |to| within(Some(&caller), || TcpStream::connect((to, 80)).unwrap());
+    let mut open = [VIRTUAL, CALLEE].map(connect);
+    open.iter_mut().for_each(|stream| drop(question(stream).unwrap()));
+    back.endpoints.get_mut(&CALLEE).unwrap().serving = false;
+    one.apply(&[&back]).unwrap();
+    lan.cut(2);
+
+    back.endpoints.remove(&CALLEE);
+    one.apply(&[&back]).unwrap();
+
+    for mut stream in open {
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        assert_eq!(stream.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+    }
+}
+
+#[test]
+fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
+    let lan = Lan::new();
+    let mut node = lan.node(1);
+    let mut back = network(1);
+    back.endpoints.insert(CALLER, endpoint(&node, "old", "x"));
+    back.endpoints.insert(CALLEE, endpoint(&node, "callee", "web"));
+    node.apply(&[&back]).unwrap();
+    serve(Some(&node.attach("callee", &[(&back, CALLEE)]).netns), Tcp, 80);
+    serve(Some(&node.netns), Tcp, 80);
+    let old = node.attach("old", &[(&back, CALLER)]);
+    let servers = [CALLEE, node.address].map(|ip| SocketAddr::from((ip, 80)));
+    assert!(servers.iter().all(|to| ask(Some(&old.netns), Tcp, *to).is_ok()));
+    within(Some(&node.netns), || {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        for port in (1..=u16::MAX).take(retired::BUSY) {
+            socket.send_to(b"", ("127.0.0.2", port)).unwrap();
+        }
+    });
+    // A process may stay in the namespace of a task that has ended.
+    let held = std::fs::File::open(&old.netns).unwrap();
+    let inside = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&held));
+    let inside = Path::new(&inside);
+    let host = node.netns.clone();
+    let port = || links(Some(&host)).into_iter().find(|link| link.name == names::link("old"));
+
+    node.detach("old");
+
+    assert!(port().unwrap().up);
+    assert_eq!(
+        links(Some(inside)).iter().filter(|it| it.name.starts_with("eth") && it.up).count(),
+        2
+    );
+    assert!(servers.iter().all(|to| ask_briefly(Some(inside), *to).is_err()));
+    assert_eq!(node.run(|net| async move { net.attached().await.unwrap() }), ["callee"]);
+    drop(held);
+
+    // The same id and address work again, and a retired namespace ends with the daemon.
+    let again = node.attach("old", &[(&back, CALLER)]);
+    assert!(servers.iter().all(|to| ask(Some(&again.netns), Tcp, *to).is_ok()));
+    node.detach("old");
+    node.stop();
+    wait_until(|| port().is_none());
+}
