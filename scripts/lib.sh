@@ -95,7 +95,8 @@ take_package() {
 }
 
 # need_dockerd SUITE: unpacks the Docker Engine of that Debian release and the programs that it calls, for the
-# suite `parity`. Installing the package would start the engine in this host's network.
+# suite `parity` and `scripts/bench versus`.
+# Installing the package would start the engine in this host's network.
 need_dockerd() {
     local dir=$TARGET/dockerd/$1 keys=/usr/share/keyrings/debian-archive-keyring.gpg mirror package
     [ ! -e "$dir" ] || return 0

@@ -11,7 +11,7 @@ use testbed::Format;
 use crate::figure::{note, spread};
 use crate::{Effort, Outcome};
 
-const IMAGE: &str = "docker.io/library/busybox:test";
+pub(crate) const IMAGE: &str = "docker.io/library/busybox:test";
 const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/shop.yml");
 
 pub(crate) fn run(effort: Effort) -> Outcome {
@@ -62,7 +62,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 }
 
 /// Seconds until so many calls of `work` are done, all at once.
-fn at_once(count: usize, work: impl Fn(usize) + Sync) -> f64 {
+pub(crate) fn at_once(count: usize, work: impl Fn(usize) + Sync) -> f64 {
     let start = Instant::now();
     thread::scope(|scope| {
         for number in 0..count {
@@ -74,7 +74,7 @@ fn at_once(count: usize, work: impl Fn(usize) + Sync) -> f64 {
 }
 
 #[track_caller]
-fn finish(command: &mut Command) {
+pub(crate) fn finish(command: &mut Command) {
     let output = command.output().unwrap_or_else(|why| panic!("{command:?}: {why}"));
     let _ = Ran::new(format!("{command:?}"), &output).ok();
 }

@@ -27,6 +27,7 @@ mod start;
 mod tasks;
 mod throughput;
 mod updates;
+mod versus;
 mod volumes;
 mod writes;
 
@@ -51,7 +52,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 23] = [
+const BENCHES: [Bench; 24] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -69,6 +70,7 @@ const BENCHES: [Bench; 23] = [
     Bench { name: "agents", run: agents::run },
     Bench { name: "docker", run: docker::run },
     Bench { name: "containers", run: containers::run },
+    Bench { name: "versus", run: versus::run },
     Bench { name: "state", run: library::state },
     Bench { name: "raft", run: library::raft },
     Bench { name: "planner", run: library::planner },

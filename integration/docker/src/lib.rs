@@ -1,4 +1,7 @@
 //! Clients of the Docker API for tests: the stock command line, and HTTP as it is on the wire.
+//! [`Dockerd`] is a real Docker Engine to compare with.
+
+mod dockerd;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,6 +11,8 @@ use std::time::Duration;
 
 use node_test::Ran;
 use serde_json::Value;
+
+pub use dockerd::{Dockerd, Release, Storage};
 
 /// How long the socket may be silent.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

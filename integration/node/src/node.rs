@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -158,6 +159,23 @@ impl Node {
         let run = self.dir().join("run");
         testbed::unmount_below(&run);
         fs::remove_dir_all(&run).unwrap_or_else(|why| panic!("remove {run:?}: {why}"));
+        self.start_daemon();
+    }
+
+    /// Moves the run directories of daemon and containerd into memory, where a real host has them.
+    /// Call it before the first container.
+    ///
+    /// # Panics
+    ///
+    /// When they cannot be mounted, or containerd or the daemon does not come up.
+    pub fn mount_run_dirs(&self) {
+        self.kill_daemon();
+        testbed::unmount_below(&self.dir().join("run"));
+        for point in ["run", "c/state"].map(|path| self.dir().join(path)) {
+            mount(Some("tmpfs"), &point, Some("tmpfs"), MsFlags::empty(), Some("mode=755"))
+                .unwrap_or_else(|why| panic!("mount {point:?}: {why}"));
+        }
+        self.restart_containerd();
         self.start_daemon();
     }
 
@@ -464,7 +482,9 @@ impl Drop for Node {
             let _ = daemon.wait();
         }
         // Mounts that a killed daemon left would keep the directory.
-        testbed::unmount_below(&self.dir().join("run"));
+        let run = self.dir().join("run");
+        testbed::unmount_below(&run);
+        let _ = umount2(&run, MntFlags::MNT_DETACH);
     }
 }
 

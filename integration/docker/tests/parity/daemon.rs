@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use std::{fs, thread};
 
+use docker_test::{Dockerd, Release, Storage};
 use node_test::{Netns, Node, until};
 use serde_json::Value;
 use testbed::{Config, Format, Front, Image, Layers, Registry};
 
 use crate::case::Block;
 use crate::diff::{self, Difference};
-use crate::dockerd::{Dockerd, Release};
 use crate::http::Request;
 use crate::session::{Answer, Session};
 
@@ -36,7 +36,7 @@ impl Pair {
     pub(crate) fn start(release: Release) -> Self {
         let (swarm, docker) = both(
             || Daemon::prepare(Engine::Swarm(Box::new(Node::start())), release),
-            || Daemon::prepare(Engine::Docker(Dockerd::start(release)), release),
+            || Daemon::prepare(Engine::Docker(Dockerd::start(release, Storage::Memory)), release),
         );
         Self { swarm, docker }
     }

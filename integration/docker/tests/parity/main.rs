@@ -8,7 +8,6 @@
 mod case;
 mod daemon;
 mod diff;
-mod dockerd;
 mod documentation;
 mod http;
 mod mask;
@@ -19,11 +18,11 @@ mod session;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use docker_test::Release;
 use regex::Regex;
 
 use crate::case::Block;
 use crate::daemon::Pair;
-use crate::dockerd::Release;
 use crate::on_purpose::OnPurpose;
 
 /// The file with the cases for [`Release::Newer`].

@@ -2,6 +2,7 @@
 
 use std::env;
 
+use docker_test::Release;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use regex::{Captures, Regex};
@@ -9,7 +10,6 @@ use regex::{Captures, Regex};
 use crate::case::{self, Block, Case, STEP_SEPARATOR};
 use crate::daemon::Pair;
 use crate::diff::Difference;
-use crate::dockerd::Release;
 use crate::on_purpose::OnPurpose;
 
 const STEPS: usize = 40;
