@@ -31,6 +31,7 @@ mod archive;
 mod attach;
 mod build;
 mod cdi;
+mod cgroup_lock;
 mod clients;
 mod container;
 mod content;

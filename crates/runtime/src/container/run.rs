@@ -13,7 +13,7 @@ use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, mount_targets, 
 use crate::error::{Tolerate, plain_cause};
 use crate::rootfs::Layers;
 use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
-use crate::{Error, Runtime, Signal};
+use crate::{Error, Runtime, Signal, cgroup_lock};
 
 /// One round of waiting; a wait is as many rounds as it takes.
 const ROUND: Duration = Duration::from_secs(60);
@@ -268,9 +268,9 @@ impl Runtime {
         let mut looks = SHIM_LOOKS;
         loop {
             let request = request.clone();
-            let created =
-                rpc("create task", PROCESS_TIMEOUT, self.link.tasks().create(request)).await;
-            let created = created.or_present();
+            let mut tasks = self.link.tasks();
+            let call = rpc("create task", PROCESS_TIMEOUT, tasks.create(request));
+            let created = cgroup_lock::ahead_of(call).await.or_present();
             match created.map_err(|refused| not_started(id, refused)) {
                 Err(Error::NotStarted { why, .. }) if looks > 0 && is_left_behind(&why) => {
                     looks -= 1;

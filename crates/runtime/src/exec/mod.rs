@@ -26,7 +26,7 @@ pub use stream::{Exec, ExecControl, ExecEvent, ExecInput};
 use crate::container::check_id;
 use crate::error::plain_cause;
 use crate::rpc::{PROCESS_TIMEOUT, RPC_TIMEOUT, rpc};
-use crate::{Error, Runtime, Status};
+use crate::{Error, Runtime, Status, cgroup_lock};
 use end::{Name, Running};
 use fifo::Fifos;
 
@@ -122,8 +122,9 @@ impl Runtime {
             };
             rpc("add a command", RPC_TIMEOUT, self.link.tasks().exec(request)).await?;
             let request = StartRequest { container_id: id.into(), exec_id: exec };
-            let started =
-                rpc("start a command", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;
+            let mut tasks = self.link.tasks();
+            let call = rpc("start a command", PROCESS_TIMEOUT, tasks.start(request));
+            let started = cgroup_lock::ahead_of(call).await;
             let pid = started.map_err(|refused| not_executed(id, refused))?.pid;
             Ok(Exec::new(running, &name, fifos, pid))
         })
