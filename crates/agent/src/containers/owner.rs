@@ -18,7 +18,7 @@ use super::health::Probing;
 use super::peers::Peers;
 use super::{ContainerError, Parts, Reserved, restart};
 use crate::events;
-use crate::executor::{ExecError, Executor, Exit};
+use crate::executor::{ExecError, Exit};
 use crate::store::LocalHealth;
 
 /// Pause before a failed call of containerd is repeated.
@@ -101,6 +101,8 @@ pub(super) struct Owner {
 #[derive(Default)]
 pub(super) struct Live {
     pub(super) pid: u32,
+    /// This daemon has made the container, and has not tried to start it yet.
+    pub(super) is_new: bool,
     /// How often the process has ended.
     pub(super) exits: u64,
     pub(super) failed_starts: u64,
@@ -176,7 +178,7 @@ impl Owner {
                 }
                 Event::Peers => self.follow_peers().await,
                 Event::Unread => {
-                    if let Err(error) = self.remove().await {
+                    if let Err(error) = self.complete_removal().await {
                         warn!(container = %self.id(), %error, "a container is not removed yet");
                         sleep(RETRY).await;
                     }
@@ -196,7 +198,7 @@ impl Owner {
     async fn event(&mut self, peers: &mut watch::Receiver<Peers>) -> Event {
         let (phase, due) = (self.record.phase(), self.live.due.unwrap_or_else(Instant::now));
         let (needs_peers, may_start) = (self.needs_peers(), !self.waits_for_peer());
-        let ended = self.parts.executor.wait(&self.task);
+        let ended = self.parts.executor.wait_plain(self.task.id);
         tokio::select! {
             biased;
             request = self.requests.recv() => request.map_or(Event::Closed, Event::Request),

@@ -26,7 +26,10 @@ const CONTAINERD_RESTART: Duration = Duration::from_secs(30);
 impl Owner {
     /// Leaves nothing of a container that cannot be made.
     pub(super) async fn make(&mut self) -> Result<(), ContainerError> {
-        let Err(error) = self.create().await else { return Ok(()) };
+        let Err(error) = self.create().await else {
+            self.live.is_new = true;
+            return Ok(());
+        };
         self.remove().await?;
         // It had no event `create` either.
         self.live.events.clear();
@@ -68,7 +71,9 @@ impl Owner {
     /// Writes the record first: the next daemon must know of every address, port and process. That
     /// daemon completes the start in [`Self::adopt_process`].
     async fn try_start(&mut self) -> Result<(), ContainerError> {
-        self.allow_start().await?;
+        if !std::mem::take(&mut self.live.is_new) {
+            self.allow_start().await?;
+        }
         self.prepare_peers().await?;
         self.record.set_phase(Phase::Running);
         self.record.started_at_ns = Timestamp::now().0;
@@ -169,7 +174,9 @@ impl Owner {
 
     /// Notes the end of the process, and what follows.
     pub(super) async fn ended(&mut self, exit: Option<Exit>) {
-        if let Err(error) = self.parts.executor.reap(self.id()).await {
+        let (executor, id) = (&self.parts.executor, self.id());
+        let (reaped, freed) = tokio::join!(executor.reap(id), executor.free(id));
+        if let Err(error) = reaped {
             info!(container = %self.id(), error = error.in_full(), "the shim of a container stays");
         }
         let at = exit.and_then(|exit| exit.at).unwrap_or_else(Timestamp::now);
@@ -181,6 +188,9 @@ impl Owner {
         self.live.pid = 0;
         self.task.networks.clear();
         self.live.endpoints.clear();
+        if freed.is_err() {
+            self.release().await;
+        }
         let request = self.record.request.as_ref();
         let phase = match restart::pause(&self.record, self.live.pause) {
             Some(pause) => {
@@ -202,12 +212,15 @@ impl Owner {
         self.keep_for_removal().await?;
         if runs {
             self.publish_kill(Signal::KILL);
-        }
-        let exit = self.parts.executor.stop(self.id(), Duration::ZERO).await?;
-        if runs {
+            let exit = self.parts.executor.kill_plain(self.id()).await?;
             self.note_end(exit.map_or(LOST, |exit| exit.code), false);
         }
-        self.parts.executor.remove(self.id()).await?;
+        self.complete_removal().await
+    }
+
+    /// Removes a container whose record says so.
+    pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
+        self.parts.executor.remove_plain(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());
         removed.map_err(ContainerError::Record)?;
         self.record.set_phase(Phase::Unspecified);

@@ -102,6 +102,15 @@ impl Containerd {
         self.detach(task).await
     }
 
+    pub(super) fn remove_files(&self, task: TaskId) -> Result<(), ExecError> {
+        match std::fs::remove_dir_all(self.files.join(task.as_str())) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(local("remove the files of")(error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The files in `/etc` of a task's container.
     pub(super) async fn wanted_files(
         &self,
@@ -341,12 +350,7 @@ impl Executor for Containerd {
     async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
         self.runtime.remove(task.as_str()).await.map_err(|error| read("remove", error))?;
         self.free(task).await?;
-        match std::fs::remove_dir_all(self.files.join(task.as_str())) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(local("remove the files of")(error))
-            }
-            _ => Ok(()),
-        }
+        self.remove_files(task)
     }
 
     async fn found(&self) -> Result<Vec<Found>, ExecError> {
@@ -373,7 +377,7 @@ impl Executor for Containerd {
     }
 }
 
-fn exit(exit: swarm_runtime::Exit, out_of_memory: bool) -> Exit {
+pub(super) fn exit(exit: swarm_runtime::Exit, out_of_memory: bool) -> Exit {
     let since = exit.at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let at = i64::try_from(since.as_nanos()).ok().filter(|nanos| *nanos > 0).map(Timestamp);
     Exit { code: i32::try_from(exit.code).unwrap_or(i32::MAX), at, out_of_memory }

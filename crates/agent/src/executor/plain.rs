@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
 use swarm_proto::v1::CreateContainerRequest;
-use swarm_runtime::Network;
+use swarm_runtime::{Error, Network, Signal};
 use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
-use super::containerd::{Containerd, local, read};
-use super::{ExecError, files, host_options, resolv};
+use super::containerd::{Containerd, exit, local, read};
+use super::{ExecError, Exit, files, host_options, resolv};
 use crate::network::Connected;
 
 /// A container whose network, host name and files in `/etc` another container shares.
@@ -79,7 +80,7 @@ impl Containerd {
     }
 
     /// Connects a container to the networks of `task`, also while it runs. Returns `None` on the host's
-    /// network. [`super::Executor::wait`] releases its ports and addresses.
+    /// network. [`Self::free`] releases its ports and addresses.
     pub(crate) async fn connect_plain(
         &self,
         task: &Task,
@@ -107,6 +108,30 @@ impl Containerd {
         }
         files::renew(&dir, &wanted).map_err(local("connect"))?;
         Ok(connected.map(|it| it.attached))
+    }
+
+    /// Resolves when the process has ended. Safe to drop and call again.
+    pub(crate) async fn wait_plain(&self, task: TaskId) -> Result<Exit, ExecError> {
+        let ended = self.runtime.wait(task.as_str()).await;
+        let ended = ended.map_err(|error| read("wait for", error))?;
+        Ok(exit(ended, self.runtime.ran_out_of_memory(task.as_str()).await))
+    }
+
+    /// Ends the process with SIGKILL. Returns `None` if the container has no process.
+    pub(crate) async fn kill_plain(&self, task: TaskId) -> Result<Option<Exit>, ExecError> {
+        match self.runtime.stop(task.as_str(), Some(Signal::KILL), Duration::ZERO).await {
+            Err(Error::NotFound { .. }) => Ok(None),
+            ended => Ok(ended.map_err(|error| read("stop", error))?.map(|it| exit(it, false))),
+        }
+    }
+
+    /// Removes a container, and kills its process if it has one. The kernel takes two RCU grace periods
+    /// to remove a link, so containerd works meanwhile.
+    pub(crate) async fn remove_plain(&self, task: TaskId) -> Result<(), ExecError> {
+        let (removed, freed) = tokio::join!(self.runtime.remove(task.as_str()), self.free(task));
+        removed.map_err(|error| read("remove", error))?;
+        freed?;
+        self.remove_files(task)
     }
 
     /// Lets a container that has ended start again.

@@ -2,6 +2,7 @@
 
 use containerd_client::services::v1::DeleteContainerRequest;
 use containerd_client::services::v1::snapshots::RemoveSnapshotRequest;
+use containerd_client::types::v1::{Process, Status as TaskStatus};
 use futures::future::BoxFuture;
 
 use super::create::check_id;
@@ -27,7 +28,11 @@ impl Runtime {
             check_id(id)?;
             // A start that has begun is waited for.
             let _turn = self.lives.lock(id).await;
-            self.end(id).await?;
+            // Each signal starts runc, also for a process that has ended.
+            let is_over = |task: Process| task.status() == TaskStatus::Stopped;
+            if !self.process(id).await.is_ok_and(|task| task.is_none_or(is_over)) {
+                self.end(id).await?;
+            }
             self.make_room().await;
             self.delete_task(id).await?;
             let record = match self.container(id).await {

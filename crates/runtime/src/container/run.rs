@@ -165,7 +165,11 @@ impl Runtime {
                 return Ok(Some(exit));
             }
             let own = list::extension(&record).stop_signal.parse().unwrap_or(Signal::TERM);
-            self.signal(id, signal.unwrap_or(own)).await?;
+            let signal = signal.unwrap_or(own);
+            if signal == Signal::KILL {
+                return self.end(id).await;
+            }
+            self.signal(id, signal).await?;
             match tokio::time::timeout(grace, self.wait(id)).await {
                 Ok(Ok(exit)) => Ok(Some(exit)),
                 Ok(Err(Error::NoProcess { .. })) => Ok(None),
