@@ -133,10 +133,23 @@ impl Client {
     ///
     /// [`ClientError::Unreachable`] and the like when the node does not answer.
     pub fn containers(&self) -> BoxFuture<'_, Result<Vec<LocalTask>, ClientError>> {
+        self.containers_named("")
+    }
+
+    /// As [`Self::containers`], only those with this name or hexadecimal id. An empty name means all.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::containers`].
+    pub fn containers_named<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<LocalTask>, ClientError>> {
         Box::pin(async move {
             let answer = self.ask(|| {
                 let mut service = self.container_service();
-                async move { service.list(v1::ListContainersRequest {}).await }
+                let request = v1::ListContainersRequest { name: name.to_owned() };
+                async move { service.list(request).await }
             });
             all(answer.await?).map_err(|source| self.unreadable(source))
         })

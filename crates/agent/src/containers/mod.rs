@@ -135,6 +135,12 @@ struct Entry {
     _owner: AbortOnDropHandle<()>,
 }
 
+impl Entry {
+    fn has_name(&self, name: &str) -> bool {
+        self.view.borrow().container.request.as_ref().is_some_and(|request| request.name == name)
+    }
+}
+
 /// Why a container is not made or changed. The texts are Docker's: scripts search for them.
 #[derive(Debug, thiserror::Error)]
 pub enum ContainerError {
@@ -343,11 +349,7 @@ impl Containers {
         }
         let all = self.all();
         let mut reserved = self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_name = |entry: &Entry| {
-            let view = entry.view.borrow();
-            view.container.request.as_ref().is_some_and(|request| request.name == name)
-        };
-        let holder = all.iter().find(|(_, entry)| has_name(entry)).map(|(id, _)| *id);
+        let holder = all.iter().find(|(_, entry)| entry.has_name(name)).map(|(id, _)| *id);
         if let Some(holder) = holder.or_else(|| reserved.get(name).copied()) {
             let (name, holder) = (name.to_owned(), holder.to_hex());
             return Err(ContainerError::NameTaken { name, holder });
@@ -371,6 +373,13 @@ impl Containers {
     fn list(&self) -> Vec<LocalContainer> {
         let all = self.all();
         all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
+    }
+
+    /// As [`Self::list`], only those with this name or hexadecimal id.
+    fn named(&self, name: &str) -> Vec<LocalContainer> {
+        let all = self.all();
+        let found = all.iter().filter(|(id, entry)| entry.has_name(name) || id.to_hex() == name);
+        found.map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
     }
 
     /// Returns once the command is carried out: whether it changed something.

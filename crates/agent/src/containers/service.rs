@@ -41,9 +41,11 @@ impl containers_server::Containers for Containers {
 
     async fn list(
         &self,
-        _: Request<v1::ListContainersRequest>,
+        request: Request<v1::ListContainersRequest>,
     ) -> Result<Response<v1::ListContainersResponse>, Status> {
-        Ok(Response::new(v1::ListContainersResponse { containers: self.list() }))
+        let name = request.into_inner().name;
+        let containers = if name.is_empty() { self.list() } else { self.named(&name) };
+        Ok(Response::new(v1::ListContainersResponse { containers }))
     }
 
     async fn change(

@@ -65,7 +65,10 @@ impl Runtime {
                 rpc("create container", RPC_TIMEOUT, self.link.containers().create(request)).await;
             created.or_present()?;
             // Until the record stood, containerd's garbage collector may have taken the snapshot.
-            self.prepare(&config.id, &image).await.map(drop)
+            if self.mounts(&config.id).await?.is_none() {
+                self.prepare(&config.id, &image).await?;
+            }
+            Ok(())
         })
     }
 

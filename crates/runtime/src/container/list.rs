@@ -45,10 +45,12 @@ impl Runtime {
     ///
     /// [`Error::NotFound`] when there is none with this id.
     pub fn status<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Status, Error>> {
-        Box::pin(async move {
-            let record = self.container(id).await?;
-            Ok(status(self.process(id).await?.as_ref(), &record))
-        })
+        Box::pin(async move { Ok(self.status_and_record(id).await?.0) })
+    }
+
+    pub(crate) async fn status_and_record(&self, id: &str) -> Result<(Status, Container), Error> {
+        let record = self.container(id).await?;
+        Ok((status(self.process(id).await?.as_ref(), &record), record))
     }
 
     /// The records of all containers, without their specifications. They come one by one: an

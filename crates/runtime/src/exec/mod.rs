@@ -102,10 +102,11 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Exec, Error>> {
         Box::pin(async move {
             check_id(id)?;
-            if !matches!(self.status(id).await?, Status::Running { .. }) {
+            let (status, record) = self.status_and_record(id).await?;
+            if !matches!(status, Status::Running { .. }) {
                 return Err(Error::NoProcess { id: id.into() });
             }
-            let spec = self.exec_process(id, config).await?;
+            let spec = self.exec_process(record, config).await?;
             let exec = format!("{:016x}", rand::random::<u64>());
             let name = Name { runtime: self.clone(), id: id.into(), exec: exec.clone() };
             let running = Running::new(name.clone());

@@ -1,5 +1,6 @@
 //! The process specification of a command: that of the container with the requested changes.
 
+use containerd_client::services::v1::Container;
 use prost_types::Any;
 use serde_json::{Value, json};
 
@@ -12,12 +13,16 @@ const PROCESS: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process
 
 impl Runtime {
     /// The specification of a command.
-    pub(super) async fn exec_process(&self, id: &str, config: &ExecConfig) -> Result<Any, Error> {
+    pub(super) async fn exec_process(
+        &self,
+        record: Container,
+        config: &ExecConfig,
+    ) -> Result<Any, Error> {
         let bad = |why: String| Error::BadConfig { field: "exec", why };
         if config.args.is_empty() {
             return Err(bad("says no command".into()));
         }
-        let spec = self.container(id).await?.spec.unwrap_or_default();
+        let (id, spec) = (record.id.as_str(), record.spec.unwrap_or_default());
         let mut spec: Value =
             serde_json::from_slice(&spec.value).map_err(|why| bad(why.to_string()))?;
         let identity = match config.user.as_str() {

@@ -32,6 +32,12 @@ impl Instance<'_> {
         own.chain(declared).collect()
     }
 
+    /// Whether [`Self::mount_points`] needs the volumes of the node.
+    pub fn has_volumes(&self) -> bool {
+        !self.settings.volumes.is_empty()
+            || self.spec.mounts.iter().any(|mount| mount.kind == MountKind::Volume)
+    }
+
     /// As [`Self::mount_points`]. Docker's list has no `Source` for the volumes of `Config.Volumes`.
     pub(super) fn listed_mount_points(&self, volumes: &[LocalVolume]) -> Vec<MountPoint> {
         let declared = self.notation.mounts.iter().filter(|(_, it)| it.form() == Form::Declared);

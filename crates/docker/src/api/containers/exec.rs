@@ -59,11 +59,12 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
     if body.cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
     }
-    if json::container_state(&super::find_local(&api.client, &name).await?) == "paused" {
+    let local = super::find_local(&api.client, &name).await?;
+    if json::container_state(&local) == "paused" {
         let text = format!("Container {name} is paused, unpause the container before exec");
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
-    let task = super::running(&api, &name).await?;
+    let task = super::if_running(local.task)?;
     authorize(&api, task.id).await?;
     let command = ExecCommand {
         task: task.id,

@@ -65,8 +65,7 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     let limit = query.number::<i64>("limit")?.filter(|limit| *limit > 0);
     // A limit or a state asks for those that ended too.
     let all = query.flag("all") || limit.is_some() || filters.values("status").next().is_some();
-    let (tasks, around) = tokio::join!(super::own(&api.client), super::surroundings(api));
-    let mut tasks = tasks?;
+    let mut tasks = super::own(&api.client).await?;
     let (since, before) =
         (created(&tasks, &filters, "since")?, created(&tasks, &filters, "before")?);
     let is_between = |task: &Task| {
@@ -85,6 +84,7 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     tasks.sort_by_key(|local| std::cmp::Reverse(local.task.meta.created_at));
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     let instances = super::instances(&api.client, &tasks).await;
+    let around = super::surroundings(api, &instances, !instances.is_empty()).await;
     let matching: Vec<_> =
         instances.iter().filter(|it| matches(it, &filters, &around)).take(limit).collect();
     let mut views = Vec::new();

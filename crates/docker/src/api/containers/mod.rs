@@ -59,8 +59,14 @@ pub(crate) async fn find(api: &Api, wanted: &str) -> Result<Task, ApiError> {
 
 /// As [`find`], with the health if the container is on this node.
 async fn find_local(client: &Client, wanted: &str) -> Result<LocalTask, ApiError> {
-    let own = own(client).await?;
     let wanted = wanted.trim_start_matches('/');
+    // The usual case needs no list of all containers.
+    if !wanted.is_empty()
+        && let Some(local) = client.containers_named(wanted).await?.into_iter().next()
+    {
+        return Ok(local);
+    }
+    let own = own(client).await?;
     let named = |task: &Task| {
         task.name() == wanted || task.id.as_str() == wanted || task.id.to_hex() == wanted
     };
@@ -95,7 +101,10 @@ fn pick<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, ApiErro
 
 /// As [`find`], for calls that need its process.
 pub(crate) async fn running(api: &Api, wanted: &str) -> Result<Task, ApiError> {
-    let task = find(api, wanted).await?;
+    if_running(find(api, wanted).await?)
+}
+
+fn if_running(task: Task) -> Result<Task, ApiError> {
     // On another node a container may run before its task does.
     if matches!(task.status.state, TaskState::Running | TaskState::Starting) {
         return Ok(task);
@@ -116,7 +125,9 @@ pub(crate) async fn inspect(
         let text = format!("No such container: {name}");
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
-    let (instance, around) = tokio::join!(instance(&api.client, &local), surroundings(&api));
+    let instance = instance(&api.client, &local).await;
+    let needs_images = instance.settings.image_id.is_empty();
+    let around = surroundings(&api, std::slice::from_ref(&instance), needs_images).await;
     let mut container = json::container(&instance, &around);
     if let Some(profile) = host::apparmor_profile(local.task.id, container.state.pid) {
         container.app_armor_profile = profile;
@@ -158,10 +169,13 @@ async fn image_config(client: &Client, image: &str) -> Config {
     decode(&document["config"]).unwrap_or_default()
 }
 
-/// The objects that containers are shown with, as far as this node knows them.
-async fn surroundings(api: &Api) -> json::Surroundings {
-    let (networks, images, volumes) =
-        tokio::join!(super::networks::names(api), api.client.images(), api.client.volumes());
+/// The objects that these containers are shown with, as far as this node knows them.
+async fn surroundings(api: &Api, shown: &[Instance<'_>], needs_images: bool) -> json::Surroundings {
+    // The list of volumes reads the record of every container from containerd.
+    let needs_volumes = shown.iter().any(Instance::has_volumes);
+    let images = async { if needs_images { api.client.images().await.ok() } else { None } };
+    let volumes = async { if needs_volumes { api.client.volumes().await.ok() } else { None } };
+    let (networks, images, volumes) = tokio::join!(super::networks::names(api), images, volumes);
     json::Surroundings {
         networks,
         images: images.unwrap_or_default(),
