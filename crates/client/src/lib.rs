@@ -99,7 +99,7 @@ pub use swarm_proto::v1::check_node_response as node_check;
 pub use swarm_proto::v1::listed_volume::State as VolumeState;
 pub use swarm_proto::v1::wait_request::Condition as WaitCondition;
 pub use swarm_types::object::volume::CopyRole;
-pub use tar::Tar;
+pub use tar::{MAX_FRAME_BYTES, Tar};
 pub use task_lookup::{Prefer, ServiceOrTask};
 pub use tasks::{
     Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, LogPart, LogQuery, Logs, Often,
@@ -174,8 +174,9 @@ impl Client {
             async move { connected.await.map(TokioIo::new) }
         });
         // This authority is only used as a header. The connection uses the socket.
-        let channel =
-            Endpoint::from_static("http://swarm.sock").connect_with_connector_lazy(connector);
+        let channel = Endpoint::from_static("http://swarm.sock")
+            .max_frame_size(MAX_FRAME_BYTES)
+            .connect_with_connector_lazy(connector);
         Self {
             channel,
             target,

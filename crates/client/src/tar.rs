@@ -11,10 +11,12 @@ use tonic::{Status, Streaming};
 
 use crate::ClientError;
 
-/// Bytes of each message.
-pub(crate) const CHUNK: usize = 256 << 10;
+/// Bytes of each message. From 128 KiB, the daemon's allocator maps new pages for each buffer.
+pub(crate) const CHUNK: usize = 60 << 10;
+/// Largest frame of HTTP/2 on a socket of the node. With the default of 16 KiB, a message needs several.
+pub const MAX_FRAME_BYTES: u32 = 64 << 10;
 /// Maximum number of messages that wait for the daemon.
-const IN_FLIGHT: usize = 8;
+const IN_FLIGHT: usize = 16;
 
 /// A tar as it comes. After an error it is incomplete.
 pub type Tar = BoxStream<'static, Result<Vec<u8>, ClientError>>;
@@ -64,12 +66,10 @@ async fn send<M>(
 ) -> io::Result<()> {
     let mut message = first;
     while sender.send(message).await.is_ok() {
-        let mut bytes = vec![0; CHUNK];
-        let read = source.read(&mut bytes).await?;
-        if read == 0 {
+        let mut bytes = Vec::with_capacity(CHUNK);
+        if source.read_buf(&mut bytes).await? == 0 {
             break;
         }
-        bytes.truncate(read);
         message = chunk(bytes);
     }
     Ok(())

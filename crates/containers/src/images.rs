@@ -24,7 +24,7 @@ use load::{header, load};
 /// How long the next piece of an archive may take to come.
 pub(crate) const PIECE_DEADLINE: Duration = Duration::from_secs(60);
 /// Bytes of an archive per message.
-const CHUNK: usize = 256 << 10;
+const CHUNK: usize = 60 << 10;
 /// Steps of a pull or push that wait for a slow reader.
 const PROGRESS: usize = 256;
 

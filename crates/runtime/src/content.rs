@@ -3,14 +3,18 @@
 //! A write has a name. An unfinished one keeps its bytes until it is aborted or what holds it is
 //! gone, so that it can go on where it broke off.
 
+mod file;
+
 use std::collections::HashMap;
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use containerd_client::services::v1::{
     AbortRequest, Info, InfoRequest, ReadContentRequest, StatusRequest, UpdateRequest, WriteAction,
     WriteContentRequest,
 };
+use futures::stream::BoxStream;
 use futures::{Stream, TryFutureExt, TryStreamExt};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -19,15 +23,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 
 use crate::Error;
+use crate::archive::stream::PIECE;
 use crate::error::Tolerate;
 use crate::rpc::{Link, RPC_TIMEOUT, refusal, rpc};
+pub(crate) use file::{BlobFile, BlobWriter};
 
 pub(crate) type Labels = HashMap<String, String>;
 
 /// Bytes per message; containerd takes 4 MiB at most.
 const CHUNK: usize = 1 << 20;
-/// Below the 128 KiB from which the allocator maps new pages for each buffer.
-const FILE_PIECE_BYTES: usize = 60 << 10;
+/// The files of blobs within the folder of the content store, each named by its digest.
+const BLOBS: &str = "blobs/sha256";
 /// Slowest disk a write is waited for, in bytes per second.
 const SLOWEST: u64 = 1 << 20;
 /// Largest document read back.
@@ -48,10 +54,20 @@ pub(crate) async fn write(
     upload: Upload<'_>,
     source: impl AsyncRead + Unpin,
 ) -> Result<(), Error> {
+    write_from(link, upload, 0, source).await
+}
+
+/// As [`write`], if containerd has the bytes before `offset` already.
+async fn write_from(
+    link: &Link,
+    upload: Upload<'_>,
+    offset: u64,
+    source: impl AsyncRead + Unpin,
+) -> Result<(), Error> {
     let name = format!("swarm-{}-{:016x}", upload.digest, rand::random::<u64>());
-    let deadline = RPC_TIMEOUT * 6 + Duration::from_secs(upload.size / SLOWEST);
+    let deadline = deadline(upload.size);
     let late = Error::TimedOut { call: "write content", waited: deadline };
-    let written = append(link, &name, upload, 0, source);
+    let written = append(link, &name, upload, offset, source);
     let written = tokio::time::timeout(deadline, written).await.unwrap_or(Err(late));
     if written.is_err() {
         let _ = abort(link, &name).await;
@@ -75,7 +91,7 @@ pub(crate) async fn append(
         sent = &mut sent => Err(sent),
         fed = feed(name, upload, offset, source, sender) => Ok(fed),
     };
-    let deadline = RPC_TIMEOUT * 6 + Duration::from_secs(upload.size / SLOWEST);
+    let deadline = deadline(upload.size);
     let late = Error::TimedOut { call: "write content", waited: deadline };
     let written = match fed {
         // containerd hung up: it says why, unless the connection went.
@@ -92,6 +108,16 @@ pub(crate) async fn append(
         Some(()) => Ok(()),
         None => relabel(link, upload).await,
     }
+}
+
+/// How long the write of so many bytes may take.
+fn deadline(size: u64) -> Duration {
+    RPC_TIMEOUT * 6 + Duration::from_secs(size / SLOWEST)
+}
+
+/// The folder of containerd's content store.
+async fn folder(link: &Link) -> Result<Option<PathBuf>, Error> {
+    link.plugin_root("io.containerd.content.v1", "content").await
 }
 
 /// Throws an unfinished write away.
@@ -203,7 +229,7 @@ pub(crate) async fn read(link: &Link, digest: &str) -> Result<Option<Vec<u8>>, E
     tokio::time::timeout(RPC_TIMEOUT, all).await.unwrap_or(Err(late)).or_absent()
 }
 
-/// The bytes of a blob, as they are read.
+/// The bytes of a blob, as containerd sends them.
 pub(crate) fn pieces(
     link: &Link,
     digest: &str,
@@ -223,16 +249,20 @@ pub(crate) fn pieces(
     begin.try_flatten_stream()
 }
 
-/// Reads a blob from containerd's folder, which takes far less CPU time than [`pieces`]. `None` if this
-/// process cannot open the file, as when containerd has another mount namespace.
-pub(crate) async fn file_pieces(
-    link: &Link,
-    digest: &str,
-) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + Send + use<>> {
+/// Reads a blob from containerd's folder, which takes far less CPU time than [`pieces`]. Falls back to that
+/// if this process cannot open the file, as when containerd has another mount namespace.
+pub(crate) async fn stream(link: &Link, digest: &str) -> BoxStream<'static, io::Result<Vec<u8>>> {
+    match open(link, digest).await {
+        Some(file) => Box::pin(ReaderStream::with_capacity(file, PIECE).map_ok(Vec::from)),
+        None => Box::pin(pieces(link, digest).map_err(io::Error::other)),
+    }
+}
+
+async fn open(link: &Link, digest: &str) -> Option<File> {
     let hex = crate::archive::hex(digest).ok()?;
-    let root = link.plugin_root("io.containerd.content.v1", "content").await.ok()??;
-    let file = File::open(root.join("blobs/sha256").join(hex)).await.ok()?;
-    Some(ReaderStream::with_capacity(file, FILE_PIECE_BYTES).map_ok(Vec::from))
+    // The folder also has the blobs of other namespaces, which a manifest could name.
+    holds(link, digest).await.ok().filter(|is_ours| *is_ours)?;
+    File::open(folder(link).await.ok()??.join(BLOBS).join(hex)).await.ok()
 }
 
 /// Writes a blob to `to` as it is read; returns its size in bytes.
@@ -241,9 +271,9 @@ pub(crate) async fn copy(
     digest: &str,
     to: &mut (impl AsyncWrite + Send + Unpin),
 ) -> Result<u64, Error> {
-    let mut pieces = std::pin::pin!(pieces(link, digest));
+    let mut pieces = stream(link, digest).await;
     let mut copied = 0;
-    while let Some(piece) = pieces.try_next().await? {
+    while let Some(piece) = pieces.try_next().await.map_err(Error::io("read a blob"))? {
         copied += piece.len() as u64;
         to.write_all(&piece).await.map_err(Error::io("write a blob"))?;
     }

@@ -171,6 +171,11 @@ impl Error {
         move |source| Self::Io { doing, source }
     }
 
+    /// As [`Self::io`], for a write that may have stopped at the reserve of the disk.
+    pub(crate) fn of_write(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| source.downcast::<DiskFull>().map_or_else(Self::io(doing), Self::from)
+    }
+
     pub(crate) fn is(&self, code: tonic::Code) -> bool {
         matches!(self, Self::Containerd { status, .. } if status.code() == code)
     }

@@ -69,19 +69,6 @@ impl Layers {
         &self.below
     }
 
-    /// As containerd describes it.
-    pub(crate) fn mounts(&self) -> Vec<Mount> {
-        if let (None, [only]) = (&self.own, &self.below[..]) {
-            let (source, options) = (only.display().to_string(), vec!["ro".into(), "rbind".into()]);
-            return vec![Mount { r#type: "bind".into(), source, options, ..Mount::default() }];
-        }
-        let below: Vec<String> = self.below.iter().map(|dir| dir.display().to_string()).collect();
-        let mut options = self.options.clone();
-        options.push(format!("lowerdir={}", below.join(":")));
-        let (kind, source) = ("overlay".to_owned(), "overlay".to_owned());
-        vec![Mount { r#type: kind, source, options, ..Mount::default() }]
-    }
-
     /// Mounts the layers in a new mount namespace of the calling thread. Do not reuse the thread
     /// afterwards. `dir` must exist, or it must be possible to create it.
     pub(crate) fn mount(&self, dir: &Path) -> io::Result<OwnedFd> {
@@ -134,11 +121,13 @@ mod tests {
         let options = options.map(str::to_owned).to_vec();
         let overlay = Mount { r#type: "overlay".into(), options, ..Mount::default() };
         let layers = Layers::of(&[overlay]).unwrap();
-        let mounted = |layers: Layers| layers.mounts().remove(0).options.join(",");
+        let dirs =
+            |ids: &[u8]| Vec::from_iter(ids.iter().map(|id| PathBuf::from(format!("/s/{id}/fs"))));
 
         assert_eq!(layers.written(), Some(Path::new("/s/3/fs")));
-        assert_eq!(mounted(layers.clone().image()), "index=off,lowerdir=/s/2/fs:/s/1/fs");
-        assert_eq!(mounted(layers.read_only()), "index=off,lowerdir=/s/3/fs:/s/2/fs:/s/1/fs");
+        assert_eq!(layers.options, ["index=off"]);
+        assert_eq!(layers.clone().image().below(), dirs(&[2, 1]));
+        assert_eq!(layers.read_only().below(), dirs(&[3, 2, 1]));
         assert_eq!(Layers::of(&[]), None);
     }
 

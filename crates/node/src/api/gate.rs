@@ -95,6 +95,7 @@ impl Gate {
         let stopping = self.api.daemon.stopping.clone();
         let mut server = http2::Builder::new(TokioExecutor::new());
         server.timer(TokioTimer::new()).max_concurrent_streams(MAX_CALLS);
+        server.max_frame_size(swarm_client::MAX_FRAME_BYTES);
         server.keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
         let connection: BoxFuture<'static, hyper::Result<()>> =
             Box::pin(server.serve_connection(TokioIo::new(stream), self));

@@ -34,11 +34,13 @@ pub(super) fn serve(
         Some((Ok::<_, io::Error>(accept(&listener).await), listener))
     });
     // tonic's server passes the user id of the connected process on, for the history.
-    let server = Server::builder().serve_with_incoming_shutdown(
-        api.gate(Principal::LocalAdmin),
-        connections,
-        stopping.clone().cancelled_owned(),
-    );
+    let server = Server::builder()
+        .max_frame_size(swarm_client::MAX_FRAME_BYTES)
+        .serve_with_incoming_shutdown(
+            api.gate(Principal::LocalAdmin),
+            connections,
+            stopping.clone().cancelled_owned(),
+        );
     let stopping = stopping.clone();
     tracker.spawn(async move {
         // Open calls are dropped, because they could delay the stop of the daemon.

@@ -168,7 +168,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
     digest_text(Sha256::new_with_prefix(bytes))
 }
 
-fn digest_text(hasher: Sha256) -> String {
+pub(crate) fn digest_text(hasher: Sha256) -> String {
     let hex: String = hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
     format!("sha256:{hex}")
 }

@@ -12,7 +12,11 @@ use tokio::sync::mpsc;
 
 use crate::Error;
 
-pub(super) const PIECE: usize = 256 << 10;
+/// Bytes that pass between threads at once. Below the 128 KiB from which the allocator maps new pages for
+/// each buffer, also if a buffer doubles.
+pub(crate) const PIECE: usize = 60 << 10;
+/// Pieces that wait for a slow reader.
+pub(crate) const IN_FLIGHT: usize = 16;
 /// A sender may be silent for so long.
 pub(super) const STALL: Duration = Duration::from_secs(60);
 
@@ -21,7 +25,7 @@ pub(crate) async fn read<T: Send + 'static>(
     mut source: impl AsyncRead + Send + Unpin,
     work: impl FnOnce(Pieces) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let (sender, queue) = mpsc::channel(4);
+    let (sender, queue) = mpsc::channel(IN_FLIGHT);
     let reader = tokio::task::spawn_blocking(move || work(Pieces::new(queue)));
     let pumped = pump(&mut source, sender).await;
     let done = reader.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))?;

@@ -2,7 +2,7 @@
 //!
 //! `buildah push` would copy all layers, also those that containerd has. The store keeps each layer as files,
 //! and beside them the headers of its tar in the format of tar-split (github.com/vbatts/tar-split). Both
-//! together give the tar again, byte for byte. containerd checks its digest.
+//! together give the tar again, byte for byte. Its digest is checked when it is stored.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -22,14 +22,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;
 
 use super::cache;
+use crate::archive::stream::{IN_FLIGHT, PIECE};
 use crate::image::NewLayer;
 
 /// A tar without entries.
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
 const EMPTY_DIGEST: &str =
     "sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfaf10ace3c6ef";
-/// Bytes that the reading thread passes on at once.
-const PIECE: usize = 1 << 20;
 
 /// A line of a tar-split file: bytes of the tar itself, or a file whose content follows.
 #[derive(Default, Deserialize)]
@@ -86,7 +85,7 @@ pub(super) fn layer(store: &Path, digest: &str) -> io::Result<NewLayer> {
 
 /// The thread ends when the reader is dropped.
 fn stream(headers: PathBuf, files: PathBuf) -> Box<dyn AsyncRead + Send + Unpin> {
-    let (queue, pieces) = mpsc::channel(2);
+    let (queue, pieces) = mpsc::channel(IN_FLIGHT);
     tokio::task::spawn_blocking(move || {
         let tar = BufWriter::with_capacity(PIECE, Queue(queue.clone()));
         let written = File::open(headers).and_then(|it| assemble(GzDecoder::new(it), &files, tar));

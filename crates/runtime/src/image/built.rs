@@ -15,8 +15,7 @@ use crate::archive::{
     BadArchive, CONFIGS, Compression, Descriptor, ImageDocument, MANIFESTS, Manifest, check_config,
     digest,
 };
-use crate::content::{self, Labels, Upload};
-use crate::{Error, Platform, Runtime, full_name, lease};
+use crate::{Error, Platform, Runtime, content, full_name, lease};
 
 /// A layer that a build has made.
 pub(crate) struct NewLayer {
@@ -134,16 +133,14 @@ impl<'a> Built<'a> {
     }
 
     async fn store_layer(&self, store: &Store<'_>, layer: &Descriptor) -> Result<(), Error> {
-        let Descriptor { digest, size, .. } = layer;
+        let digest = &layer.digest;
         lease::hold(&store.link, store.lease, "content", digest).await?;
         if content::holds(&store.link, digest).await? {
             return Ok(());
         }
         let removed = || Error::ImageMissing { reference: format!("with the layer {digest}") };
         let tar = (self.new_layers.get(digest).ok_or_else(removed)?.tar)();
-        let labels = Labels::new();
-        let upload = Upload { digest, size: *size, labels: &labels };
-        store.shared.disk.guard(digest, content::write(&store.link, upload, tar)).await
+        store.layer_blob(layer, tar).await
     }
 }
 

@@ -1,23 +1,21 @@
-//! Makes an image of a container's files.
+//! Makes an image of a container's files. The new layer stays uncompressed until a push.
 
-use containerd_client::services::v1::DiffRequest;
+use std::collections::BTreeMap;
+
 use containerd_client::services::v1::snapshots::StatSnapshotRequest;
-use futures::future::BoxFuture;
+use containerd_client::types::Mount;
+use futures::future::{BoxFuture, join};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use swarm_types::image::NAMELESS;
 
 use super::store::{Named, Store, chain, manifest_labels};
-use crate::archive::{BadArchive, Descriptor, Manifest, digest};
+use crate::archive::{BadArchive, Compression, Descriptor, Manifest, digest};
 use crate::container::IMAGE;
-use crate::content::{self, Labels};
-use crate::rpc::{RPC_TIMEOUT, UNPACK_TIMEOUT, rpc};
+use crate::content::{self, BlobFile, Labels};
+use crate::rootfs::Layers;
+use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime, full_name, lease};
-
-/// Label of a compressed layer: the digest of its tar.
-const UNCOMPRESSED: &str = "containerd.io/uncompressed";
-/// The only compressed layer that containerd writes. Docker's is the same under another name.
-const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
 /// An image that is to be made of a container.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -68,9 +66,9 @@ impl Runtime {
         let parent = self.container(id).await?.labels.get(IMAGE).cloned().unwrap_or_default();
         let (media_type, mut manifest, mut document) = self.image_of(id, &parent).await?;
         document["parent"] = parent.into();
-        let layer = self.layer_of(&store, id, &manifest).await?;
-        let diff_id = content::label(&store.link, &layer.digest, UNCOMPRESSED).await?;
-        let diff_id = diff_id.unwrap_or_else(|| layer.digest.clone());
+        let tar = self.pack_layer(id).await?;
+        let layer = described(&tar, &manifest);
+        let diff_id = layer.digest.clone();
 
         let created = Timestamp::now().to_string();
         let command = wanted.config["Cmd"].as_array().into_iter().flatten();
@@ -86,6 +84,8 @@ impl Runtime {
         let diff_ids = document["rootfs"]["diff_ids"].as_array().into_iter().flatten();
         let diff_ids: Vec<String> = diff_ids.filter_map(Value::as_str).map(str::to_owned).collect();
 
+        self.store_layer(&store, tar, &diff_ids).await?;
+
         let document = document.to_string().into_bytes();
         manifest.media_type.clone_from(&media_type);
         manifest.layers.push(layer);
@@ -97,7 +97,6 @@ impl Runtime {
         let made = digest(&bytes);
         let layers: Vec<&str> = manifest.layers.iter().map(|it| it.digest.as_str()).collect();
         store.document(&made, &bytes, &manifest_labels(config, &layers)).await?;
-        store.unpack(&manifest.layers, &diff_ids).await?;
         let name = name.unwrap_or_else(|| format!("{NAMELESS}@{made}"));
         let size = bytes.len() as u64;
         let named = Named { name: &name, media_type: &media_type, digest: &made, size, origin: "" };
@@ -133,37 +132,38 @@ impl Runtime {
         Err(Error::ImageMissing { reference: format!("of container {id}") })
     }
 
-    /// Asks containerd to write a layer with the container's changes.
-    async fn layer_of(
+    /// Stores the topmost layer of `diff_ids`. It is unpacked while the disk syncs its blob.
+    async fn store_layer(
         &self,
         store: &Store<'_>,
-        id: &str,
-        manifest: &Manifest,
-    ) -> Result<Descriptor, Error> {
-        // All documents of an image are either Docker's or OCI's.
-        let media_type = match manifest.config.media_type.contains("docker") {
-            true => "application/vnd.docker.image.rootfs.diff.tar.gzip",
-            false => LAYER,
+        tar: BlobFile,
+        diff_ids: &[String],
+    ) -> Result<(), Error> {
+        let mut names = chain(diff_ids);
+        let (name, parent) = (names.pop().unwrap_or_default(), names.pop().unwrap_or_default());
+        let (file, labels) = (tar.reopen().map_err(Error::io("open a blob"))?, Labels::new());
+        let fill = move |mounts: Vec<Mount>| async move {
+            let lost = || Error::ImageMissing { reference: "of the container".into() };
+            self.unpack_layer(file, Layers::of(&mounts).ok_or_else(lost)?).await
         };
-        let layers = self.layers(id).await?;
-        let request = DiffRequest {
-            left: layers.clone().image().mounts(),
-            right: layers.read_only().mounts(),
-            media_type: LAYER.into(),
-            r#ref: format!("swarm-commit-{id}"),
-            labels: Labels::new(),
-            source_date_epoch: None,
-        };
-        let mut client = store.link.diff();
-        let made = rpc("write layer", UNPACK_TIMEOUT, client.diff(request));
-        let made = store.shared.disk.guard("of the commit", made).await?.diff.unwrap_or_default();
-        Ok(Descriptor {
-            media_type: media_type.into(),
-            digest: made.digest,
-            size: u64::try_from(made.size).unwrap_or_default(),
-            annotations: std::collections::BTreeMap::new(),
-            platform: None,
-        })
+        let unpacked = store.snapshot(&name, &parent, fill);
+        let (stored, unpacked) = join(tar.store(&store.link, &labels), unpacked).await;
+        stored.and(unpacked)
+    }
+}
+
+/// All documents of an image are either Docker's or OCI's.
+fn described(tar: &BlobFile, manifest: &Manifest) -> Descriptor {
+    let media_type = match manifest.config.media_type.contains("docker") {
+        true => "application/vnd.docker.image.rootfs.diff.tar",
+        false => Compression::None.media_type(),
+    };
+    Descriptor {
+        media_type: media_type.into(),
+        digest: tar.digest.clone(),
+        size: tar.size,
+        annotations: BTreeMap::new(),
+        platform: None,
     }
 }
 

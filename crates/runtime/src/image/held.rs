@@ -3,7 +3,6 @@
 use std::io;
 
 use containerd_client::services::v1::Image as Record;
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use swarm_types::image::ImageRef;
@@ -122,11 +121,7 @@ impl Runtime {
                 let index = content::label(&self.link, top, &index_label(digest)).await?;
                 index.filter(|index| index == digest).ok_or_else(missing)?;
             }
-            let pieces: BlobStream = match content::file_pieces(&self.link, digest).await {
-                Some(pieces) => Box::pin(pieces),
-                None => Box::pin(content::pieces(&self.link, digest).map_err(io::Error::other)),
-            };
-            Ok(pieces)
+            Ok(content::stream(&self.link, digest).await)
         })
     }
 

@@ -24,6 +24,7 @@
 mod built;
 mod by_digest;
 mod commit;
+mod compress;
 pub(crate) mod config;
 mod digest;
 mod held;

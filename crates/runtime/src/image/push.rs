@@ -1,7 +1,8 @@
 //! Uploads an image to its registry.
 //!
 //! The registry gets only the blobs that it lacks. It mounts a blob that another of its repositories
-//! has. A lease protects the content during the upload.
+//! has. A lease protects the content during the upload. Plain layers are compressed, so the registry
+//! may have another manifest than the node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::DIGEST;
 use super::pull::{Listener, MAX_CONCURRENT_LAYERS, Phase, Progress, Report};
 use super::store::{Named, Store};
-use crate::archive::{Descriptor, Manifest};
+use crate::archive::{self, Descriptor, Manifest};
 use crate::registry::{Backoff, Destination};
 use crate::{Auth, Error, RegistryError, Runtime, content, lease, reference};
 
@@ -70,11 +71,15 @@ impl Runtime {
         let target = self.record(name.clone()).await?.and_then(|record| record.target);
         let target = target.ok_or_else(missing)?;
         lease::hold(&self.link, lease, "content", &target.digest).await?;
-        let bytes = content::read(&self.link, &target.digest).await?.ok_or_else(missing)?;
-        let manifest: Manifest = serde_json::from_slice(&bytes).map_err(|_| missing())?;
+        let mut bytes = content::read(&self.link, &target.digest).await?.ok_or_else(missing)?;
+        let mut manifest: Manifest = serde_json::from_slice(&bytes).map_err(|_| missing())?;
 
         let to = Destination::open(image, auth, self.options.registries()).await?;
-        let elsewhere = self.repositories(image).await?;
+        let (store, mut elsewhere) = (Store::new(self, lease), self.repositories(image).await?);
+        // A digest in the name fixes the manifest.
+        if image.digest().is_none() && compress(&store, &to, &mut manifest, &mut elsewhere).await? {
+            bytes = with_layers(&bytes, &manifest.layers).ok_or_else(missing)?;
+        }
         let blobs = manifest.layers.iter().chain([&manifest.config]);
         let blobs: BTreeMap<&str, &Descriptor> =
             blobs.map(|blob| (blob.digest.as_str(), blob)).collect();
@@ -88,16 +93,18 @@ impl Runtime {
         let which = image.digest().or(image.tag()).unwrap_or("latest");
         to.manifest(which, &target.media_type, &bytes).await?;
 
-        let size = bytes.len() as u64;
+        let pushed = Pushed { digest: archive::digest(&bytes), size: bytes.len() as u64 };
         // The name may have moved to a different image during the upload.
         let now = self.record(name.clone()).await?.and_then(|record| record.target);
         if now.is_some_and(|now| now.digest == target.digest) {
             let (media_type, digest) = (&target.media_type, &target.digest);
-            let named = Named { name: &name, media_type, digest, size, origin: digest };
-            Store::new(self, lease).name(named).await?;
+            let size = u64::try_from(target.size).unwrap_or_default();
+            store
+                .name(Named { name: &name, media_type, digest, size, origin: &pushed.digest })
+                .await?;
         }
         self.events.transfer("push", &name, &self.image_labels(&target.digest).await);
-        Ok(Pushed { digest: target.digest, size })
+        Ok(pushed)
     }
 
     /// Other repositories of the image's registry, by the blobs that they have.
@@ -165,6 +172,31 @@ impl Runtime {
         let upload = to.blob(place, (digest, *size), body);
         watch(&sent, report, upload).await.map(|()| Phase::Uploaded)
     }
+}
+
+/// Replaces the plain layers of `manifest`, also in `elsewhere`. Returns false if it has none.
+async fn compress(
+    store: &Store<'_>,
+    to: &Destination,
+    manifest: &mut Manifest,
+    elsewhere: &mut HashMap<String, String>,
+) -> Result<bool, Error> {
+    let mut is_changed = false;
+    for layer in &mut manifest.layers {
+        let Some(compressed) = store.compressed(layer, to).await? else { continue };
+        if let Some(repository) = elsewhere.get(&layer.digest).cloned() {
+            elsewhere.insert(compressed.digest.clone(), repository);
+        }
+        (*layer, is_changed) = (compressed, true);
+    }
+    Ok(is_changed)
+}
+
+/// The manifest with other layers. Keeps the fields that [`Manifest`] lacks, such as annotations.
+fn with_layers(manifest: &[u8], layers: &[Descriptor]) -> Option<Vec<u8>> {
+    let mut manifest: serde_json::Value = serde_json::from_slice(manifest).ok()?;
+    *manifest.get_mut("layers")? = serde_json::to_value(layers).ok()?;
+    serde_json::to_vec(&manifest).ok()
 }
 
 /// Reports how an upload gets on, and gives it up when it does not.

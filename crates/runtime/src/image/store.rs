@@ -2,20 +2,23 @@
 //!
 //! A lease protects all of them from garbage collection until the record exists.
 
+use std::fs::File;
+
 use containerd_client::services::v1::snapshots::{
     CommitSnapshotRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, StatSnapshotRequest,
 };
 use containerd_client::services::v1::{
     ApplyRequest, CreateImageRequest, Image as Record, UpdateImageRequest,
 };
-use containerd_client::types::Descriptor as Target;
+use containerd_client::types::{Descriptor as Target, Mount};
 use swarm_types::image::NAMELESS;
+use tokio::io::AsyncRead;
 
 use super::DIGEST;
 use super::shared::Shared;
 use crate::archive::{self, BadArchive, Blob, Bundle, Descriptor};
 use crate::container::IMAGE;
-use crate::content::{self, Labels, Upload};
+use crate::content::{self, BlobFile, BlobWriter, Labels, Upload};
 use crate::error::Tolerate;
 use crate::reference::repository;
 use crate::rpc::{Link, RPC_TIMEOUT, UNPACK_TIMEOUT, rpc};
@@ -109,10 +112,25 @@ impl<'a> Store<'a> {
     }
 
     async fn blob(&self, blob: &Blob, labels: &Labels) -> Result<(), Error> {
-        let file = tokio::fs::File::open(&blob.file).await.map_err(Error::io("open a blob"))?;
-        let upload = Upload { digest: &blob.digest, size: blob.size, labels };
-        let written = content::write(&self.link, upload, file);
-        self.shared.disk.guard(&blob.digest, written).await
+        let file = File::open(&blob.file).map_err(Error::io("open a blob"))?;
+        let file = BlobFile { file, digest: blob.digest.clone(), size: blob.size };
+        self.shared.disk.guard(&blob.digest, file.store(&self.link, labels)).await
+    }
+
+    pub(super) async fn blob_writer(&self) -> Result<BlobWriter, Error> {
+        BlobWriter::new(&self.link, &self.runtime.options).await
+    }
+
+    /// Stores a layer that is read from `source`, if it has the announced digest.
+    pub(super) async fn layer_blob(
+        &self,
+        layer: &Descriptor,
+        source: Box<dyn AsyncRead + Send + Unpin>,
+    ) -> Result<(), Error> {
+        let labels = Labels::new();
+        let upload = Upload { digest: &layer.digest, size: layer.size, labels: &labels };
+        let written = self.blob_writer().await?.store(&self.link, upload, source);
+        self.shared.disk.guard(&layer.digest, written).await
     }
 
     /// Stores a blob that is in memory.
@@ -154,23 +172,45 @@ impl<'a> Store<'a> {
         let below = first.checked_sub(1).and_then(|below| names.get(below));
         let mut parent = below.cloned().unwrap_or_default();
         for ((name, layer), diff_id) in names.into_iter().zip(layers).zip(diff_ids).skip(first) {
-            let _turn = self.shared.layers.lock(&name).await;
-            if !self.hold(&name).await? {
+            let fill = |mounts: Vec<Mount>| {
                 report(layer, false);
-                let key = format!("extract-{}-{name}", self.lease);
-                let stored = async {
-                    self.layer(&key, &parent, layer, diff_id).await?;
-                    self.commit(&key, &name).await
-                };
-                if let Err(failure) = stored.await {
-                    self.discard(&key).await;
-                    return Err(failure);
-                }
-            }
+                self.apply(mounts, layer, diff_id)
+            };
+            self.snapshot(&name, &parent, fill).await?;
             report(layer, true);
             parent = name;
         }
         Ok(())
+    }
+
+    /// Creates the snapshot `name` on top of `parent`, unless it is there. `fill` writes its files.
+    pub(super) async fn snapshot<F: Future<Output = Result<(), Error>>>(
+        &self,
+        name: &str,
+        parent: &str,
+        fill: impl FnOnce(Vec<Mount>) -> F,
+    ) -> Result<(), Error> {
+        let _turn = self.shared.layers.lock(name).await;
+        if self.hold(name).await? {
+            return Ok(());
+        }
+        let key = format!("extract-{}-{name}", self.lease);
+        let request = PrepareSnapshotRequest {
+            snapshotter: self.snapshotter.into(),
+            key: key.clone(),
+            parent: parent.into(),
+            labels: Labels::new(),
+        };
+        let stored = async {
+            let prepared = self.link.prepare_snapshot(request).await?;
+            fill(prepared.mounts).await?;
+            self.commit(&key, name).await
+        };
+        let stored = stored.await;
+        if stored.is_err() {
+            self.discard(&key).await;
+        }
+        stored
     }
 
     /// Takes a snapshot that is there already under our lease; false when it is not there.
@@ -183,29 +223,20 @@ impl<'a> Store<'a> {
         Ok(found.or_absent()?.is_some())
     }
 
-    /// Unpacks a layer into a snapshot that is not committed yet.
-    async fn layer(
+    /// Has containerd unpack a layer into a snapshot that is not committed yet.
+    async fn apply(
         &self,
-        key: &str,
-        parent: &str,
+        mounts: Vec<Mount>,
         layer: &Descriptor,
         diff_id: &str,
     ) -> Result<(), Error> {
-        let request = PrepareSnapshotRequest {
-            snapshotter: self.snapshotter.into(),
-            key: key.into(),
-            parent: parent.into(),
-            labels: Labels::new(),
-        };
-        let prepared = self.link.prepare_snapshot(request).await?;
         let diff = Target {
             media_type: layer.media_type.clone(),
             digest: layer.digest.clone(),
             size: i64::try_from(layer.size).unwrap_or(i64::MAX),
             ..Target::default()
         };
-        let (diff, mounts) = (Some(diff), prepared.mounts);
-        let request = ApplyRequest { diff, mounts, ..ApplyRequest::default() };
+        let request = ApplyRequest { diff: Some(diff), mounts, ..ApplyRequest::default() };
         let mut client = self.link.diff();
         // containerd ends the unpacking when the call is dropped.
         let applied = rpc("unpack layer", UNPACK_TIMEOUT, client.apply(request));

@@ -12,6 +12,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, open, openat, statat};
 use rustix::io::Errno;
 
 use super::super::{list, top_layer};
+use super::layer::upper_directory;
 use super::pack::names;
 use super::root::Top;
 use crate::{Error, Runtime};
@@ -56,10 +57,7 @@ impl Runtime {
             const CALL: &str = "compare a container with its image";
             let spec = list::spec(&self.container(id).await?)?;
             let layers = self.layers(id).await?;
-            let written = layers.written().map(Path::to_owned).ok_or_else(|| Error::BadConfig {
-                field: "snapshotter",
-                why: "only overlayfs tells which files a container changed".into(),
-            })?;
+            let written = upper_directory(&layers)?;
             let before = self.own_files(layers.clone().image()).await?;
             let after = self.own_files(layers.read_only()).await?;
             let mounts = spec.mounts().iter().flatten();

@@ -2,11 +2,12 @@
 //!
 //! - [`root`]: opens the container's root directory. The kernel resolves each path within it.
 //! - [`pack`]: writes files as a tar. [`unpack`]: reads one.
-//! - [`changes`]: compares a container with its image.
+//! - [`changes`]: compares a container with its image. [`layer`]: writes the difference as a layer.
 //!
 //! Paths have the same meaning as in `docker cp`.
 
 mod changes;
+mod layer;
 mod pack;
 mod root;
 mod unpack;
@@ -27,15 +28,12 @@ use self::pack::Packer;
 use self::root::Top;
 use self::unpack::Unpacker;
 use super::list;
-use crate::archive::{decompress, stream};
+use crate::archive::decompress;
+use crate::archive::stream::{self, IN_FLIGHT, PIECE};
 use crate::{Error, Runtime};
 
 pub use self::changes::{Change, FileChange};
 
-/// Bytes of each piece of a tar.
-const PIECE: usize = 256 << 10;
-/// Pieces that wait for a slow reader.
-const IN_FLIGHT: usize = 4;
 /// Most bytes behind the end of a tar that are read.
 const PADDING: u64 = 1 << 20;
 /// A reader may be silent for so long.
@@ -209,7 +207,7 @@ impl Runtime {
                 disks,
             };
             let unpack = || {
-                let mut tar = decompress::plain(BufReader::with_capacity(PIECE, pieces))?;
+                let mut tar = decompress::plain(BufReader::new(pieces))?;
                 unpacker.unpack(&mut tar)?;
                 // Read the tar's padding too. Otherwise the sender's last write fails with a broken
                 // connection.

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::vec;
 
@@ -16,6 +16,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
+use super::PIECE;
 use super::root::proc;
 
 /// Directories within each other: each costs a descriptor.
@@ -24,6 +25,8 @@ const DEPTH: usize = 1024;
 const LINKED: usize = 64 << 20;
 /// Bytes of memory for each such file, not counting its name.
 const ENTRY: usize = 64;
+/// Bytes of a block in a tar.
+const BLOCK: usize = 512;
 /// Names that are longer get an entry of their own before that of the file.
 const NAME: usize = 100;
 /// Without this attribute, programs such as ping lose their capabilities.
@@ -59,7 +62,7 @@ impl<W: Write> Packer<W> {
     /// Writes a file, and everything below it if it is a directory. `path` is its name in the tar; the
     /// names below an empty one are relative.
     pub(super) fn tree(&mut self, file: OwnedFd, path: &[u8]) -> io::Result<()> {
-        let mut levels: Vec<Level> = self.file(file, path.to_vec())?.into_iter().collect();
+        let mut levels: Vec<Level> = self.enter(file, path.to_vec())?.into_iter().collect();
         while let Some(level) = levels.last_mut() {
             let Some(name) = level.names.next() else {
                 levels.pop();
@@ -73,7 +76,7 @@ impl<W: Write> Packer<W> {
                 Err(Errno::NOENT) => continue,
                 found => found?,
             };
-            levels.extend(self.file(found, path)?);
+            levels.extend(self.enter(found, path)?);
             if levels.len() > DEPTH {
                 let why = format!("more than {DEPTH} directories within each other");
                 return Err(io::Error::other(why));
@@ -83,44 +86,49 @@ impl<W: Write> Packer<W> {
     }
 
     /// Writes a file, and returns it if it is a directory.
-    fn file(&mut self, file: OwnedFd, path: Vec<u8>) -> io::Result<Option<Level>> {
+    fn enter(&mut self, file: OwnedFd, path: Vec<u8>) -> io::Result<Option<Level>> {
         let stat = fstat(&file)?;
-        let mut header = header(&stat);
+        self.file(&file, &stat, &path)?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+            return Ok(None);
+        }
+        let names = names(&file)?.into_iter();
+        Ok(Some(Level { dir: file, path, names }))
+    }
+
+    /// Writes a file, without the files below it.
+    pub(super) fn file(&mut self, file: &OwnedFd, stat: &Stat, path: &[u8]) -> io::Result<()> {
+        let mut header = header(stat);
         match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory if path.is_empty() => Ok(()),
             FileType::Directory => {
                 header.set_entry_type(EntryType::Directory);
-                if !path.is_empty() {
-                    let slash: &[u8] = if path.ends_with(b"/") { b"" } else { b"/" };
-                    self.entry(&mut header, &[&path, slash].concat(), b"", io::empty())?;
-                }
-                let names = names(&file)?.into_iter();
-                return Ok(Some(Level { dir: file, path, names }));
+                let slash: &[u8] = if path.ends_with(b"/") { b"" } else { b"/" };
+                self.entry(&mut header, &[path, slash].concat(), b"")
             }
             FileType::RegularFile => {
                 let inode = (stat.st_dev, stat.st_ino);
                 if let Some(first) = self.linked.get(&inode).cloned() {
                     header.set_entry_type(EntryType::Link);
-                    self.entry(&mut header, &path, &first, io::empty())?;
-                    return Ok(None);
+                    return self.entry(&mut header, path, &first);
                 }
                 if stat.st_nlink > 1
                     && let Some(left) = self.left.checked_sub(path.len() + ENTRY)
                 {
                     self.left = left;
-                    self.linked.insert(inode, path.clone());
+                    self.linked.insert(inode, path.to_vec());
                 }
-                let content = File::open(proc(&file))?;
+                let content = File::open(proc(file))?;
                 self.capability(&content)?;
                 let size = u64::try_from(stat.st_size).unwrap_or_default();
                 header.set_size(size);
-                // Pad a file that shrinks during the read with zeros: the header already has its size.
-                let content = content.take(size).chain(io::repeat(0)).take(size);
-                self.entry(&mut header, &path, b"", content)?;
+                self.entry(&mut header, path, b"")?;
+                self.content(content, size)
             }
             FileType::Symlink => {
                 header.set_entry_type(EntryType::Symlink);
-                let target = readlinkat(&file, c"", Vec::new())?;
-                self.entry(&mut header, &path, target.as_bytes(), io::empty())?;
+                let target = readlinkat(file, c"", Vec::new())?;
+                self.entry(&mut header, path, target.as_bytes())
             }
             kind @ (FileType::CharacterDevice | FileType::BlockDevice | FileType::Fifo) => {
                 header.set_entry_type(match kind {
@@ -130,12 +138,26 @@ impl<W: Write> Packer<W> {
                 });
                 header.set_device_major(major(stat.st_rdev))?;
                 header.set_device_minor(minor(stat.st_rdev))?;
-                self.entry(&mut header, &path, b"", io::empty())?;
+                self.entry(&mut header, path, b"")
             }
             // A tar has no sockets.
-            FileType::Socket | FileType::Unknown => {}
+            FileType::Socket | FileType::Unknown => Ok(()),
         }
-        Ok(None)
+    }
+
+    /// Writes an empty file of root.
+    pub(super) fn empty_file(&mut self, path: &[u8]) -> io::Result<()> {
+        self.entry(&mut blank_header(), path, b"")
+    }
+
+    /// Writes `size` bytes after their header. The builder of the tar would read 8 KiB at a time.
+    fn content(&mut self, file: File, size: u64) -> io::Result<()> {
+        let capacity = usize::try_from(size).unwrap_or(PIECE).min(PIECE);
+        let tar = self.tar.get_mut();
+        let copied = io::copy(&mut BufReader::with_capacity(capacity, file.take(size)), tar)?;
+        // Pad a file that shrinks during the read with zeros: the header already has its size.
+        let padding = size.next_multiple_of(BLOCK as u64) - copied;
+        io::copy(&mut io::repeat(0).take(padding), tar).map(drop)
     }
 
     fn capability(&mut self, file: &File) -> io::Result<()> {
@@ -150,13 +172,8 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    fn entry(
-        &mut self,
-        header: &mut Header,
-        path: &[u8],
-        link: &[u8],
-        content: impl Read,
-    ) -> io::Result<()> {
+    /// Writes the header of a file.
+    fn entry(&mut self, header: &mut Header, path: &[u8], link: &[u8]) -> io::Result<()> {
         for (kind, name) in [(b'L', path), (b'K', link)] {
             if name.len() >= NAME {
                 self.long_name(kind, name)?;
@@ -168,22 +185,28 @@ impl<W: Write> Packer<W> {
             field[..name.len()].copy_from_slice(name);
         }
         header.set_cksum();
-        self.tar.append(header, content)
+        self.tar.get_mut().write_all(header.as_bytes())
     }
 
     /// Writes a name that does not fit into the header of its file, as GNU tar does.
     fn long_name(&mut self, kind: u8, name: &[u8]) -> io::Result<()> {
-        let mut header = Header::new_gnu();
+        let mut header = blank_header();
         header.set_entry_type(EntryType::new(kind));
         header.set_path("@LongLink")?;
-        header.set_mode(0o644);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
         header.set_size(name.len() as u64 + 1);
         header.set_cksum();
         self.tar.append(&header, name.chain(&[0][..]))
     }
+}
+
+fn blank_header() -> Header {
+    let mut header = Header::new_gnu();
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    header.set_size(0);
+    header
 }
 
 fn header(stat: &Stat) -> Header {

@@ -234,3 +234,33 @@ fn names_of_hard_links_take_limited_memory() {
     assert_eq!(sizes(1000), [0, 4, 0]);
     assert_eq!(sizes(10), [0, 4, 4], "a whole file under each name");
 }
+
+#[test]
+fn layer_has_only_the_changes_and_unpacks_to_whiteouts() {
+    let world = World::new();
+    for (dir, files) in [
+        ("before", &["etc/same", "etc/gone", "usr/untouched", "was/file"][..]),
+        ("written", &["etc/new", "etc/hosts", "was", "new/.wh.odd"]),
+        ("after", &["etc/same", "etc/new", "etc/hosts", "usr/other", "was", "new/.wh.odd"]),
+    ] {
+        for path in files.iter().map(|file| world.path(dir).join(file)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+    }
+    let open = |dir: &str| OwnedFd::from(fs::File::open(world.path(dir)).unwrap());
+    let top = layer::Level::new(Some(open("before")), Some(open("written")), open("after"));
+    let mut tar = Vec::new();
+    let mut packer = Packer::new(&mut tar);
+
+    layer::pack(&mut packer, top).unwrap();
+    packer.finish().unwrap();
+
+    // `usr` differs, but is never read: the container has not written to it.
+    assert_eq!(names(&tar), ["etc/", "etc/.wh.gone", "etc/new", "new/", "was"]);
+    let (top, disks) = (&world.top(), Vec::new());
+    let unpacker = Unpacker { top, to: "/new".into(), owner: None, keep_kinds: false, disks };
+    unpacker.unpack_layer(tar.as_slice()).unwrap();
+    let whiteout = fs::symlink_metadata(world.path("new/etc/gone")).unwrap();
+    assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0);
+}

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufWriter, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,10 @@ const HEADERS: u64 = 1 << 20;
 const DIRECTORIES: usize = 32 << 20;
 /// Bytes of a file that are written between two checks of the free space.
 const CHECK_INTERVAL: u64 = 8 << 20;
+/// Bytes of a file that are written at once.
+const WRITE_BYTES: usize = 64 << 10;
+/// In a layer, this begins the name of a file that stands for a removed one.
+pub(super) const WHITEOUT: &[u8] = b".wh.";
 
 /// Where and how a tar is unpacked.
 pub(super) struct Unpacker<'a> {
@@ -47,6 +51,16 @@ pub(super) struct Unpacker<'a> {
 
 impl Unpacker<'_> {
     pub(super) fn unpack(&self, tar: impl Read) -> io::Result<()> {
+        self.entries(tar, |_| None)
+    }
+
+    /// As [`Self::unpack`], into an upper directory of overlayfs, which has whiteouts of its own kind.
+    pub(super) fn unpack_layer(&self, tar: impl Read) -> io::Result<()> {
+        self.entries(tar, |name| name.strip_prefix(WHITEOUT))
+    }
+
+    /// `removed` returns the name of the file that a whiteout stands for.
+    fn entries(&self, tar: impl Read, removed: fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
         // Files that are written into a directory change its time.
         let (mut directories, mut room) = (Vec::new(), DIRECTORIES);
         let left = Cell::new(HEADERS);
@@ -67,6 +81,14 @@ impl Unpacker<'_> {
                 continue;
             }
             let path = self.to.join(path);
+            if let Some(name) = path.file_name().and_then(|name| removed(name.as_bytes())) {
+                let parent = self.top.directory(path.parent().unwrap_or(&self.to))?;
+                let (name, kind) = (OsStr::from_bytes(name), FileType::CharacterDevice);
+                match mknodat(&parent, name, kind, Mode::empty(), 0) {
+                    Ok(()) | Err(Errno::EXIST) => continue,
+                    Err(why) => return Err(at(&path, &why.into())),
+                }
+            }
             self.entry(&mut entry, &path).map_err(|why| at(&path, &why))?;
             let is_directory = entry.header().entry_type() == EntryType::Directory;
             if is_directory && let Some(left) = room.checked_sub(path.as_os_str().len()) {
@@ -127,15 +149,15 @@ impl Unpacker<'_> {
     }
 
     /// Returns the number of bytes.
-    fn copy(&self, from: &mut impl Read, mut to: File) -> io::Result<u64> {
-        let mut total = 0;
+    fn copy(&self, from: &mut impl Read, to: File) -> io::Result<u64> {
+        let (mut to, mut total) = (BufWriter::with_capacity(WRITE_BYTES, to), 0);
         loop {
             let copied = io::copy(&mut from.by_ref().take(CHECK_INTERVAL), &mut to)?;
             total += copied;
             if copied < CHECK_INTERVAL {
-                return Ok(total);
+                return to.flush().map(|()| total);
             }
-            self.check_space(&to)?;
+            self.check_space(to.get_ref())?;
         }
     }
 

@@ -12,7 +12,7 @@ use tokio_util::io::StreamReader;
 use super::resolve::{DEPTH, Found, bad, parse_manifest, pick, sorted};
 use super::{MAX_CONCURRENT_LAYERS, Named, Store, manifest_labels};
 use crate::archive::{self, Compression, Descriptor, INDEXES, MANIFESTS, check_config};
-use crate::content::{self, Labels, Upload};
+use crate::content::{self, Labels};
 use crate::image::held::{PUBLIC, index_label};
 use crate::image::{BlobStream, HeldImage};
 use crate::registry::Document;
@@ -116,15 +116,13 @@ impl Store<'_> {
         source: BlobSource<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (digest, labels) = (layer.digest.as_str(), Labels::new());
+            let digest = layer.digest.as_str();
             let _turn = self.shared.blobs.lock(digest).await;
             lease::hold(&self.link, self.lease, "content", digest).await?;
             if content::holds(&self.link, digest).await? {
                 return Ok(());
             }
-            let upload = Upload { digest, size: layer.size, labels: &labels };
-            let written = content::write(&self.link, upload, open(source, digest, layer.size));
-            self.shared.disk.guard(digest, written).await
+            self.layer_blob(layer, open(source, digest, layer.size)).await
         })
     }
 }
