@@ -11,7 +11,7 @@ use std::future::Future;
 use std::iter;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use futures::stream::FuturesOrdered;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
@@ -24,6 +24,7 @@ use openraft::{OptionalSend, Snapshot};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use super::commit_notice::CommitNotices;
 use super::inflight::Inflight;
 use super::message::{Append, appended, put_vote_request, vote_result};
 use super::peers::Peers;
@@ -57,6 +58,7 @@ pub(crate) struct Client {
     to: MemberId,
     member: Member,
     inflight: Inflight,
+    notices: CommitNotices,
     /// The last entry of the member, once it is known. Entries after it are sent without a
     /// question.
     end: Option<LogId>,
@@ -66,8 +68,8 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, to: MemberId, member: &Member) -> Client {
-        let inflight = Inflight::default();
-        Client { network: self.clone(), to, member: member.clone(), inflight, end: None }
+        let (inflight, notices) = (Inflight::default(), CommitNotices::default());
+        Client { network: self.clone(), to, member: member.clone(), inflight, notices, end: None }
     }
 }
 
@@ -84,6 +86,14 @@ impl RaftNetwork<Types> for Client {
         // Requests that are on their way are not cancelled: on a slow line none would ever arrive.
         if *self.network.heartbeats.borrow() == HeartbeatMode::Paused {
             return Err(failed(&RpcError::Unreachable("this leader has no quorum".into())));
+        }
+        // A member that forwards proposals waits for the commit index before it answers them.
+        if self.notices.replace_by(&append)
+            && !self.network.peers.forwarded_within(self.to, self.network.heartbeat)
+        {
+            self.delay_notice(append);
+            // A success would extend the lease of this leader without an answer of the member.
+            return Err(failed(&RpcError::NoReply("the commit index is sent later".into())));
         }
         let prev = append.prev_log_id;
         if append.entries.is_empty() {
@@ -188,6 +198,20 @@ impl Client {
             }
         }
         Ok(Appended::Conflict)
+    }
+
+    fn delay_notice(&mut self, entries: Entries) {
+        let (has_quorum, lease) = (self.has_quorum(), self.network.lease.get());
+        let (network, to, member) = (&self.network, self.to, &self.member);
+        self.notices.delay(Append { entries, has_quorum, lease }.into(), || {
+            let (peers, member) = (network.peers.clone(), member.clone());
+            let time_limit = network.heartbeat;
+            move |notice: Request| {
+                let (peers, member) = (peers.clone(), member.clone());
+                // The next heartbeat repeats the index of a notice that is lost.
+                async move { drop(peers.call((to, &member), notice, time_limit).await) }.boxed()
+            }
+        });
     }
 
     fn send_entries(&mut self, append: Entries) {

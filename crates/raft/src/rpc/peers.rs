@@ -35,8 +35,10 @@ pub(crate) struct Peers {
     answered: Answered,
     /// Answers to this member as the leader.
     acked: Answered,
-    /// Requests and answers. Unlike the other two maps, this one forgets no member.
+    /// Requests and answers. This map forgets no member.
     contacts: Answered,
+    /// Proposals that members forwarded to this one.
+    forwarded: Answered,
     started_at: Instant,
     moved: Moved,
 }
@@ -44,13 +46,24 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(transport: Arc<dyn Transport>, me: MemberId, epoch: u64) -> Self {
         let (answered, acked, moved) = <(Answered, Answered, _)>::default();
-        let (contacts, started_at) = (Answered::default(), Instant::now());
-        Self { transport, me, epoch, answered, acked, contacts, started_at, moved }
+        let (contacts, forwarded) = <(Answered, Answered)>::default();
+        let started_at = Instant::now();
+        Self { transport, me, epoch, answered, acked, contacts, forwarded, started_at, moved }
     }
 
     /// Notes a message from a member.
     pub(crate) fn note_contact(&self, from: MemberId) {
         locked(&self.contacts).insert(from, Instant::now());
+    }
+
+    /// Notes that a member forwarded a proposal.
+    pub(crate) fn note_forwarded(&self, from: MemberId) {
+        locked(&self.forwarded).insert(from, Instant::now());
+    }
+
+    /// Whether the member forwarded a proposal within this time.
+    pub(crate) fn forwarded_within(&self, member: MemberId, within: Duration) -> bool {
+        self.recent(&self.forwarded, within).contains(&member)
     }
 
     /// Time since the last message from a member, or since the start of this member.

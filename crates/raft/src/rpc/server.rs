@@ -91,6 +91,9 @@ impl RaftService {
             }
             request => {
                 self.check_member(caller)?;
+                if matches!(request, Request::Propose(_)) {
+                    self.raft.peers().note_forwarded(message.from);
+                }
                 self.serve_member(request).await?
             }
         };

@@ -14,6 +14,7 @@ mod key_rotation;
 mod membership;
 mod metrics;
 mod order;
+mod replication;
 mod restore;
 mod slow;
 mod snapshots;
