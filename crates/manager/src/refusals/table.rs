@@ -116,7 +116,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "RemoveVolume",
         ],
     ),
-    ("Raft", For::Managers, &["Call", "Install"]),
+    ("Raft", For::Managers, &["Call", "Replicate", "Install"]),
     ("Managers", For::Managers, &["Admit", "ReportHeartbeats"]),
     (
         "Tasks",

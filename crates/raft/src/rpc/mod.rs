@@ -1,6 +1,7 @@
 //! The way between members: [`transport`] carries messages, [`peers`] knows where each member is
 //! and when it answered last, [`server`] answers, and [`network`] is openraft's client.
 
+mod append_stream;
 mod commit_notice;
 mod error;
 mod inflight;

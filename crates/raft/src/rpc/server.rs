@@ -9,6 +9,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use openraft::ServerState;
 use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -21,6 +23,7 @@ use swarm_types::{Group, NodeId};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::{Status, Streaming};
 
+use super::append_stream::MAX_LIFETIME;
 use super::error::refusal;
 use super::message::{Append, put_appended, put_vote_result, vote_request};
 use super::transport::MESSAGE_BYTES;
@@ -266,6 +269,24 @@ impl raft_server::Raft for RaftService {
     ) -> Result<tonic::Response<RaftResponse>, Status> {
         let caller = caller(&request)?;
         self.answer(caller, request.into_inner()).await.map(tonic::Response::new)
+    }
+
+    type ReplicateStream = BoxStream<'static, Result<RaftResponse, Status>>;
+
+    async fn replicate(
+        &self,
+        request: tonic::Request<Streaming<RaftRequest>>,
+    ) -> Result<tonic::Response<Self::ReplicateStream>, Status> {
+        let caller = caller(&request)?;
+        let end = tokio::time::sleep(MAX_LIFETIME);
+        let (service, mut requests) = (self.clone(), request.into_inner());
+        // The first request may take longer, as that of a single call may.
+        let first = requests.message().await?.map(Ok::<_, Status>);
+        let answers = stream::iter(first).chain(requests.take_until(end)).then(move |request| {
+            let service = service.clone();
+            async move { service.answer(caller, request?).await }
+        });
+        Ok(tonic::Response::new(answers.boxed()))
     }
 
     async fn install(

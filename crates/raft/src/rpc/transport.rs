@@ -17,6 +17,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Status};
 
+use super::Request;
+use super::append_stream::AppendStream;
 use crate::types::Member;
 
 /// Maximum size of a message: the largest entry and its headers.
@@ -82,7 +84,8 @@ impl Dial {
     ) -> Self {
         let connect: Arc<Connect> = Arc::new(connect);
         Self(Arc::new(move |state| -> Arc<dyn Transport> {
-            Arc::new(GrpcTransport { connect: connect.clone(), state, channels: Mutex::default() })
+            let (channels, streams) = (Mutex::default(), Mutex::default());
+            Arc::new(GrpcTransport { connect: connect.clone(), state, channels, streams })
         }))
     }
 
@@ -142,11 +145,27 @@ struct GrpcTransport {
     connect: Arc<Connect>,
     state: StateReader,
     channels: Mutex<HashMap<(Member, Purpose), Channel>>,
+    /// Streams without a request on its way.
+    streams: Mutex<HashMap<Member, AppendStream>>,
 }
 
 impl GrpcTransport {
     fn channels(&self) -> MutexGuard<'_, HashMap<(Member, Purpose), Channel>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn streams(&self) -> MutexGuard<'_, HashMap<Member, AppendStream>> {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends entries on a stream. The stream is only used again after the answer.
+    async fn replicate(&self, to: &Member, request: RaftRequest) -> Result<RaftResponse, RpcError> {
+        let client = self.client(to, Purpose::Calls)?;
+        let open = self.streams().remove(to);
+        let answered = AppendStream::call(open, client, request).await;
+        let (answer, stream) = answered.map_err(|status| self.failed(to, status))?;
+        self.streams().insert(to.clone(), stream);
+        Ok(answer)
     }
 
     /// If the certificate of the connection has expired, the next call uses a new connection with
@@ -163,6 +182,7 @@ impl GrpcTransport {
         let key = (to.clone(), purpose);
         if !channels.contains_key(&key) && channels.len() >= CHANNELS {
             channels.clear();
+            self.streams().clear();
         }
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
@@ -185,6 +205,9 @@ impl Transport for GrpcTransport {
     ) -> BoxFuture<'a, Result<RaftResponse, RpcError>> {
         Box::pin(async move {
             let small = request.encoded_len() < LARGE;
+            if small && has_entries(&request) {
+                return self.replicate(to, request).await;
+            }
             let purpose = if small { Purpose::Calls } else { Purpose::LargeCalls };
             let answered = self.client(to, purpose)?.call(request).await;
             answered.map(tonic::Response::into_inner).map_err(|status| self.failed(to, status))
@@ -202,6 +225,10 @@ impl Transport for GrpcTransport {
             answered.map(tonic::Response::into_inner).map_err(|status| self.failed(to, status))
         })
     }
+}
+
+fn has_entries(request: &RaftRequest) -> bool {
+    matches!(&request.request, Some(Request::AppendEntries(append)) if !append.entries.is_empty())
 }
 
 /// Whether the member can have carried out the request that ended with this status.

@@ -86,6 +86,9 @@ async fn only_managers_may_call_the_raft_service() {
         let request = RaftRequest::default();
         let refused = RaftClient::new(channel.clone()).call(request).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
+        let appends = tokio_stream::iter([RaftRequest::default()]);
+        let refused = RaftClient::new(channel.clone()).replicate(appends).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
         let parts = tokio_stream::iter([SnapshotPart::default()]);
         let refused = RaftClient::new(channel).install(parts).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
@@ -94,6 +97,29 @@ async fn only_managers_may_call_the_raft_service() {
     drop(serving);
     founder.shutdown().await;
     joiner.shutdown().await;
+}
+
+/// Otherwise a manager that was removed could use an open stream without a new check.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_ends_a_stream_that_its_caller_keeps_open() {
+    let home = tempfile::tempdir().unwrap();
+    let root = RootCa::generate(Timestamp::now()).unwrap();
+    let host = test_host(home.path(), &root, 0).await;
+    let channel = tls::channel(&host.addr.to_string(), &host.credentials).unwrap();
+    let raft = super::found(host.options).await;
+    let _serving = serve(host.listener, host.credentials, &raft);
+    let status = raft.peers().request(raft.peers().me(), crate::rpc::Request::Status(()));
+    let (requests, outgoing) = tokio::sync::mpsc::channel(1);
+    requests.send(status).await.unwrap();
+
+    let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
+    let mut answers = RaftClient::new(channel).replicate(outgoing).await.unwrap().into_inner();
+
+    assert!(answers.message().await.unwrap().is_some());
+    let next = tokio::time::timeout_at(soon().into(), answers.message()).await;
+    assert!(!matches!(next.unwrap(), Ok(Some(_))));
+    drop(requests);
+    raft.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,61 @@
+//! A stream that carries a series of appends to one member.
+//!
+//! A call of its own for each append costs headers, trailers and two tasks. But access is checked
+//! per call, and an open call delays the stop of a manager. So a stream lasts only a short time.
+
+use std::future::Future as _;
+use std::time::Duration;
+
+use futures::stream;
+use swarm_proto::v1::raft_client::RaftClient;
+use swarm_proto::v1::{RaftRequest, RaftResponse};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
+/// How long a stream takes further requests.
+const LIFETIME: Duration = Duration::from_millis(100);
+/// How long the member reads further requests, whatever the caller does.
+pub(super) const MAX_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The caller's end. Dropping it cancels the request that is on its way.
+pub(super) struct AppendStream {
+    requests: mpsc::Sender<RaftRequest>,
+    answers: Streaming<RaftResponse>,
+}
+
+impl AppendStream {
+    /// Sends the request on the stream `open`, or on a new one if that has ended. Returns the answer
+    /// and the stream for the next request.
+    pub(super) async fn call(
+        open: Option<Self>,
+        client: RaftClient<Channel>,
+        request: RaftRequest,
+    ) -> Result<(RaftResponse, Self), Status> {
+        let mut this = match open {
+            Some(open) => match open.requests.try_send(request) {
+                Ok(()) => open,
+                Err(refused) => Self::open(client, refused.into_inner()).await?,
+            },
+            None => Self::open(client, request).await?,
+        };
+        let answer = this.answers.message().await?;
+        Ok((answer.ok_or_else(|| Status::unavailable("the member ended the stream"))?, this))
+    }
+
+    async fn open(mut client: RaftClient<Channel>, first: RaftRequest) -> Result<Self, Status> {
+        let (requests, mut waiting) = mpsc::channel(1);
+        requests.try_send(first).map_err(|error| Status::internal(error.to_string()))?;
+        let mut end = Box::pin(sleep(LIFETIME));
+        let outgoing = stream::poll_fn(move |context| {
+            if end.as_mut().poll(context).is_ready() {
+                // A request that is in the channel already is still sent.
+                waiting.close();
+            }
+            waiting.poll_recv(context)
+        });
+        let answers = client.replicate(outgoing).await?.into_inner();
+        Ok(Self { requests, answers })
+    }
+}
