@@ -49,7 +49,7 @@ impl Raft {
         let (limits, fault) = (options.limits, store.fault.clone());
         let (snapshots, restored) = open_snapshots(store, log.clone(), &manifest).await?;
         let members = restored.as_ref().map(|(meta, _)| meta.last_membership.membership());
-        log.open_at(&options.addr, manifest.member, members);
+        let has_resigned = log.open_at(&options.addr, manifest.member, members);
         let state_machine =
             StateMachine::new(restored, snapshots.clone(), limits.watch_backlog, fault.clone());
         let publisher = state_machine.publisher();
@@ -61,6 +61,7 @@ impl Raft {
         let (set_heartbeats, heartbeats) = watch::channel(HeartbeatMode::default());
         let network = Network {
             peers: peers.clone(),
+            log: log.clone(),
             snapshots: snapshots.clone(),
             heartbeat: options.heartbeat,
             lease: lease.clone(),
@@ -121,7 +122,13 @@ impl Raft {
         let mut tasks = JoinSet::new();
         tasks.spawn({
             let (granted_lease, heartbeat) = (granted_lease.clone(), options.heartbeat);
-            async move { granted_lease.run(heartbeat).await }
+            let (shortest, longest) = options.election;
+            async move {
+                if has_resigned {
+                    granted_lease.wait_for_leader(shortest + longest).await;
+                }
+                granted_lease.run(heartbeat).await;
+            }
         });
         tasks.spawn(watcher.run());
         tasks.spawn(proposer.run(queue.clone(), leadership.clone()));

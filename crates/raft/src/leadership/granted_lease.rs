@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::types::Types;
 
@@ -63,6 +63,14 @@ impl GrantedLease {
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut reasons);
         self.raft.runtime_config().elect(!reasons.has_leader && !reasons.takes_snapshot);
+    }
+
+    /// Starts no election until a leader sends an append, for `time_limit` at most. Without this, a
+    /// former leader would raise its term soon after its start, and depose its successor.
+    pub(crate) async fn wait_for_leader(&self, time_limit: Duration) {
+        self.change(|reasons| reasons.has_leader = true);
+        let mut granted = self.granted.subscribe();
+        let _ = timeout(time_limit, granted.wait_for(Option::is_some)).await;
     }
 
     /// Allows elections once the lease is over. Runs until the owner drops it.

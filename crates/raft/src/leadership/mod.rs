@@ -220,7 +220,7 @@ impl LeadershipWatcher {
     /// Waits until everything that was ever acknowledged is applied here. Returns false if a quorum
     /// does not agree within a lease.
     ///
-    /// openraft 0.9 writes no first entry for a leader that it restores after a restart, and takes
+    /// openraft 0.9 writes no first entry for a single member that leads again after a restart. It takes
     /// the commit index from the disk, which is older than the last acknowledgement. So the whole
     /// log has to be committed again, with an entry of this term, before anything is read here.
     async fn catch_up(&self, term: u64) -> bool {

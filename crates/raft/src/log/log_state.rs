@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use openraft::EntryPayload;
 
 use crate::log::manifest::{Anchor, SnapshotRef};
-use crate::types::{LeaderId, LogEntry, LogId, Membership, Vote};
+use crate::types::{LeaderId, LogEntry, LogId, MemberId, Membership, Vote};
 
 /// Maximum encoded size of the entries in memory.
 const MAX_CACHE_BYTES: u64 = 8 << 20;
@@ -20,8 +20,10 @@ pub(crate) struct LogState {
     pub(crate) vote: Option<Vote>,
     /// The last membership in the log.
     pub(crate) members: Option<Membership>,
-    /// Whether this member was the leader, and now starts at another address than the log lists.
-    pub(crate) has_moved: bool,
+    /// The raft id of this member.
+    pub(crate) member: Option<MemberId>,
+    /// Whether this member was the leader before its start, and must be elected again.
+    pub(crate) has_resigned: bool,
     /// Known to be committed. Written with the next entries.
     pub(crate) committed: Option<LogId>,
     pub(crate) floor: Option<LogId>,
@@ -49,6 +51,14 @@ impl LogState {
             self.members = Some(members.clone());
         }
         self.cache.push_back(entry);
+    }
+
+    /// Whether this member leads, and has made this entry of groups in its present term.
+    pub(crate) fn is_own_proposal(&self, entry: &LogEntry) -> bool {
+        let leader = entry.log_id.leader_id;
+        matches!(entry.payload, EntryPayload::Normal(_))
+            && self.member == Some(leader.node_id)
+            && self.vote == Some(Vote::new_committed(leader.term, leader.node_id))
     }
 
     fn extend(&mut self, id: LogId) {

@@ -5,6 +5,9 @@
 //! [`manifest`] records the minimum content of both, which [`open`] checks. [`log_state`] has
 //! recent entries in memory.
 //!
+//! A leader sends an entry while its own disk syncs it. openraft 0.9 cannot do that, so the log
+//! reports the entry as written at once, and delays its commit instead: see [`Log::synced`].
+//!
 //! The thread ends with the first error, and all later calls fail: a failed sync is never retried.
 
 mod force_new_cluster;
@@ -62,6 +65,8 @@ struct Shared {
     free_space: watch::Sender<FreeSpace>,
     /// Notified after entries were written or dropped.
     changed: Notify,
+    /// Index of the first entry that openraft takes as written, although its sync has not ended.
+    unsynced: watch::Sender<Option<u64>>,
 }
 
 impl Shared {
@@ -71,15 +76,34 @@ impl Shared {
 }
 
 impl Log {
-    /// Records the present address; `known` is the membership in the snapshot. A leader that
-    /// restarts at another address must be elected again: it may be a copy, and both would lead in
-    /// the same term.
-    pub(crate) fn open_at(&self, addr: &str, member: MemberId, known: Option<&Membership>) {
+    /// Records this member and its present address; `known` is the membership in the snapshot.
+    /// Returns whether this member was the leader of others.
+    ///
+    /// Such a leader must be elected again. It may have sent an entry that its own disk lost, and
+    /// would give the same id to another entry. So must a leader that restarts at another address:
+    /// it may be a copy, and both would lead in the same term.
+    pub(crate) fn open_at(&self, addr: &str, member: MemberId, known: Option<&Membership>) -> bool {
         let mut state = self.shared.state();
         let known = state.members.as_ref().or(known);
-        let known = known.and_then(|known| known.get_node(&member));
+        let has_others = known.is_some_and(|known| known.nodes().any(|(id, _)| *id != member));
+        let has_moved =
+            known.and_then(|known| known.get_node(&member)).is_some_and(|it| it.addr != addr);
         let led = state.vote.is_some_and(|vote| vote.leader_id.node_id == member);
-        state.has_moved = led && known.is_some_and(|known| known.addr != addr);
+        (state.member, state.has_resigned) = (Some(member), led && (has_others || has_moved));
+        led && has_others
+    }
+
+    /// Waits until the entries up to `upto` are on the disk of this leader. openraft counts the
+    /// leader towards the quorum before that, so every use of a commit index must wait here.
+    pub(crate) async fn synced(&self, upto: Option<LogId>) -> Result<(), StopReason> {
+        let is_synced =
+            |first: &Option<u64>| first.zip(upto).is_none_or(|(first, upto)| upto.index < first);
+        let mut unsynced = self.shared.unsynced.subscribe();
+        tokio::select! {
+            biased;
+            _ = unsynced.wait_for(is_synced) => Ok(()),
+            () = self.requests.closed() => Err(self.fault.stopped()),
+        }
     }
 
     /// Sends a request to the thread and waits for its answer.
@@ -242,11 +266,14 @@ impl RaftLogStorage<Types> for Log {
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         let state = self.shared.state();
-        let leads_on = |vote: Vote| vote.committed && !state.has_moved;
+        let leads_on = |vote: Vote| vote.committed && !state.has_resigned;
         Ok(state.vote.map(|vote| Vote { committed: leads_on(vote), ..vote }))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        // openraft applies entries after this call. It sends no heartbeats while it waits, so a
+        // leader whose disk hangs is replaced.
+        self.synced(committed).await.map_err(write_error)?;
         // Written with the next entries. After a crash the members commit again.
         self.shared.state().committed = committed;
         Ok(())
@@ -262,10 +289,19 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().collect();
-        {
+        let are_own = {
             let mut state = self.shared.state();
             entries.iter().cloned().for_each(|entry| state.push(entry));
-        }
+            entries.iter().all(|entry| state.is_own_proposal(entry))
+        };
+        let first = entries.first().map(|entry| entry.log_id.index);
+        let callback = if are_own && first.is_some() && self.shared.unsynced.borrow().is_none() {
+            self.shared.unsynced.send_replace(first);
+            callback.log_io_completed(Ok(()));
+            None
+        } else {
+            Some(callback)
+        };
         let sent = self.requests.send(Request::Append { entries, callback }).await;
         sent.map_err(|_| write_error(self.fault.stopped()))
     }

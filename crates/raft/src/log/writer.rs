@@ -38,7 +38,8 @@ use crate::types::{LogEntry, LogFlushed, LogId, Vote};
 pub(super) enum Request {
     Append {
         entries: Vec<LogEntry>,
-        callback: LogFlushed,
+        /// `None` if openraft has its answer already, and the commit waits for the sync.
+        callback: Option<LogFlushed>,
     },
     SaveVote {
         vote: Vote,
@@ -182,7 +183,11 @@ impl Writer {
             Request::Append { entries, callback } => {
                 let appended = self.append(&entries);
                 self.noted(appended)?;
-                callback.log_io_completed(Ok(()));
+                if let Some(callback) = callback {
+                    callback.log_io_completed(Ok(()));
+                } else {
+                    self.shared.unsynced.send_replace(None);
+                }
             }
             Request::SaveVote { vote, answer } => {
                 let saved = self.save_vote(vote);

@@ -1,6 +1,6 @@
 //! Group commit: writes the waiting proposals as entries, one entry at a time.
 //!
-//! openraft 0.9 waits for the disk with every write, while the queue collects the next entry. So
+//! The queue collects the next entry while this one waits for the disks of a quorum. So
 //! the slower the disk is, the more proposals share an entry.
 
 use std::sync::Arc;

@@ -33,6 +33,7 @@ use super::{Request, Response};
 use crate::fault::Fault;
 use crate::leadership::lease::Lease;
 use crate::leadership::{HeartbeatMode, Leadership};
+use crate::log::Log;
 use crate::records::{RecordError, vote};
 use crate::snapshot::Snapshots;
 use crate::types::{LogEntry, LogId, Member, MemberId, SnapshotMeta, Types, Vote};
@@ -44,6 +45,7 @@ const CHUNKS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) peers: Peers,
+    pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
     pub(crate) heartbeat: Duration,
     pub(crate) lease: Lease,
@@ -87,6 +89,8 @@ impl RaftNetwork<Types> for Client {
         if *self.network.heartbeats.borrow() == HeartbeatMode::Paused {
             return Err(failed(&RpcError::Unreachable("this leader has no quorum".into())));
         }
+        let synced = self.network.log.synced(append.leader_commit).await;
+        synced.map_err(|reason| failed(&RpcError::Unreachable(reason.to_string())))?;
         // A member that forwards proposals waits for the commit index before it answers them.
         if self.notices.replace_by(&append)
             && !self.network.peers.forwarded_within(self.to, self.network.heartbeat)

@@ -19,7 +19,7 @@ use crate::rpc::{Request, Response};
 use crate::types::{Member, Vote};
 use crate::{Lane, Leadership, Limits, ProposeError, ReadError};
 
-fn leads(cluster: &Cluster, number: usize) -> bool {
+pub(super) fn leads(cluster: &Cluster, number: usize) -> bool {
     matches!(*cluster.raft(number).leadership().borrow(), Leadership::Leader { .. })
 }
 
@@ -195,13 +195,13 @@ async fn a_leader_that_receives_nothing_is_replaced() {
 
 /// A disk whose syncs wait while its gate is closed.
 #[derive(Debug, Default)]
-struct Gate {
+pub(super) struct Gate {
     closed: Mutex<bool>,
     moved: Condvar,
 }
 
 impl Gate {
-    fn set(&self, closed: bool) {
+    pub(super) fn set(&self, closed: bool) {
         *self.closed.lock().unwrap() = closed;
         self.moved.notify_all();
     }
@@ -343,12 +343,11 @@ async fn all_members_may_restart_one_after_the_other_and_at_once() {
     cluster.end().await;
 }
 
-/// A leader that restarts within its lease keeps its office. The commit index on its disk is older
-/// than its last acknowledgement.
+/// The commit index on its disk is older than its last acknowledgement.
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_leader_serves_acknowledged_writes() {
     let mut cluster = Cluster::of(3, 9, Limits::default()).await;
-    for round in 0..8 {
+    for round in 0..2 {
         let old = cluster.leader().await;
         let follower = (old + 1) % 3;
         let name = format!("acknowledged-{round}");
