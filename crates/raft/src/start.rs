@@ -11,6 +11,7 @@ use crate::leadership::granted_lease::GrantedLease;
 use crate::leadership::lease::Lease;
 use crate::leadership::{
     HeartbeatMode, Leadership, LeadershipWatcher, TransferState, leave_full_disk,
+    replace_ended_leaders,
 };
 use crate::log::manifest::Manifest;
 use crate::log::{Log, OpenedLog, Seal, StoreOptions};
@@ -163,7 +164,9 @@ impl Raft {
             tasks: Mutex::new(tasks),
         };
         let this = Self(Arc::new(inner));
-        // The task has a weak handle: a strong one would keep the store running.
+        // These tasks have weak handles: a strong one would keep the store running.
+        let granted_lease = this.0.granted_lease.clone();
+        drop(this.spawn(replace_ended_leaders(Arc::downgrade(&this.0), granted_lease)));
         drop(this.spawn(leave_full_disk(Arc::downgrade(&this.0), this.leadership())));
         Ok(this)
     }

@@ -19,16 +19,15 @@ use rig::{MANAGERS, Rig, Stop};
 const TASKS: usize = 30;
 
 pub(crate) fn run(effort: Effort) -> Outcome {
-    let (kills, rounds) = match effort {
-        Effort::Full => (20, 10),
-        Effort::Smoke => (2, 1),
+    let rounds = match effort {
+        Effort::Full => 10,
+        Effort::Smoke => 1,
     };
     let host = HostLoad::look()?;
     let rig = Rig::up()?;
     for (name, node) in [("manager", "m2"), ("worker", "w1")] {
         figure(&format!("cluster_{name}_rss"), resident(rig.pid(node)?)? as f64 / 1e6, "MB");
     }
-    repeat("cluster_leader_killed_to_write", kills, || rig.lose_leader(Stop::Killed))?;
     repeat("cluster_leader_stopped_to_write", rounds, || rig.lose_leader(Stop::Graceful))?;
 
     rig.serve(TASKS)?;
@@ -46,6 +45,18 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     repeat("cluster_leader_and_worker_lost_to_moved", rounds, || rig.lose_both(TASKS))?;
     repeat("cluster_worker_joins", rounds, || rig.join("worker"))?;
     repeat("cluster_manager_joins", rounds, || rig.join("manager"))?;
+    host.report()
+}
+
+/// Measures only the loss of the leader's process.
+pub(crate) fn failover(effort: Effort) -> Outcome {
+    let kills = match effort {
+        Effort::Full => 20,
+        Effort::Smoke => 2,
+    };
+    let host = HostLoad::look()?;
+    let rig = Rig::up()?;
+    repeat("cluster_leader_killed_to_write", kills, || rig.lose_leader(Stop::Killed))?;
     host.report()
 }
 

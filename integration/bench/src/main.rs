@@ -52,13 +52,14 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 24] = [
+const BENCHES: [Bench; 25] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
     Bench { name: "tasks", run: tasks::run },
     Bench { name: "updates", run: updates::run },
     Bench { name: "cluster", run: cluster::run },
+    Bench { name: "failover", run: cluster::failover },
     Bench { name: "networks", run: networks::run },
     Bench { name: "published", run: networks::published },
     Bench { name: "ready", run: networks::ready },

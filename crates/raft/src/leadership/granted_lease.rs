@@ -8,7 +8,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::types::Types;
@@ -21,6 +21,8 @@ pub(crate) struct GrantedLease {
     shortened: Notify,
     raft: openraft::Raft<Types>,
     reasons: Mutex<Reasons>,
+    /// Shared by answers to appends and to candidates. An early election excludes them.
+    answers: RwLock<()>,
     /// Time between the end of the lease and an election, as a fraction of the lease. It is random,
     /// because members that start elections at the same time split the votes.
     spread: f64,
@@ -38,7 +40,8 @@ impl GrantedLease {
         // If openraft's own lease is longer, openraft waits for it too.
         let spread = rand::random_range(0.33..0.66);
         let (granted, shortened) = (watch::Sender::new(None), Notify::new());
-        Self { granted, shortened, raft, reasons: Mutex::default(), spread }
+        let (reasons, answers) = (Mutex::default(), RwLock::new(()));
+        Self { granted, shortened, raft, reasons, answers, spread }
     }
 
     /// Grants the leader a lease from `heard` on. Replaces an earlier lease, also by a shorter one.
@@ -51,7 +54,39 @@ impl GrantedLease {
 
     /// Whether this member must not vote for another leader.
     pub(crate) fn is_valid(&self) -> bool {
-        self.granted.borrow().is_some_and(|(received_at, lease)| received_at.elapsed() < lease)
+        self.valid_until().is_some()
+    }
+
+    fn valid_until(&self) -> Option<Instant> {
+        let end = self.granted.borrow().map(|(received_at, lease)| received_at + lease);
+        end.filter(|end| Instant::now() < *end)
+    }
+
+    /// Waits until the present lease, or else the next one, ends without a renewal.
+    pub(crate) async fn expired(&self) {
+        let mut granted = self.granted.subscribe();
+        if !self.is_valid() {
+            // The sender is a part of `self`, so this cannot fail.
+            let _ = granted.changed().await;
+        }
+        while let Some(end) = self.valid_until() {
+            sleep_until(end).await;
+        }
+    }
+
+    /// Held from the arrival of an append or of a request for a vote until its answer.
+    pub(crate) async fn answering(&self) -> RwLockReadGuard<'_, ()> {
+        self.answers.read().await
+    }
+
+    /// Keeps this member from granting a lease or a vote. `None` while it answers a request.
+    pub(crate) fn stop_answering(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        self.answers.try_write().ok()
+    }
+
+    /// Whether this member takes a snapshot, and therefore gets no appends.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.reasons.lock().unwrap_or_else(PoisonError::into_inner).takes_snapshot
     }
 
     /// Keeps this member from starting an election while it takes a snapshot.

@@ -7,6 +7,7 @@
 //! A leader that can send but not receive would block elections. So while a leader has no quorum,
 //! it pauses its heartbeats most of the time.
 
+mod early_election;
 pub(crate) mod granted_lease;
 pub(crate) mod lease;
 pub(crate) mod state;
@@ -18,6 +19,7 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
+pub(crate) use self::early_election::replace_ended_leaders;
 use self::lease::Lease;
 use self::lease::backoff::Tenure;
 pub use self::state::Leadership;

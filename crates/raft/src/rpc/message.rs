@@ -77,9 +77,16 @@ pub(crate) fn appended(
     })
 }
 
+fn put_candidacy(request: &VoteRequest<MemberId>) -> v1::RequestVote {
+    v1::RequestVote { vote: Some(put_vote(request.vote)), last: request.last_log_id.map(put_log_id) }
+}
+
 pub(crate) fn put_vote_request(request: &VoteRequest<MemberId>) -> Request {
-    let (vote, last) = (Some(put_vote(request.vote)), request.last_log_id.map(put_log_id));
-    Request::RequestVote(v1::RequestVote { vote, last })
+    Request::RequestVote(put_candidacy(request))
+}
+
+pub(crate) fn put_pre_vote(request: &VoteRequest<MemberId>) -> Request {
+    Request::PreVote(put_candidacy(request))
 }
 
 pub(crate) fn vote_request(message: v1::RequestVote) -> Result<VoteRequest<MemberId>, RecordError> {

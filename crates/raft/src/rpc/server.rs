@@ -82,6 +82,7 @@ impl RaftService {
                 self.append(append.try_into().map_err(malformed)?).await?
             }
             Request::RequestVote(request) => self.vote(request).await?,
+            Request::PreVote(request) => self.pre_vote(request).await?,
             Request::Status(()) => Response::Status(self.raft.status()),
             Request::ReceivedChunks(id) => {
                 Response::ReceivedChunks(self.raft.snapshots().received_chunks(&id))
@@ -107,6 +108,7 @@ impl RaftService {
         let Append { entries, has_quorum, lease } = append;
         check_elected(&entries.vote)?;
         self.check_free_space(&entries)?;
+        let _answering = self.raft.granted_lease().answering().await;
         let received_at = tokio::time::Instant::now();
         let raft = self.raft.openraft().clone();
         let answer = self.ask(async move { raft.append_entries(entries).await }).await?;
@@ -121,11 +123,18 @@ impl RaftService {
         if request.vote.is_committed() {
             return Err(Status::invalid_argument("a leader does not ask for votes"));
         }
+        let _answering = self.raft.granted_lease().answering().await;
         if self.raft.granted_lease().is_valid() {
             return Ok(put_vote_result(&self.raft.refused_vote()));
         }
         let raft = self.raft.openraft().clone();
         Ok(put_vote_result(&self.ask(async move { raft.vote(request).await }).await?))
+    }
+
+    async fn pre_vote(&self, request: v1::RequestVote) -> Result<Response, Status> {
+        let (raft, request) = (self.raft.clone(), vote_request(request).map_err(malformed)?);
+        let answer = async move { raft.pre_vote(&request).await.map_err(RaftError::Fatal) };
+        Ok(put_vote_result(&self.ask(answer).await?))
     }
 
     /// Refuses entries if the disk has no room for them: a failed write would stop this member. It

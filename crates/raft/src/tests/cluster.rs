@@ -29,6 +29,8 @@ use crate::{Lane, Leadership, Limits, Options, ProposeError, Raft};
 struct Faults {
     /// Pairs of sender and receiver whose messages are lost.
     cut: BTreeSet<(usize, usize)>,
+    /// Pairs of caller and receiver whose connections a firewall resets, and the number of resets.
+    resets: BTreeMap<(usize, usize), usize>,
     /// Lost and duplicated messages per thousand.
     lost: u32,
     twice: u32,
@@ -76,8 +78,27 @@ impl Net {
         self.faults.lock().unwrap().cut.insert((from, to));
     }
 
+    /// Resets all connections between the two members, as a firewall does.
+    pub(super) fn reset(&self, one: usize, other: usize) {
+        self.faults.lock().unwrap().resets.extend([((one, other), 0), ((other, one), 0)]);
+    }
+
+    /// Number of calls from the first member to the second that were reset.
+    pub(super) fn resets(&self, from: usize, to: usize) -> usize {
+        self.faults.lock().unwrap().resets[&(from, to)]
+    }
+
+    fn connect(&self, from: usize, to: usize) -> Result<(), RpcError> {
+        let mut faults = self.faults.lock().unwrap();
+        let Some(resets) = faults.resets.get_mut(&(from, to)) else { return Ok(()) };
+        *resets += 1;
+        Err(RpcError::Unreachable("connection refused".into()))
+    }
+
     pub(super) fn heal(&self) {
-        self.faults.lock().unwrap().cut.clear();
+        let mut faults = self.faults.lock().unwrap();
+        faults.cut.clear();
+        faults.resets.clear();
     }
 
     fn passes(&self, from: usize, to: usize) -> bool {
@@ -126,6 +147,7 @@ impl Transport for End {
     ) -> BoxFuture<'a, Result<RaftResponse, RpcError>> {
         Box::pin(async move {
             let (there, server) = self.net.server(&to.addr)?;
+            self.net.connect(self.me, there)?;
             self.net.carry(request.encoded_len()).await;
             self.net.travel().await;
             if !self.net.passes(self.me, there) {

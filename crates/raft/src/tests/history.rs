@@ -78,7 +78,7 @@ async fn nemesis(cluster: &mut Cluster, running: &Running, random: &mut StdRng) 
     let victim = random.random_range(0..MEMBERS);
     let other = (victim + 1) % MEMBERS;
     let pause = Duration::from_millis(random.random_range(200..1800));
-    let what = match random.random_range(0..5) {
+    let what = match random.random_range(0..7) {
         0 => {
             running.lock().unwrap()[victim] = None;
             cluster.kill(victim).await;
@@ -101,6 +101,20 @@ async fn nemesis(cluster: &mut Cluster, running: &Running, random: &mut StdRng) 
             cluster.net.weather(50, 100, Duration::from_millis(60));
             tokio::time::sleep(pause).await;
             "weather"
+        }
+        4 => {
+            let leader = cluster.leader().await;
+            (1..MEMBERS).for_each(|step| cluster.net.reset(leader, (leader + step) % MEMBERS));
+            tokio::time::sleep(pause).await;
+            "reset the connections of the leader"
+        }
+        5 => {
+            let leader = cluster.leader().await;
+            running.lock().unwrap()[leader] = None;
+            cluster.kill(leader).await;
+            cluster.start(leader).await;
+            running.lock().unwrap()[leader] = Some(cluster.raft(leader).clone());
+            "restart the leader within its lease"
         }
         _ => {
             // The old leader does not know that it was replaced.

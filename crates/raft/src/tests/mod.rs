@@ -5,6 +5,7 @@ mod backoff;
 mod cluster;
 mod crash;
 pub(crate) mod damage;
+mod early_election;
 mod elections;
 mod force;
 mod full;

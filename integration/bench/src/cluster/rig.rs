@@ -96,22 +96,17 @@ impl Rig {
         let managers = self.managers()?;
         let (leader, other) = (&managers[0], &managers[1]);
         let client = self.client(other);
+        let pid = self.pid(leader)?;
         self.write(&client)?;
         let took = {
             let start = Instant::now();
-            self.end(leader, stop)?;
+            end(pid, stop)?;
             self.write(&client)?;
             start.elapsed()
         };
         self.start(leader);
         let _ = self.managers()?;
         Ok(took)
-    }
-
-    fn end(&self, node: &str, stop: Stop) -> Result<()> {
-        let signal = if stop == Stop::Killed { "-KILL" } else { "-TERM" };
-        let ended = Command::new("kill").args([signal, &self.pid(node)?.to_string()]).status()?;
-        if ended.success() { Ok(()) } else { Err(format!("{node} was not signalled").into()) }
     }
 
     /// Starts a node whose daemon has ended or is about to.
@@ -192,7 +187,7 @@ impl Rig {
         let client = self.client(&managers[1]);
         let (lost, left) = self.workers(&client);
         let start = Instant::now();
-        self.end(&managers[0], Stop::Killed)?;
+        end(self.pid(&managers[0])?, Stop::Killed)?;
         let _ = self.cluster.dev(&["partition", lost]).ok();
         until("the tasks moved", || (self.on(&client, left) == tasks).then_some(()))?;
         let took = start.elapsed();
@@ -238,6 +233,12 @@ impl Rig {
             self.cluster.swarm(node, &["join", "--token", &token, &format!("{address}:2377")]).ok();
         Ok(start.elapsed())
     }
+}
+
+fn end(pid: u32, stop: Stop) -> Result<()> {
+    let signal = if stop == Stop::Killed { "-KILL" } else { "-TERM" };
+    let ended = Command::new("kill").args([signal, &pid.to_string()]).status()?;
+    if ended.success() { Ok(()) } else { Err(format!("process {pid} was not signalled").into()) }
 }
 
 /// Looks until there is something.

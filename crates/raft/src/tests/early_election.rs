@@ -1,0 +1,84 @@
+//! Elections at the end of the lease. The followers' timers are off, so every election is an early
+//! one.
+
+use std::time::{Duration, Instant};
+
+use super::cluster::Cluster;
+use super::eventually;
+use crate::Limits;
+
+/// A cluster, its leader and its followers.
+async fn without_timers(seed: u64) -> (Cluster, usize, [usize; 2]) {
+    let cluster = Cluster::of(3, seed, Limits::default()).await;
+    let leader = cluster.leader().await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for follower in followers {
+        cluster.raft(follower).openraft().runtime_config().tick(false);
+    }
+    (cluster, leader, followers)
+}
+
+/// Writes an entry, and waits until all members have it.
+async fn write_to_all(cluster: &Cluster, leader: usize) {
+    cluster.put(leader, "before", b"").await;
+    let last = |number: usize| cluster.raft(number).0.log.last();
+    eventually("all have it", || (0..3).all(|number| last(number) == last(leader))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_leader_is_replaced_without_the_election_timeout() {
+    let (mut cluster, old, followers) = without_timers(81).await;
+    write_to_all(&cluster, old).await;
+    let term = cluster.raft(old).info().term;
+
+    cluster.kill(old).await;
+
+    let has_leader = |number: &usize| {
+        let vote = cluster.raft(*number).openraft().metrics().borrow().vote;
+        vote.committed && vote.leader_id.term == term + 1
+    };
+    eventually("one election is enough", || followers.iter().all(has_leader)).await;
+    cluster.end().await;
+}
+
+/// The followers cannot tell this from the end of the leader's process.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_follower_votes_within_the_lease_of_a_leader_whose_connections_are_reset() {
+    let (cluster, old, followers) = without_timers(82).await;
+    let (term, lease) = (cluster.raft(old).info().term, cluster.raft(old).0.lease.get());
+    let before_last_append = Instant::now();
+    write_to_all(&cluster, old).await;
+
+    for follower in followers {
+        cluster.net.reset(old, follower);
+    }
+
+    let has_voted = |number: &usize| cluster.raft(*number).info().term > term;
+    eventually("a follower votes", || followers.iter().any(has_voted)).await;
+    let waited = before_last_append.elapsed();
+    assert!(waited >= lease, "a follower voted after {waited:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_follower_whose_connections_are_reset_does_not_raise_its_term() {
+    let (cluster, leader, [refused, other]) = without_timers(83).await;
+    write_to_all(&cluster, leader).await;
+    let term = cluster.raft(leader).info().term;
+    // The other follower hears the leader, but a busy machine could delay that beyond a lease.
+    let renew = || {
+        let lease = cluster.raft(other).granted_lease();
+        lease.grant(tokio::time::Instant::now(), Duration::from_secs(60));
+    };
+
+    cluster.net.reset(leader, refused);
+
+    let terms = || [leader, refused, other].map(|number| cluster.raft(number).info().term);
+    eventually("it has tried five times", || {
+        renew();
+        cluster.net.resets(refused, leader) >= 5 || terms() != [term; 3]
+    })
+    .await;
+    assert_eq!(terms(), [term; 3]);
+    cluster.end().await;
+}
