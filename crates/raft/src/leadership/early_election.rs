@@ -94,7 +94,8 @@ impl Raft {
     async fn ask_voters(&self, request: &VoteRequest<MemberId>, leader: MemberId) -> PreVote {
         let membership = self.membership();
         let others = membership.voter_ids().filter(|id| *id != self.0.member);
-        let others: Vec<_> = others.filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
+        let others: Vec<_> =
+            others.filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
         let mut asked = Vec::new();
         for other in &others {
             asked.push(self.0.peers.call(*other, put_pre_vote(request), self.0.heartbeat));

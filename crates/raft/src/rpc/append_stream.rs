@@ -3,14 +3,15 @@
 //! A call of its own for each append costs headers, trailers and two tasks. But access is checked
 //! per call, and an open call delays the stop of a manager. So a stream lasts only a short time.
 
-use std::future::Future as _;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::stream;
+use futures::{FutureExt as _, Stream};
 use swarm_proto::v1::raft_client::RaftClient;
 use swarm_proto::v1::{RaftRequest, RaftResponse};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
@@ -45,17 +46,28 @@ impl AppendStream {
     }
 
     async fn open(mut client: RaftClient<Channel>, first: RaftRequest) -> Result<Self, Status> {
-        let (requests, mut waiting) = mpsc::channel(1);
+        let (requests, waiting) = mpsc::channel(1);
         requests.try_send(first).map_err(|error| Status::internal(error.to_string()))?;
-        let mut end = Box::pin(sleep(LIFETIME));
-        let outgoing = stream::poll_fn(move |context| {
-            if end.as_mut().poll(context).is_ready() {
-                // A request that is in the channel already is still sent.
-                waiting.close();
-            }
-            waiting.poll_recv(context)
-        });
+        let outgoing = Outgoing { waiting, end: Box::pin(sleep(LIFETIME)) };
         let answers = client.replicate(outgoing).await?.into_inner();
         Ok(Self { requests, answers })
+    }
+}
+
+/// The requests of a stream, until the end of its lifetime.
+struct Outgoing {
+    waiting: mpsc::Receiver<RaftRequest>,
+    end: Pin<Box<Sleep>>,
+}
+
+impl Stream for Outgoing {
+    type Item = RaftRequest;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RaftRequest>> {
+        if self.end.poll_unpin(context).is_ready() {
+            // A request that is in the channel already is still sent.
+            self.waiting.close();
+        }
+        self.waiting.poll_recv(context)
     }
 }

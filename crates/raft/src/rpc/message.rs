@@ -78,7 +78,10 @@ pub(crate) fn appended(
 }
 
 fn put_candidacy(request: &VoteRequest<MemberId>) -> v1::RequestVote {
-    v1::RequestVote { vote: Some(put_vote(request.vote)), last: request.last_log_id.map(put_log_id) }
+    v1::RequestVote {
+        vote: Some(put_vote(request.vote)),
+        last: request.last_log_id.map(put_log_id),
+    }
 }
 
 pub(crate) fn put_vote_request(request: &VoteRequest<MemberId>) -> Request {

@@ -11,8 +11,8 @@ use std::future::Future;
 use std::iter;
 use std::time::Duration;
 
-use futures::{FutureExt as _, StreamExt as _};
 use futures::stream::FuturesOrdered;
+use futures::{FutureExt as _, StreamExt as _};
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };

@@ -25,7 +25,9 @@ async fn followers_get_an_entry_before_the_sync_of_the_leader_but_do_not_apply_i
     gates[leader].set(true);
     let raft = cluster.raft(leader).clone();
     let begun =
-        tokio::spawn(async move { raft.propose(Lane::Control, create("early", b""), soon()).await });
+        tokio::spawn(
+            async move { raft.propose(Lane::Control, create("early", b""), soon()).await },
+        );
     eventually("the follower has it", || cluster.raft(follower).0.log.last() > before).await;
     eventually("the lease is over", || !leads(&cluster, leader)).await;
 
