@@ -9,8 +9,7 @@ pub enum Leadership {
     Leader {
         /// Grows with every election.
         term: u64,
-        /// Random for each start of the store. A leader that restarts within its lease keeps its
-        /// term.
+        /// Random for each start of the store. A single member that restarts keeps its term.
         incarnation: u64,
     },
     /// This member follows.
