@@ -60,6 +60,14 @@ impl Runtime {
                     && references.len() == 1
                     && content::label(&self.link, manifest, PUBLIC).await?.is_some();
                 let digest = image.digest().or(origin.map(String::as_str)).unwrap_or(manifest);
+                // After a push that compressed layers, only the registry has the documents of that digest.
+                if references.len() == 1
+                    && digest != manifest
+                    && content::label(&self.link, manifest, &index_label(digest)).await?.is_none()
+                {
+                    images.push(None);
+                    continue;
+                }
                 images.push(Some(HeldImage { digest: digest.to_owned(), is_loaded, is_public }));
             }
             Ok(images)
