@@ -28,8 +28,13 @@ impl Containerd {
     /// When it does not in time; the message ends with its log.
     #[must_use]
     pub fn start(dir: &Path) -> Self {
+        Self::with_sharing(dir, "shared")
+    }
+
+    /// `policy` is `shared`, as on real hosts, or `isolated`: then no namespace finds the blobs of another.
+    pub(crate) fn with_sharing(dir: &Path, policy: &str) -> Self {
         let config = dir.join("config.toml");
-        fs::write(&config, config_text(dir))
+        fs::write(&config, config_text(dir, policy))
             .unwrap_or_else(|why| panic!("write {config:?}: {why}"));
         let daemon = Self { dir: dir.to_owned(), child: spawn(dir) };
         daemon.await_socket();
@@ -174,7 +179,7 @@ fn spawn(dir: &Path) -> Child {
     command.spawn().unwrap_or_else(|why| panic!("start containerd: {why}"))
 }
 
-fn config_text(dir: &Path) -> String {
+fn config_text(dir: &Path, policy: &str) -> String {
     let dir = dir.display();
     format!(
         r#"version = 2
@@ -187,7 +192,7 @@ disabled_plugins = [
   "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
 ]
 [plugins."io.containerd.metadata.v1.bolt"]
-content_sharing_policy = "isolated"
+content_sharing_policy = "{policy}"
 [grpc]
 address = "{dir}/c.sock"
 [ttrpc]

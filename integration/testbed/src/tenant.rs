@@ -22,9 +22,9 @@ struct Daemon {
 }
 
 impl Daemon {
-    fn start() -> Arc<Self> {
+    fn start(sharing: &str) -> Arc<Self> {
         let dir = Memory::new();
-        Arc::new(Self { containerd: Containerd::start(dir.0.path()), _dir: dir })
+        Arc::new(Self { containerd: Containerd::with_sharing(dir.0.path(), sharing), _dir: dir })
     }
 }
 
@@ -46,7 +46,7 @@ impl Tenant {
     pub fn shared() -> Self {
         static SHARED: Mutex<Weak<Daemon>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        let daemon = shared.upgrade().unwrap_or_else(Daemon::start);
+        let daemon = shared.upgrade().unwrap_or_else(|| Daemon::start("isolated"));
         *shared = Arc::downgrade(&daemon);
         Self::of(daemon)
     }
@@ -58,7 +58,7 @@ impl Tenant {
     /// As [`Containerd::start`].
     #[must_use]
     pub fn alone() -> Self {
-        Self::of(Daemon::start())
+        Self::of(Daemon::start("shared"))
     }
 
     fn of(daemon: Arc<Daemon>) -> Self {

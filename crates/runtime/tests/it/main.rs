@@ -4,6 +4,7 @@
 
 mod archives;
 mod attach;
+mod commits;
 mod disk_space;
 mod exec;
 mod life;
