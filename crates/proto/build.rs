@@ -67,6 +67,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     for part in BOXED {
         build = build.boxed(format!(".swarm.v1.{part}"));
     }
+    // Clones of these fields share their bytes.
+    for part in ["endpoints", "services"] {
+        build = build.bytes(format!(".swarm.v1.NetworkUpdate.{part}"));
+    }
     build.compile_fds(files)?;
     Ok(())
 }

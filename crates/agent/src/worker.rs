@@ -163,6 +163,11 @@ impl<E: Executor> Worker<E> {
         Ok(())
     }
 
+    /// The digests of the networks that this node has taken.
+    pub(crate) fn network_digests(&self) -> Vec<Vec<u8>> {
+        self.executor.network_digests()
+    }
+
     /// The last targets of these tasks. A task that is already being removed keeps its target.
     fn dismissed(
         &self,

@@ -30,7 +30,7 @@ const PRUNE_THRESHOLD: usize = 1024;
 const BYTES: [(&str, usize); 3] = [
     ("/swarm.v1.Dispatcher/Session", 128 << 10),
     ("/swarm.v1.Dispatcher/Heartbeat", 4 << 10),
-    ("/swarm.v1.Dispatcher/Assignments", 4 << 10),
+    ("/swarm.v1.Dispatcher/Assignments", 8 << 10),
 ];
 
 /// Limits for one kind of caller.

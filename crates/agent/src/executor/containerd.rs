@@ -224,6 +224,10 @@ impl Executor for Containerd {
         }
     }
 
+    fn network_digests(&self) -> Vec<Vec<u8>> {
+        self.networks.iter().flat_map(|networks| networks.digests()).collect()
+    }
+
     fn take_payloads(&self, extent: Extent, changes: PayloadChanges) {
         self.payloads.take(extent, changes);
     }

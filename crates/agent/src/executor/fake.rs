@@ -120,6 +120,9 @@ impl Fake {
 
 impl Executor for Fake {
     fn take_networks(&self, _: Extent, _: NetworkChanges, _: u64) {}
+    fn network_digests(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
     fn take_payloads(&self, _: Extent, _: PayloadChanges) {}
 
     async fn prepare(&self, task: &Task) -> Result<Prepared, ExecError> {

@@ -37,6 +37,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Takes the network changes of an assignment that was computed at log index `index`. Called
     /// before its tasks are started.
     fn take_networks(&self, extent: Extent, changes: NetworkChanges, index: u64);
+    /// The digests of the networks that this node has taken.
+    fn network_digests(&self) -> Vec<Vec<u8>>;
     /// Takes the secrets and configs of an assignment. Called before its tasks are started.
     fn take_payloads(&self, extent: Extent, changes: PayloadChanges);
     /// Pulls the image if the node lacks it, then creates network and container without starting

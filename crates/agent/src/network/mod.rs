@@ -19,6 +19,7 @@ mod names;
 pub(crate) mod progress;
 pub(crate) mod proxy;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -56,6 +57,9 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(500);
 /// Number of tries after which the node reports networks as applied although some failed.
 const MAX_TRIES: u32 = 4;
+
+/// Number of digests that fit into the request for assignments.
+const MAX_DIGESTS: usize = 200;
 
 /// Network configuration of a connected task.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -125,6 +129,8 @@ struct Shared {
 #[derive(Default)]
 struct Received {
     networks: ClusterNetworks,
+    /// The managers' digest of each network, by its id. A network that has missed an update has none.
+    digests: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Keys of encrypted networks; `None` before the first assignment. They are never written to
     /// disk.
     keys: Option<Vec<DataPathKey>>,
@@ -222,6 +228,11 @@ impl Networks {
         self.shared.records.clone()
     }
 
+    /// The digests of the networks that a new stream of assignments need not send again.
+    pub(crate) fn digests(&self) -> Vec<Vec<u8>> {
+        self.shared.received().digests.values().take(MAX_DIGESTS).cloned().collect()
+    }
+
     /// Merges the networks of an assignment that was computed at log index `index`. Returns before
     /// the kernel has them.
     pub(crate) fn take(&self, extent: Extent, changes: NetworkChanges, index: u64) {
@@ -231,7 +242,10 @@ impl Networks {
         let mut received = self.shared.received();
         let mut networks = received.networks.clone();
         if extent != Extent::Changes {
-            networks.clear();
+            // A network that has not changed since the last stream comes without its content.
+            let is_named = |id: &[u8]| changes.received.iter().any(|it| it.id == id);
+            networks.retain(|id, _| is_named(id.as_bytes()));
+            received.digests.retain(|id, _| is_named(id));
             received.keys = Some(Vec::new());
             received.proxy = Some(Arc::default());
         }
@@ -243,12 +257,16 @@ impl Networks {
         }
         for id in changes.removed {
             networks.remove(id.as_str());
+            received.digests.remove(id.as_str().as_bytes());
         }
         for update in changes.received {
             // The manager sends a complete assignment again later, which repairs this.
             let source = received.source.unwrap_or(Ipv4Addr::UNSPECIFIED);
-            if let Err(error) = merge(&mut networks, update, source) {
-                warn!(%error, "skipped an unreadable update of a network");
+            let (id, digest) = (update.id.clone(), update.digest.clone());
+            let is_whole = received.digests.remove(&id).is_some() || update.network.is_some();
+            match merge(&mut networks, update, source) {
+                Ok(()) => received.digests.extend(is_whole.then_some((id, digest))),
+                Err(error) => warn!(%error, "skipped an unreadable update of a network"),
             }
         }
         received.networks = networks;

@@ -42,14 +42,16 @@ pub(crate) fn merge(
     for address in &update.endpoints_removed {
         network.endpoints.remove(&ipv4(address, "endpoints_removed")?);
     }
-    for endpoint in update.endpoints {
+    for endpoint in &update.endpoints {
+        let endpoint: v1::NetworkEndpoint = field::message(endpoint, "endpoints")?;
         network.endpoints.insert(ipv4(&endpoint.address, "address")?, read_endpoint(endpoint)?);
     }
     for service in &update.services_removed {
         let service: ServiceId = field::id(service, "services_removed")?;
         network.services.remove(service.as_str());
     }
-    for service in update.services {
+    for service in &update.services {
+        let service: v1::NetworkService = field::message(service, "services")?;
         let id: ServiceId = field::id(&service.id, "service")?;
         network.services.insert(id.to_string(), read_service(service));
     }
@@ -161,12 +163,13 @@ mod tests {
 
     const SOURCE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
 
-    fn endpoint(address: &str) -> v1::NetworkEndpoint {
-        v1::NetworkEndpoint {
+    fn endpoint(address: &str) -> tonic::codegen::Bytes {
+        let endpoint = v1::NetworkEndpoint {
             address: address.to_owned(),
             node_addr: "192.0.2.1".to_owned(),
             ..v1::NetworkEndpoint::default()
-        }
+        };
+        field::put_message(&endpoint).into()
     }
 
     #[test]

@@ -189,7 +189,11 @@ impl SessionStreams {
         volumes: Option<&NodeVolumes>,
     ) -> Ended {
         let what = "assignments";
-        let request = v1::AssignmentsRequest { session_id: self.id.clone(), epoch: self.epoch };
+        let request = v1::AssignmentsRequest {
+            session_id: self.id.clone(),
+            epoch: self.epoch,
+            network_digests: worker.network_digests(),
+        };
         let mut stream = match timeout(STREAM_DEADLINE, self.client.assignments(request)).await {
             Ok(Ok(stream)) => stream.into_inner(),
             Ok(Err(status)) => return Ended::refused(what)(status),

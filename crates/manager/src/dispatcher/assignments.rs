@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::networks::{NetworkChanges, SentNetworks, needed};
+use super::networks::{NetworkChanges, SentNetworks};
 use super::payloads::SentPayloads;
 use super::proxy::SentProxy;
 use super::sessions::{ChangeQueue, ChangeSet, Session};
@@ -26,7 +26,11 @@ use crate::Core;
 
 type Message = Result<v1::AssignmentsMessage, Status>;
 
-pub(super) fn stream(core: Arc<Core>, live: Arc<Session>) -> ReceiverStream<Message> {
+pub(super) fn stream(
+    core: Arc<Core>,
+    live: Arc<Session>,
+    networks: SentNetworks,
+) -> ReceiverStream<Message> {
     let (sender, receiver) = mpsc::channel(IN_FLIGHT);
     let queue = live.begin_stream();
     core.tracker.clone().spawn(async move {
@@ -35,7 +39,7 @@ pub(super) fn stream(core: Arc<Core>, live: Arc<Session>) -> ReceiverStream<Mess
             biased;
             () = live.closed.cancelled() => closed(&core),
             () = queue.replaced.cancelled() => Status::aborted("a newer stream took its place"),
-            () = feed(&core, &live, &queue, &sender) => return,
+            () = feed(&core, &live, &queue, networks, &sender) => return,
         };
         let _ = sender.try_send(Err(why));
     });
@@ -43,25 +47,33 @@ pub(super) fn stream(core: Arc<Core>, live: Arc<Session>) -> ReceiverStream<Mess
 }
 
 /// Sends changes until the stream is closed.
-async fn feed(core: &Core, live: &Session, queue: &ChangeQueue, sender: &mpsc::Sender<Message>) {
-    let (mut sent, mut networks) = (Sent::default(), SentNetworks::default());
-    let mut proxy = SentProxy::default();
+async fn feed(
+    core: &Core,
+    live: &Session,
+    queue: &ChangeQueue,
+    mut networks: SentNetworks,
+    sender: &mpsc::Sender<Message>,
+) {
+    let (mut sent, mut proxy) = (Sent::default(), SentProxy::default());
     loop {
         let changes = tokio::select! {
-            changes = queue.take() => changes,
+            biased;
             () = sender.closed() => return,
+            changes = queue.take() => changes,
+            () = core.sessions.turn_for_networks(queue) => ChangeSet::default(),
         };
         let snapshot = core.raft.snapshot();
         // The message claims to contain all changes up to its index, so wait until the tables of
         // networks have them too.
         core.sessions.follows(snapshot.applied()).await;
-        let needed = needed(&snapshot, live.node);
-        live.uses(&needed);
-        let mut networks = {
-            let tables = core.sessions.networks();
-            networks.next(&tables, &snapshot, live.node, &needed)
+        let changed = queue.take_networks();
+        let networks = if changes == ChangeSet::default() {
+            networks.compare(&mut core.sessions.networks(), &snapshot, live.node, &changed)
+        } else {
+            let proxy = proxy.next(&snapshot, live.node, &changes);
+            let all = networks.compare_all(&mut core.sessions.networks(), &snapshot, live.node);
+            NetworkChanges { proxy, ..all }
         };
-        networks.proxy = proxy.next(&snapshot, live.node, &changes);
         let has_networks = !networks.is_empty();
         let mut message = sent.next(&snapshot, live.node, &changes, networks);
         while let Some(next) = message {

@@ -12,6 +12,7 @@ mod duplicate_identity;
 mod images;
 pub(crate) mod network_progress;
 pub(crate) mod networks;
+mod pacer;
 mod payloads;
 mod proxy;
 mod report_rate_limit;
@@ -165,7 +166,8 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         check_epoch(&snapshot, request.epoch)?;
         self.core.require_fit()?;
         let live = self.live(node, &request.session_id)?;
-        Ok(Response::new(assignments::stream(self.core.clone(), live)))
+        let networks = networks::SentNetworks::resuming(&request.network_digests);
+        Ok(Response::new(assignments::stream(self.core.clone(), live, networks)))
     }
 
     async fn used_images(

@@ -118,6 +118,11 @@ impl NetworkLag {
         minimum
     }
 
+    /// Number of nodes in the last call of [`Self::minimum`].
+    pub(crate) fn nodes(&self) -> usize {
+        self.reached.len()
+    }
+
     /// The nodes that were behind in the last call of [`Self::minimum`].
     pub(crate) const fn behind(&self) -> &BTreeSet<NodeId> {
         &self.behind

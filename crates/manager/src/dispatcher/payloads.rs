@@ -19,6 +19,8 @@ pub(super) struct SentPayloads {
     /// Secrets and configs of each task that has not ended. Tasks without any are left out.
     needed: BTreeMap<TaskId, Vec<ObjectId>>,
     sent: BTreeSet<ObjectId>,
+    /// True if `sent` was complete at the last comparison, and no task has changed since.
+    is_settled: bool,
 }
 
 /// Updates of secrets and configs for the next message.
@@ -44,6 +46,7 @@ impl SentPayloads {
 
     /// Records what the present version of a task needs; `None` if the task has left the node.
     pub(super) fn note(&mut self, id: TaskId, task: Option<&Task>) {
+        self.is_settled = false;
         let alive = task.filter(|task| !task.status.state.is_terminal());
         let needed: Vec<_> = alive.into_iter().flat_map(|task| task.spec().payloads()).collect();
         if needed.is_empty() {
@@ -55,6 +58,9 @@ impl SentPayloads {
 
     /// The next updates. If `sent` is not empty, more may follow in the next call.
     pub(super) fn next(&mut self, snapshot: &Snapshot) -> PayloadUpdates {
+        if self.is_settled {
+            return PayloadUpdates::default();
+        }
         let needed: BTreeSet<ObjectId> = self.needed.values().flatten().copied().collect();
         let removed: Vec<_> = self.sent.difference(&needed).copied().collect();
         let (mut sent, mut bytes) = (Vec::new(), 0);
@@ -68,6 +74,7 @@ impl SentPayloads {
             self.sent.insert(id);
         }
         self.sent.retain(|id| needed.contains(id));
+        self.is_settled = self.sent.len() == needed.len();
         PayloadUpdates { sent, removed: removed.into_iter().filter_map(gone).collect() }
     }
 }

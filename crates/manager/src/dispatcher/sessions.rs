@@ -23,6 +23,7 @@ use tonic::transport::Channel;
 use super::duplicate_identity::BootIds;
 use super::network_progress::{NetworkLag, NetworkProgress, ReportedProgress};
 use super::networks::NetworkTables;
+use super::pacer::Pacer;
 use super::report_rate_limit::ReportRateLimit;
 use super::session_check;
 use super::session_rate_limit::SessionRateLimit;
@@ -34,6 +35,8 @@ use crate::leader::heartbeat_timeout::Liveness;
 const MAX_MARKS: usize = 4096;
 /// Shortest interval between two computations of [`Sessions::networks_everywhere`].
 const EVERYWHERE_EVERY: Duration = Duration::from_millis(20);
+/// What each node adds to that interval, so that the computation takes about 1 % of a core.
+const EVERYWHERE_PER_NODE: Duration = Duration::from_micros(50);
 /// Maximum number of connections of a session. Broken connections count until they are detected.
 pub(crate) const MAX_CONNECTIONS: usize = 4;
 
@@ -46,6 +49,7 @@ pub(crate) struct SessionRegistry {
     rate_limit: Mutex<SessionRateLimit>,
     report_rate_limit: Mutex<ReportRateLimit>,
     networks: Mutex<NetworkTables>,
+    pacer: Mutex<Pacer>,
     /// Log index of the last batch that the tables of networks contain.
     followed: watch::Sender<u64>,
     /// Log index of the newest change of a network.
@@ -70,8 +74,6 @@ pub(crate) struct Session {
     /// Connection for calls to the node.
     reached: Mutex<Option<Channel>>,
     connections: Arc<Semaphore>,
-    /// Networks whose changes the node receives.
-    used_networks: Mutex<BTreeSet<NetworkId>>,
     progress: Mutex<NetworkProgress>,
 }
 
@@ -80,6 +82,9 @@ pub(crate) struct Session {
 pub(crate) struct ChangeQueue {
     changes: Mutex<ChangeSet>,
     changed: Notify,
+    /// Networks that have changed since the stream read them.
+    networks: Mutex<BTreeSet<NetworkId>>,
+    networks_changed: Notify,
     /// Cancelled when the node opens a newer stream.
     pub(crate) replaced: CancellationToken,
 }
@@ -91,7 +96,7 @@ pub struct ChangeSet {
     pub all: bool,
     /// Tasks to compare.
     pub tasks: BTreeSet<TaskId>,
-    /// Compare the node's networks.
+    /// Compare which networks the node needs, and its addresses on them.
     pub networks: bool,
     /// Compare the node's work on volumes.
     pub volumes: bool,
@@ -123,7 +128,14 @@ impl ChangeQueue {
         let changes = Mutex::new(ChangeSet::all());
         let changed = Notify::new();
         changed.notify_one();
-        Arc::new(Self { changes, changed, replaced: CancellationToken::new() })
+        let (networks, networks_changed) = (Mutex::default(), Notify::new());
+        Arc::new(Self {
+            changes,
+            changed,
+            networks,
+            networks_changed,
+            replaced: CancellationToken::new(),
+        })
     }
 
     /// Waits for changes and removes them from the queue. The future may be dropped and the call
@@ -131,6 +143,11 @@ impl ChangeQueue {
     pub(crate) async fn take(&self) -> ChangeSet {
         self.changed.notified().await;
         std::mem::take(&mut *lock(&self.changes))
+    }
+
+    /// Removes the changed networks from the queue.
+    pub(super) fn take_networks(&self) -> BTreeSet<NetworkId> {
+        std::mem::take(&mut *lock(&self.networks))
     }
 
     fn mark(&self, change: impl FnOnce(&mut ChangeSet)) {
@@ -162,12 +179,6 @@ impl Session {
         queue
     }
 
-    /// Sets the networks that the node needs. Call it before reading their tables, so that no
-    /// change is missed.
-    pub(super) fn uses(&self, networks: &BTreeSet<NetworkId>) {
-        lock(&self.used_networks).clone_from(networks);
-    }
-
     /// Records that the node's networks were compared with the state at `index`.
     pub(super) fn compared_networks(&self, index: u64, sent: bool) {
         lock(&self.progress).compared(index, sent);
@@ -176,6 +187,14 @@ impl Session {
     /// Records the newest message whose networks the node has applied.
     pub(super) fn applied_networks(&self, index: u64) {
         lock(&self.progress).applied(index);
+    }
+
+    /// Records that the batch at `index` has changed a network that the node has read.
+    fn network_changed(&self, network: NetworkId, index: u64) {
+        lock(&self.progress).changed(index);
+        let queue = lock(&self.queue);
+        lock(&queue.networks).insert(network);
+        queue.networks_changed.notify_one();
     }
 
     fn mark_networks(&self) {
@@ -209,6 +228,7 @@ impl SessionRegistry {
             rate_limit: Mutex::new(SessionRateLimit::new()),
             report_rate_limit: Mutex::new(ReportRateLimit::new()),
             networks: Mutex::default(),
+            pacer: Mutex::default(),
             followed: watch::Sender::new(0),
             networks_changed: watch::Sender::new(0),
             reported_progress: Mutex::default(),
@@ -250,7 +270,6 @@ impl SessionRegistry {
             about_changed,
             reached,
             connections,
-            used_networks: Mutex::default(),
             progress: Mutex::default(),
         });
         let mut sessions = lock(&self.sessions);
@@ -321,6 +340,15 @@ impl SessionRegistry {
         lock(&self.networks)
     }
 
+    /// Waits until a network of the stream has changed, and the [`Pacer`] lets it send.
+    pub(super) async fn turn_for_networks(&self, queue: &ChangeQueue) {
+        queue.networks_changed.notified().await;
+        let wait = lock(&self.pacer).reserve(boot_time());
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+    }
+
     /// Waits until the tables of networks contain the batch with that log index.
     pub(super) async fn follows(&self, index: u64) {
         // The sender lives as long as this registry.
@@ -336,10 +364,11 @@ impl SessionRegistry {
     /// [behind](Self::behind). Only the leader has the reports of all managers.
     ///
     /// Each heartbeat needs this value, and computing it visits every node. So the result is cached
-    /// for [`EVERYWHERE_EVERY`].
+    /// for [`EVERYWHERE_EVERY`], and longer in a large cluster.
     pub(crate) fn networks_everywhere(&self, snapshot: &Snapshot) -> u64 {
         let (mut last, now) = (lock(&self.everywhere), boot_time());
-        if now.saturating_sub(last.0) >= EVERYWHERE_EVERY {
+        let nodes = u32::try_from(lock(&self.network_lag).nodes()).unwrap_or(u32::MAX);
+        if now.saturating_sub(last.0) >= EVERYWHERE_EVERY.max(EVERYWHERE_PER_NODE * nodes) {
             *last = (now, self.applied_by_all(snapshot, now));
         }
         last.1
@@ -382,13 +411,11 @@ impl SessionRegistry {
 
     fn follow_networks(&self, batch: &Batch, snapshot: &Snapshot) {
         let changed = self.networks().note(batch, snapshot);
+        for (network, readers) in &changed {
+            let lives = readers.iter().filter_map(|node| self.session(node));
+            lives.for_each(|live| live.network_changed(*network, batch.index));
+        }
         if !changed.is_empty() {
-            for live in lock(&self.sessions).values() {
-                if !lock(&live.used_networks).is_disjoint(&changed) {
-                    lock(&live.progress).changed(batch.index);
-                    live.mark_networks();
-                }
-            }
             self.networks_changed.send_replace(batch.index);
         }
         self.followed.send_replace(batch.index);

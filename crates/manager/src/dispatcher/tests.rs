@@ -248,7 +248,8 @@ async fn work_comes_from_a_follower_and_only_its_own_node_reports_on_it() {
     let other = many.node(NodeRole::Worker).await;
     let follower = many.follower().await;
     let mut session = Session::open(&many, follower, worker).await;
-    let request = v1::AssignmentsRequest { session_id: session.id.clone(), epoch: 1 };
+    let request =
+        v1::AssignmentsRequest { session_id: session.id.clone(), epoch: 1, ..Default::default() };
     let stream = session.client.assignments(request).await.unwrap();
     let mut assignments = stream.into_inner();
     let first = assignments.message().await.unwrap().unwrap();
@@ -302,7 +303,8 @@ async fn a_manager_without_a_quorum_sends_its_nodes_away() {
     eventually("it notices", || (!seat.manager.core.is_fit()).then_some(())).await;
 
     assert!(session.beat().await.unwrap(), "move");
-    let request = v1::AssignmentsRequest { session_id: session.id.clone(), epoch: 1 };
+    let request =
+        v1::AssignmentsRequest { session_id: session.id.clone(), epoch: 1, ..Default::default() };
     assert_eq!(code(session.client.assignments(request)).await, Code::Unavailable);
     assert_eq!(code(session.client.session(opening())).await, Code::Unavailable);
     many.end().await;

@@ -38,7 +38,8 @@ async fn status_codes(channel: &Channel, id: &[u8], epoch: u64) -> [Code; 4] {
     let beat = v1::HeartbeatRequest { session_id: session_id.clone(), epoch, ..Default::default() };
     let report =
         v1::UpdateTaskStatusRequest { session_id: session_id.clone(), epoch, updates: Vec::new() };
-    let ask = v1::AssignmentsRequest { session_id: session_id.clone(), epoch };
+    let ask =
+        v1::AssignmentsRequest { session_id: session_id.clone(), epoch, ..Default::default() };
     let open = v1::relay_up::Part::Open(v1::RelayOpen { session_id, epoch });
     let serve = tokio_stream::once(v1::RelayUp { part: Some(open) });
     [

@@ -65,7 +65,8 @@ impl Simulated {
     pub(crate) async fn live(mut self, tally: Arc<Tally>) -> Result<(), Failure> {
         let (session, mut news) = self.open().await?;
         let (session_id, epoch) = (session.session_id, session.epoch);
-        let request = v1::AssignmentsRequest { session_id: session_id.clone(), epoch };
+        let request =
+            v1::AssignmentsRequest { session_id: session_id.clone(), epoch, ..Default::default() };
         let mut orders = self.client.assignments(request).await?.into_inner();
         let task = first_task(&mut orders).await?;
         tally.running.fetch_add(1, Ordering::Relaxed);

@@ -1,16 +1,18 @@
 use std::net::IpAddr;
 
+use swarm_proto::v1;
 use swarm_raft::Watch;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::{IpamConfig, NetworkSpec};
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{
     AssignTask, Change, CreateTask, Meta, NewTemplate, ObserveTask, OpenSession, Reason, Sensitive,
-    SessionId, StopNotice, TaskId, TaskStatus, Timestamp,
+    ServiceId, SessionId, StopNotice, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
+use super::entries::known_ports;
 use super::*;
 use crate::testing::{World, spec};
 
@@ -123,9 +125,14 @@ async fn follow(tables: &mut NetworkTables, watch: &mut Watch, view: &Snapshot) 
     }
 }
 
+fn decode(endpoint: &[u8]) -> v1::NetworkEndpoint {
+    field::message(endpoint, "endpoint").unwrap()
+}
+
 /// Addresses in an update, and whether they serve.
-fn endpoints(update: &v1::NetworkUpdate) -> Vec<(&str, bool)> {
-    update.endpoints.iter().map(|it| (&*it.address, it.serving)).collect()
+fn endpoints(update: &v1::NetworkUpdate) -> Vec<(&'static str, bool)> {
+    let endpoints = update.endpoints.iter().map(|it| decode(it));
+    endpoints.map(|it| (&*it.address.leak(), it.serving)).collect()
 }
 
 #[tokio::test]
@@ -133,29 +140,30 @@ async fn a_task_is_reachable_once_assigned_and_serves_once_it_runs() {
     let mut cluster = cluster().await;
     let (snapshot, mut watch) = cluster.world.core.raft.watch();
     let mut tables = NetworkTables::of(&snapshot);
-    let first = tables.since(&snapshot, cluster.network, None).unwrap();
-    assert_eq!((first.services[0].name.as_str(), &*first.services[0].aliases[0]), ("web", "www"));
+    let first = tables.tables[&cluster.network].since(None);
+    let service: v1::NetworkService = field::message(&first.services[0], "service").unwrap();
+    assert_eq!((service.name.as_str(), &*service.aliases[0]), ("web", "www"));
     assert_eq!(first.data_path_port, 4789);
 
     let task = cluster.task(1, "10.0.1.2/24").await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
-    let second = tables.since(&view, cluster.network, Some(first.version)).unwrap();
+    let second = tables.tables[&cluster.network].since(Some(first.version));
     assert!(second.network.is_none());
     assert_eq!(endpoints(&second), [("10.0.1.2", false)]);
-    assert_eq!(second.endpoints[0].names, [format!("web.1.{task}"), task.short_hex()]);
+    assert_eq!(decode(&second.endpoints[0]).names, [format!("web.1.{task}"), task.short_hex()]);
 
     cluster.report(task, TaskState::Running).await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
-    let third = tables.since(&view, cluster.network, Some(second.version)).unwrap();
+    let third = tables.tables[&cluster.network].since(Some(second.version));
     assert_eq!(endpoints(&third), [("10.0.1.2", true)]);
-    assert_eq!(tables.since(&view, cluster.network, Some(third.version)), None);
+    assert!(tables.tables[&cluster.network].since(Some(third.version)).endpoints.is_empty());
 
     cluster.report(task, TaskState::Failed).await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
-    let last = tables.since(&view, cluster.network, Some(first.version)).unwrap();
+    let last = tables.tables[&cluster.network].since(Some(first.version));
     assert_eq!((last.endpoints.len(), &*last.endpoints_removed[0]), (0, "10.0.1.2"));
 }
 
@@ -176,8 +184,8 @@ async fn a_stopped_daemon_serves_on_until_its_node_is_down() {
         cluster.world.change(change).await;
         let view = cluster.world.core.raft.snapshot();
         follow(&mut tables, &mut watch, &view).await;
-        let update = tables.since(&view, cluster.network, None).unwrap();
-        assert_eq!(update.endpoints.first().map(|it| it.serving), serves);
+        let update = tables.tables[&cluster.network].since(None);
+        assert_eq!(update.endpoints.first().map(|it| decode(it).serving), serves);
     }
 }
 
@@ -199,7 +207,7 @@ async fn unhealthy_task_serves_only_while_no_task_is_healthy() {
         let view = cluster.world.core.raft.snapshot();
         follow(&mut tables, &mut watch, &view).await;
 
-        let update = tables.since(&view, cluster.network, None).unwrap();
+        let update = tables.tables[&cluster.network].since(None);
         assert_eq!(endpoints(&update), [("10.0.1.2", one), ("10.0.1.3", two)], "{revision}");
     }
 }
@@ -217,12 +225,12 @@ async fn the_last_task_serves_until_another_one_does() {
     cluster.world.change(Change::SetDesired { task, desired, reason }).await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
-    let alone = tables.since(&view, cluster.network, None).unwrap();
+    let alone = tables.tables[&cluster.network].since(None);
     let next = cluster.task(2, "10.0.1.3/24").await;
     cluster.report(next, TaskState::Running).await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
-    let both = tables.since(&view, cluster.network, None).unwrap();
+    let both = tables.tables[&cluster.network].since(None);
 
     assert_eq!(endpoints(&alone), [("10.0.1.2", true)]);
     assert_eq!(endpoints(&both), [("10.0.1.2", false), ("10.0.1.3", true)]);
@@ -234,20 +242,70 @@ async fn stream_sends_only_networks_that_its_node_needs() {
     let node = cluster.world.node;
     let view = cluster.world.core.raft.snapshot();
     let mut sent = SentNetworks::default();
-    let tables = NetworkTables::of(&view);
-    assert!(sent.next(&tables, &view, node, &needed(&view, node)).is_empty());
+    let mut tables = NetworkTables::of(&view);
+    assert!(sent.compare_all(&mut tables, &view, node).is_empty());
 
     let task = cluster.task(1, "10.0.1.2/24").await;
     let view = cluster.world.core.raft.snapshot();
-    let tables = NetworkTables::of(&view);
-    let changes = sent.next(&tables, &view, node, &needed(&view, node));
+    let mut tables = NetworkTables::of(&view);
+    let changes = sent.compare_all(&mut tables, &view, node);
     assert_eq!(endpoints(&changes.updates[0]), [("10.0.1.2", false)]);
-    assert!(sent.next(&tables, &view, node, &needed(&view, node)).is_empty());
+    assert!(sent.compare_all(&mut tables, &view, node).is_empty());
 
     cluster.report(task, TaskState::Failed).await;
     let view = cluster.world.core.raft.snapshot();
-    let changes = sent.next(&NetworkTables::of(&view), &view, node, &needed(&view, node));
+    let changes = sent.compare_all(&mut NetworkTables::of(&view), &view, node);
     assert_eq!((changes.updates.len(), changes.removed), (0, vec![cluster.network]));
+}
+
+#[tokio::test]
+async fn changed_task_wakes_only_readers_of_its_network_and_each_of_them_once() {
+    let mut cluster = cluster().await;
+    let (node, other): (NodeId, NodeId) = (cluster.world.node, cluster.world.ids.draw());
+    let mut tasks = Vec::new();
+    for slot in 1..=20 {
+        tasks.push(cluster.task(slot, &format!("10.0.1.{}/24", slot + 1)).await);
+    }
+    let (view, mut watch) = cluster.world.core.raft.watch();
+    let (mut tables, mut sent) = (NetworkTables::of(&view), SentNetworks::default());
+    assert_eq!(sent.compare_all(&mut tables, &view, node).updates[0].endpoints.len(), 20);
+    assert!(SentNetworks::default().compare_all(&mut tables, &view, other).is_empty());
+
+    cluster.report(tasks[0], TaskState::Running).await;
+    cluster.report(tasks[1], TaskState::Running).await;
+    let (view, mut woken) = (cluster.world.core.raft.snapshot(), Vec::new());
+    loop {
+        let batch = watch.next().await.unwrap();
+        woken.extend(tables.note(&batch, &view).into_values().flatten());
+        if batch.index == view.applied() {
+            break;
+        }
+    }
+
+    assert_eq!(woken, [node]);
+    let changes = sent.compare(&mut tables, &view, node, &[cluster.network].into());
+    assert_eq!(endpoints(&changes.updates[0]), [("10.0.1.2", true), ("10.0.1.3", true)]);
+}
+
+#[tokio::test]
+async fn new_stream_gets_a_network_again_only_if_it_has_changed() {
+    let mut cluster = cluster().await;
+    let (view, mut watch) = cluster.world.core.raft.watch();
+    let (node, mut followed) = (cluster.world.node, NetworkTables::of(&view));
+    let task = cluster.task(1, "10.0.1.2/24").await;
+    let view = cluster.world.core.raft.snapshot();
+    follow(&mut followed, &mut watch, &view).await;
+    let held = SentNetworks::default().compare_all(&mut followed, &view, node).updates.remove(0);
+    // As a manager does after its restart.
+    let resume = |view: &Snapshot| {
+        let mut sent = SentNetworks::resuming(std::slice::from_ref(&held.digest));
+        let update = sent.compare_all(&mut NetworkTables::of(view), view, node).updates.remove(0);
+        (update.network.is_some(), update.endpoints.len())
+    };
+
+    assert_eq!(resume(&view), (false, 0));
+    cluster.report(task, TaskState::Running).await;
+    assert_eq!(resume(&cluster.world.core.raft.snapshot()), (true, 1));
 }
 
 #[tokio::test]
@@ -266,7 +324,7 @@ async fn only_nodes_on_an_encrypted_network_get_its_keys() {
     let mut sent = SentNetworks::default();
     let mut sends = |cluster: &Cluster| {
         let (view, node) = (cluster.world.core.raft.snapshot(), cluster.world.node);
-        let changes = sent.next(&NetworkTables::of(&view), &view, node, &needed(&view, node));
+        let changes = sent.compare_all(&mut NetworkTables::of(&view), &view, node);
         changes.keys.map(|it| it.keys.len())
     };
 

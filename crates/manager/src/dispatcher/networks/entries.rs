@@ -1,0 +1,147 @@
+//! The entries of a network as nodes receive them: endpoints and services. Pure.
+
+use std::net::IpAddr;
+
+use swarm_proto::{field, v1};
+use swarm_state::Snapshot;
+use swarm_template::Placeholders;
+use swarm_types::spec::service::{PortConfig, PublishMode};
+use swarm_types::spec::task::NetworkTarget;
+use swarm_types::{NetworkId, Node, ObjectId, Service, Task, TaskState};
+
+use super::health::ServiceHealth;
+use crate::dispatcher::proxy;
+
+/// The container or node with an address, as other nodes need it; `None` if the address is unused.
+pub(super) fn endpoint(
+    view: &Snapshot,
+    health: &ServiceHealth,
+    network: NetworkId,
+    address: IpAddr,
+) -> Option<v1::NetworkEndpoint> {
+    let endpoint = match view.address_holder(network, address)? {
+        ObjectId::Task(task) => task_endpoint(view, health, view.task(&task)?, network, address)?,
+        ObjectId::Node(node) => v1::NetworkEndpoint {
+            address: address.to_string(),
+            node_addr: data_path_addr(view.node(&node)?),
+            ..v1::NetworkEndpoint::default()
+        },
+        _ => return None,
+    };
+    // A node has no address before its first session.
+    (!endpoint.node_addr.is_empty()).then_some(endpoint)
+}
+
+/// The host name of the task's container. Programs announce it to other members of their cluster.
+fn host_name(task: &Task, node: &Node) -> Option<String> {
+    let wanted = &task.spec().container()?.hostname;
+    if wanted.is_empty() {
+        return Some(task.id.short_hex());
+    }
+    let description = &node.description;
+    let placeholders = Placeholders {
+        node_hostname: description.hostname.clone(),
+        node_os: description.platform.os.clone(),
+        node_architecture: description.platform.architecture.clone(),
+        ..Placeholders::of(task)
+    };
+    placeholders.fill(wanted).ok()
+}
+
+fn task_endpoint(
+    view: &Snapshot,
+    health: &ServiceHealth,
+    task: &Task,
+    network: NetworkId,
+    address: IpAddr,
+) -> Option<v1::NetworkEndpoint> {
+    let node = view.node(&task.node?)?;
+    // Once the endpoint is removed, other nodes reset their connections to the task.
+    if !task.may_run() || !node.may_run_tasks() {
+        return None;
+    }
+    let mut names = vec![task.name()];
+    names.extend(host_name(task, node));
+    if task.service().is_none() {
+        let aliases = task.networks.iter().filter(|it| it.network == network);
+        names.extend(aliases.flat_map(|it| it.aliases.iter().cloned()));
+    }
+    let ports = if view.ingress().is_some_and(|it| it.id == network) {
+        mesh_ports(view, task)
+    } else if view.proxy_network().is_some_and(|it| it.id == network) {
+        Vec::from_iter(proxy::port(view, task))
+    } else {
+        Vec::new()
+    };
+    let state = task.status.state;
+    let may_serve = || task.wanted() || task.desired == TaskState::Shutdown && health.is_last(task);
+    let is_led_to = !task.status.unready && !node.status.host_stops && may_serve();
+    let runs = is_led_to && state == TaskState::Running;
+    let own = task.networks.iter().filter(|it| it.network == network);
+    let ipv6 = own.flat_map(|it| &it.addresses).find(|it| it.is_ipv6());
+    Some(v1::NetworkEndpoint {
+        address: address.to_string(),
+        ipv6_address: ipv6.map(|it| it.ip().to_string()).unwrap_or_default(),
+        node_addr: data_path_addr(node),
+        task: field::put_id(task.id),
+        service: task.service().map(field::put_id).unwrap_or_default(),
+        names,
+        serving: runs && (!task.status.unhealthy || health.is_last(task)),
+        running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
+        awaits_health: task.template.keeps_unhealthy() && !task.status.is_healthy(),
+        stack: task.template.service_annotations.stack().to_owned(),
+        ports,
+    })
+}
+
+/// The published ports of its service that lead to a task.
+fn mesh_ports(view: &Snapshot, task: &Task) -> Vec<v1::PortConfig> {
+    let service = task.service().and_then(|id| view.service(&id));
+    let published = service.map(|service| service.endpoint.ports.as_slice()).unwrap_or_default();
+    known_ports(&task.template.endpoint.ports, published).iter().map(Into::into).collect()
+}
+
+/// The ports with which a task was created, as far as the service still publishes them. So an older
+/// task keeps its target port during an update, and gets no connections for a port that it does not
+/// know.
+pub(super) fn known_ports(own: &[PortConfig], published: &[PortConfig]) -> Vec<PortConfig> {
+    let own = own.iter().filter(|own| own.mode == PublishMode::Ingress);
+    let known = own.filter_map(|own| {
+        let mut ports = published.iter().filter(|port| port.protocol == own.protocol);
+        let port = ports.find(|port| match own.published {
+            0 => port.target == own.target,
+            number => port.published == number,
+        })?;
+        Some(PortConfig { published: port.published, ..own.clone() })
+    });
+    known.collect()
+}
+
+/// The address to which other nodes send VXLAN packets.
+pub(super) fn data_path_addr(node: &Node) -> String {
+    let own = node.description.data_path_addr.map(|addr| addr.to_string());
+    own.unwrap_or_else(|| node.status.addr.clone())
+}
+
+/// The service's entry on a network; `None` if the service is not attached to it.
+pub(super) fn network_service(id: NetworkId, service: &Service) -> Option<v1::NetworkService> {
+    let mut attachments = service.spec.task.networks.iter();
+    let attachment = attachments.find(|it| it.target == NetworkTarget::Network(id))?;
+    let virtual_ip = |is_ipv6: bool| {
+        let mut all = service.endpoint.virtual_ips.iter();
+        let found = all.find(|vip| vip.network == id && vip.address.is_ipv6() == is_ipv6);
+        found.map(|vip| vip.address.ip().to_string()).unwrap_or_default()
+    };
+    Some(v1::NetworkService {
+        id: field::put_id(service.id),
+        name: service.spec.annotations.name.clone(),
+        virtual_ip: virtual_ip(false),
+        virtual_ipv6: virtual_ip(true),
+        aliases: attachment.aliases.clone(),
+        stack: match service.spec.annotations.labels.get(swarm_types::defaults::SHARED_NAMES_LABEL)
+        {
+            Some(is_shared) if is_shared == "true" => String::new(),
+            _ => service.spec.annotations.stack().to_owned(),
+        },
+    })
+}

@@ -1,0 +1,57 @@
+//! Which services have a healthy task. While a service has none, its unhealthy and stopping tasks
+//! keep receiving requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::{ServiceId, Task, TaskId, TaskState};
+
+type TasksByService = BTreeMap<ServiceId, BTreeSet<TaskId>>;
+
+/// The running tasks of each service.
+#[derive(Debug, Default)]
+pub(super) struct ServiceHealth {
+    /// Healthy and wanted, on a node that stays.
+    healthy: TasksByService,
+    /// Unhealthy, or with an order to stop.
+    reserves: TasksByService,
+}
+
+impl ServiceHealth {
+    /// Files a task by its version in `view`, which may lack it. Returns the reserves of its service if
+    /// that has got its first healthy task or lost its last one.
+    pub(super) fn follow(&mut self, view: &Snapshot, task: &Task) -> Vec<TaskId> {
+        let Some(service) = task.service() else { return Vec::new() };
+        let present = view.task(&task.id).filter(|it| it.status.state == TaskState::Running);
+        let is_healthy = present.is_some_and(|task| {
+            let node = task.node.and_then(|node| view.node(&node));
+            let stays = node.is_some_and(|node| node.may_run_tasks() && !node.status.host_stops);
+            stays && task.wanted() && task.status.is_healthy()
+        });
+        let is_reserve = present.is_some_and(|task| !task.wanted() || task.status.unhealthy);
+        let had_healthy = self.healthy.contains_key(&service);
+        file(&mut self.healthy, service, task.id, is_healthy);
+        file(&mut self.reserves, service, task.id, is_reserve);
+        if had_healthy == self.healthy.contains_key(&service) {
+            return Vec::new();
+        }
+        self.reserves.get(&service).into_iter().flatten().copied().collect()
+    }
+
+    /// Whether the service of a stopping or unhealthy task has no healthy task.
+    pub(super) fn is_last(&self, task: &Task) -> bool {
+        task.service().is_some_and(|service| !self.healthy.contains_key(&service))
+    }
+}
+
+/// Adds or removes a task. A service without tasks has no entry.
+fn file(tasks: &mut TasksByService, service: ServiceId, task: TaskId, belongs: bool) {
+    if belongs {
+        tasks.entry(service).or_default().insert(task);
+    } else if let Some(of_service) = tasks.get_mut(&service)
+        && of_service.remove(&task)
+        && of_service.is_empty()
+    {
+        tasks.remove(&service);
+    }
+}
