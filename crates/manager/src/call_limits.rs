@@ -50,8 +50,11 @@ impl CallLimits {
 
     fn semaphore_of(&self, caller: Caller) -> Arc<Semaphore> {
         let mut semaphores = self.semaphores.lock().unwrap_or_else(PoisonError::into_inner);
-        if semaphores.len() >= PRUNE_THRESHOLD {
+        if semaphores.len() >= PRUNE_THRESHOLD.max(semaphores.capacity()) {
             semaphores.retain(|_, semaphores| Arc::strong_count(semaphores) > 1);
+            // The next pass comes after as many new callers as are left.
+            let left = semaphores.len();
+            semaphores.reserve(left);
         }
         semaphores.entry(caller).or_insert_with(|| Arc::new(Semaphore::new(self.max_calls))).clone()
     }

@@ -35,6 +35,9 @@ use crate::ca::{MANAGER_NAME, NodeKey};
 const MAX_CONCURRENT_HANDSHAKES: usize = 256;
 /// Pause after the listener failed, such as for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Age from which a handshake gives way to a new connection. If all nodes of a large cluster connect at
+/// once, they would otherwise abort each other's handshakes.
+const HANDSHAKE_GRACE: Duration = Duration::from_millis(250);
 
 /// Accepts connections until `shutdown` is cancelled or the stream is dropped.
 ///
@@ -143,7 +146,7 @@ struct Incoming<C, H> {
     handshake: H,
     handshakes: FuturesUnordered<Handshake<C>>,
     /// Handshakes in progress by number, the oldest first.
-    running: BTreeMap<u64, AbortHandle>,
+    running: BTreeMap<u64, (tokio::time::Instant, AbortHandle)>,
     accepted: u64,
 }
 
@@ -156,6 +159,16 @@ where
     /// The next connection whose handshake is done.
     async fn next(&mut self) -> C {
         loop {
+            let is_full = self.running.len() >= MAX_CONCURRENT_HANDSHAKES;
+            let oldest = self.running.first_key_value().filter(|_| is_full);
+            let free_at = oldest.map(|(_, (began, _))| *began + HANDSHAKE_GRACE);
+            let listener = &self.listener;
+            let accepted = async move {
+                if let Some(free_at) = free_at {
+                    tokio::time::sleep_until(free_at).await;
+                }
+                accept(listener).await
+            };
             tokio::select! {
                 Some((number, finished)) = self.handshakes.next() => {
                     self.running.remove(&number);
@@ -163,21 +176,21 @@ where
                         return connection;
                     }
                 }
-                (stream, addr) = accept(&self.listener) => self.begin(stream, addr),
+                (stream, addr) = accepted => self.begin(stream, addr),
             }
         }
     }
 
     fn begin(&mut self, stream: TcpStream, addr: SocketAddr) {
         if self.running.len() >= MAX_CONCURRENT_HANDSHAKES
-            && let Some((_, oldest)) = self.running.pop_first()
+            && let Some((_, (_, oldest))) = self.running.pop_first()
         {
             oldest.abort();
         }
         let number = self.accepted;
         self.accepted += 1;
         let (made, abort) = abortable(attend(addr, (self.handshake)(stream, addr)));
-        self.running.insert(number, abort);
+        self.running.insert(number, (tokio::time::Instant::now(), abort));
         self.handshakes.push(Box::pin(async move { (number, made.await.ok().flatten()) }));
     }
 }

@@ -29,12 +29,16 @@ impl ReportRateLimit {
         let left = |(debt, at): (f64, Duration)| {
             (debt - REPORTS_PER_SECOND * now.saturating_sub(at).as_secs_f64()).max(0.0)
         };
-        self.0.retain(|_, debt| left(*debt) > 0.0);
         let debt = self.0.get(&node).copied().map_or(0.0, left);
         let debt_then = debt + f64::from(u32::try_from(reports).unwrap_or(u32::MAX));
         let admitted = debt_then <= REPORT_BURST;
         self.0.insert(node, (if admitted { debt_then } else { debt }, now));
         admitted
+    }
+
+    /// Forgets removed nodes.
+    pub(crate) fn retain(&mut self, is_there: impl Fn(&NodeId) -> bool) {
+        self.0.retain(|node, _| is_there(node));
     }
 }
 
@@ -57,8 +61,7 @@ mod tests {
         assert!(limit.admit(calm, 250, Duration::ZERO));
         assert!(!limit.admit(flooding, 251, second));
         assert!(limit.admit(flooding, 250, second));
-        // Nodes within their rate are removed from the table.
-        assert!(limit.admit(calm, 1, 60 * second));
+        limit.retain(|node| *node == calm);
         assert_eq!(limit.0.len(), 1);
     }
 }

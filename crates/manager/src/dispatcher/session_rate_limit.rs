@@ -24,11 +24,18 @@ impl SessionRateLimit {
     /// Whether the node may open a session now. If so, it is counted. `now` comes from a monotonic
     /// clock.
     pub(crate) fn admit(&mut self, node: NodeId, now: Duration) -> bool {
-        self.0.retain(|_, (since, _)| now.saturating_sub(*since) < RATE_LIMIT_PERIOD);
-        let (_, count) = self.0.entry(node).or_insert((now, 0));
+        let (since, count) = self.0.entry(node).or_insert((now, 0));
+        if now.saturating_sub(*since) >= RATE_LIMIT_PERIOD {
+            (*since, *count) = (now, 0);
+        }
         let admitted = *count < MAX_SESSIONS;
         *count += u32::from(admitted);
         admitted
+    }
+
+    /// Forgets removed nodes.
+    pub(crate) fn retain(&mut self, is_there: impl Fn(&NodeId) -> bool) {
+        self.0.retain(|node, _| is_there(node));
     }
 }
 
@@ -51,8 +58,7 @@ mod tests {
         assert!(limit.admit(calm, at(1000)));
         assert!(!limit.admit(flapping, RATE_LIMIT_PERIOD - at(1)));
         assert!(limit.admit(flapping, RATE_LIMIT_PERIOD));
-        // Nodes without new sessions are removed from the table.
-        assert!(limit.admit(calm, RATE_LIMIT_PERIOD * 3));
+        limit.retain(|node| *node == calm);
         assert_eq!(limit.0.len(), 1);
     }
 }

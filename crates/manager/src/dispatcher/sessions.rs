@@ -465,6 +465,8 @@ impl SessionRegistry {
         self.close(node);
         self.liveness().forget(node);
         lock(&self.boot_ids).forget(node);
+        lock(&self.rate_limit).retain(|other| other != node);
+        lock(&self.report_rate_limit).retain(|other| other != node);
     }
 
     fn node_changed(&self, node: &Node) {
@@ -521,6 +523,8 @@ impl SessionRegistry {
         // heartbeat adds it again.
         self.liveness().retain(|node| snapshot.node(node).is_some());
         lock(&self.reported_progress).retain(|node| snapshot.node(node).is_some());
+        lock(&self.rate_limit).retain(|node| snapshot.node(node).is_some());
+        lock(&self.report_rate_limit).retain(|node| snapshot.node(node).is_some());
         lock(&self.boot_ids).retain(|node| snapshot.node(node).is_some());
         self.everything_changed();
     }

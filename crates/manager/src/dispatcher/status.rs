@@ -46,7 +46,9 @@ impl Dispatcher {
                 "this node reports too much: try again in some seconds",
             ));
         }
-        let outcomes = join_all(reports.into_iter().map(|report| self.observe(report))).await;
+        // A new session reports all of its tasks again.
+        let news = reports.into_iter().filter(|report| !is_committed(snapshot, report));
+        let outcomes = join_all(news.map(|report| self.observe(report))).await;
         outcomes.into_iter().collect::<Result<(), Status>>()?;
         Ok(v1::UpdateTaskStatusResponse {})
     }
@@ -100,6 +102,12 @@ fn decode(update: &[u8], node: NodeId, session: SessionId) -> Result<ObserveTask
 /// Whether the task was removed, so that the report no longer matters.
 fn is_gone(snapshot: &Snapshot, report: &ObserveTask) -> bool {
     snapshot.task(&report.task).is_none()
+}
+
+/// Whether the state has this status or a later one, so that the report needs no entry in the log.
+fn is_committed(snapshot: &Snapshot, report: &ObserveTask) -> bool {
+    let task = snapshot.task(&report.task);
+    task.is_some_and(|task| report.status.progress() <= task.status.progress())
 }
 
 fn own_tasks_only(snapshot: &Snapshot, reports: &[ObserveTask]) -> Result<(), Status> {
