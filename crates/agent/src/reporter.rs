@@ -3,17 +3,26 @@
 //! Each task has one entry with its latest status, so memory is bounded. A status is sent until a
 //! manager acknowledges it, which means that it is committed. A new session sends all of them
 //! again, because the last manager may have acknowledged a status that its cluster lost.
+//!
+//! Each report is a write on all managers, and a message to every node on the task's networks. So the
+//! recoveries of a task whose health flaps are delayed. That a task has become unhealthy never is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use swarm_types::{TaskId, TaskStatus};
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of statuses in one report.
 const MAX_STATUSES_PER_REPORT: usize = 250;
 /// Maximum length of a text in a status, in bytes. Managers refuse reports above 1 MiB.
 const MAX_STATUS_TEXT_BYTES: usize = 1024;
+/// Time between two reported recoveries of a task whose health keeps flapping.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of recoveries in a row that are reported at once.
+const RECOVERY_BURST: u32 = 6;
 
 /// The statuses of this node's tasks; clones share them.
 #[derive(Clone, Default, Debug)]
@@ -29,6 +38,23 @@ struct Shared {
 struct Latest {
     status: TaskStatus,
     is_sent: bool,
+    /// The status is not sent before this time.
+    due: Instant,
+    /// Each recovery moves this time on by [`RECOVERY_INTERVAL`].
+    recoveries_paid_at: Instant,
+}
+
+impl Latest {
+    fn replace(&mut self, status: TaskStatus, now: Instant) {
+        if status.state != self.status.state {
+            self.due = now;
+        } else if self.is_sent && self.status.unhealthy && !status.unhealthy {
+            self.recoveries_paid_at = self.recoveries_paid_at.max(now) + RECOVERY_INTERVAL;
+            let debt = self.recoveries_paid_at - now;
+            self.due = now + debt.saturating_sub(RECOVERY_INTERVAL * RECOVERY_BURST);
+        }
+        (self.status, self.is_sent) = (status, false);
+    }
 }
 
 /// Task states of one report.
@@ -43,12 +69,15 @@ impl Reporter {
                 .find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }
-        let mut latest = self.latest();
-        if latest.get(&task).is_some_and(|retained| retained.status.progress() >= status.progress())
-        {
-            return;
+        let (mut latest, now) = (self.latest(), Instant::now());
+        match latest.get_mut(&task) {
+            Some(retained) if retained.status.progress() >= status.progress() => return,
+            Some(retained) => retained.replace(status, now),
+            None => {
+                let first = Latest { status, is_sent: false, due: now, recoveries_paid_at: now };
+                latest.insert(task, first);
+            }
         }
-        latest.insert(task, Latest { status, is_sent: false });
         drop(latest);
         self.0.changed.notify_one();
     }
@@ -78,7 +107,11 @@ impl Reporter {
             if !batch.is_empty() {
                 return batch;
             }
-            changed.await;
+            let due = self.latest().values().filter(|it| !it.is_sent).map(|it| it.due).min();
+            match due {
+                Some(due) => _ = timeout_at(due, changed).await,
+                None => changed.await,
+            }
         }
     }
 
@@ -117,8 +150,8 @@ impl Reporter {
     }
 
     fn pending(&self) -> Batch {
-        let latest = self.latest();
-        let unsent = latest.iter().filter(|(_, retained)| !retained.is_sent);
+        let (latest, now) = (self.latest(), Instant::now());
+        let unsent = latest.iter().filter(|(_, it)| !it.is_sent && it.due <= now);
         unsent
             .take(MAX_STATUSES_PER_REPORT)
             .map(|(task, retained)| (*task, retained.status.clone()))
@@ -171,6 +204,28 @@ mod tests {
         reporter.forget(tasks[0]);
 
         assert_eq!(unsent(&reporter).len(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn flapping_task_is_reported_rarely_and_never_counts_as_healthy_while_it_is_not() {
+        let (reporter, task) = (Reporter::default(), IdSource::seeded(1).draw());
+        let (mut reports, mut is_known_unhealthy) = (0, false);
+
+        for revision in 0..=6000 {
+            let unhealthy = revision % 2 == 1;
+            reporter.observe(task, TaskStatus { unhealthy, revision, ..status(TaskState::Running) });
+            let batch = reporter.pending();
+            reporter.acknowledge(&batch);
+            reports += batch.len();
+            is_known_unhealthy = batch.first().map_or(is_known_unhealthy, |(_, it)| it.unhealthy);
+            assert!(is_known_unhealthy || !unhealthy, "{revision}");
+            tokio::time::advance(Duration::from_millis(100)).await;
+        }
+
+        assert!((60..=140).contains(&reports), "{reports} in 10 minutes");
+        if is_known_unhealthy {
+            assert!(!reporter.unsent().await[0].1.unhealthy);
+        }
     }
 
     proptest! {
