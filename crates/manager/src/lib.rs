@@ -181,7 +181,7 @@ impl ManagerHandle {
 
     /// For each image, the nodes that have it. Nodes that do not answer within 2 s are left out.
     pub async fn image_holders(&self, images: &[String]) -> Vec<Vec<Holder>> {
-        image_sources::survey(&self.core, &self.credentials, images).await.holders
+        image_sources::survey(&self.core, &self.credentials, images, None).await.holders
     }
 
     /// Metrics of the cluster, and of this manager since its start, for Prometheus.

@@ -15,9 +15,15 @@ use super::{Holder, Survey};
 const COPIES: usize = 2;
 /// Holders in one answer. Each holder that fails costs the caller time.
 const MAX_HOLDERS: usize = 3;
-/// Time between surveys while all images are from registries.
+/// Nodes that run an image, and nodes that wait for it, which are asked before all others.
+const SAMPLE: usize = 32;
+/// Pauses grow with each further group of so many nodes, so that surveys cost a bounded number of calls a second.
+const NODES_PER_PAUSE: usize = 500;
+/// Time between surveys of an image that no registry has.
+const LOADED_PAUSE: Duration = Duration::from_secs(10);
+/// Time between surveys of an image from a registry.
 const PULLED_PAUSE: Duration = Duration::from_secs(600);
-/// Time between surveys while no node has one of the images. A user may load it, or its holder may return.
+/// Time between surveys of an image that no node has. A user may load it, or its holder may return.
 const UNKNOWN_PAUSE: Duration = Duration::from_secs(60);
 
 /// `REPOSITORY@DIGEST`, or the full name with the tag if the image has no digest.
@@ -111,38 +117,70 @@ fn keepers(snapshot: &Snapshot, like: NodeId, image: &str) -> Vec<NodeId> {
 
 /// A node has only the layers for its own platform.
 pub(super) fn is_alike(snapshot: &Snapshot, one: NodeId, other: NodeId) -> bool {
-    let platform = |node: NodeId| snapshot.node(&node).map(|it| it.description.platform.clone());
+    let platform = |node: NodeId| snapshot.node(&node).map(|it| &it.description.platform);
     platform(one) == platform(other)
 }
 
-/// Whether the node must have an image that a spec names: it is a holder, or the next one. A registry keeps
-/// the images that were pulled.
-pub(super) fn must_keep(
-    snapshot: &Snapshot,
-    node: NodeId,
-    image: &str,
-    holders: &[Holder],
-) -> bool {
-    if !holders.iter().any(|it| it.image.is_loaded && is_alike(snapshot, node, it.node)) {
-        return false;
-    }
+/// The nodes that must have an image that a spec names: its holders, and the next one. A registry keeps the
+/// images that were pulled.
+pub(super) fn must_keep(snapshot: &Snapshot, image: &str, holders: &[Holder]) -> BTreeSet<NodeId> {
     let holds = |node: &NodeId| holders.iter().any(|it| it.node == *node);
-    // A drained node is often removed next.
-    let lasts = |it: &&Holder| {
-        is_alike(snapshot, node, it.node)
-            && snapshot.node(&it.node).is_some_and(|it| it.takes_tasks())
-    };
-    holds(&node)
-        || holders.iter().filter(lasts).count() < COPIES
-            && keepers(snapshot, node, image).into_iter().find(|it| !holds(it)) == Some(node)
+    let mut nodes = BTreeSet::new();
+    // One round for each platform.
+    for loaded in holders.iter().filter(|it| it.image.is_loaded).map(|it| it.node) {
+        if nodes.contains(&loaded) {
+            continue;
+        }
+        let alike = holders.iter().map(|it| it.node).filter(|it| is_alike(snapshot, loaded, *it));
+        nodes.extend(alike.clone());
+        // A drained node is often removed next.
+        let lasting = alike.filter(|node| snapshot.node(node).is_some_and(|it| it.takes_tasks()));
+        if lasting.count() < COPIES {
+            nodes.extend(keepers(snapshot, loaded, image).into_iter().find(|it| !holds(it)));
+        }
+    }
+    nodes
 }
 
-/// How long the next survey for keepers can wait; `None` if a node has a loaded image.
-pub(super) fn pause(survey: &Survey) -> Option<Duration> {
-    if survey.holders.iter().flatten().any(|it| it.image.is_loaded) {
-        return None;
+/// How long the next survey of an image for its keepers can wait, in a cluster of that many nodes.
+pub(super) fn pause(holders: &[Holder], nodes: usize) -> Duration {
+    let pause = match holders {
+        [] => UNKNOWN_PAUSE,
+        _ if holders.iter().any(|it| it.image.is_loaded) => LOADED_PAUSE,
+        _ => PULLED_PAUSE,
+    };
+    pause * u32::try_from(nodes.div_ceil(NODES_PER_PAUSE).max(1)).unwrap_or(u32::MAX)
+}
+
+/// How long any survey for keepers must wait after the last one.
+pub(super) fn gap(nodes: usize) -> Duration {
+    LOADED_PAUSE * u32::try_from(nodes / NODES_PER_PAUSE).unwrap_or(u32::MAX)
+}
+
+/// The nodes to ask first for an image: the managers, and the nodes of the oldest tasks that have it or
+/// wait for it. `None` if the cluster is so small that all nodes are asked.
+pub(super) fn likely_holders(snapshot: &Snapshot, image: &str) -> Option<BTreeSet<NodeId>> {
+    snapshot.nodes().nth(2 * SAMPLE)?;
+    let (mut running, mut waiting) = (Vec::new(), Vec::new());
+    for service in snapshot.services().filter(|it| is_named(it.spec.image(), image)) {
+        for task in snapshot.tasks_of_service(&service.id) {
+            let has_it = task.spec().container().is_some_and(|it| it.image == service.spec.image());
+            let Some(node) = task.node.filter(|_| has_it && task.wanted()) else { continue };
+            match task.status.state {
+                TaskState::Running => running.push((task.meta.created_at, task.id, node)),
+                state if state <= TaskState::Preparing => {
+                    waiting.push((task.meta.created_at, task.id, node));
+                }
+                _ => {}
+            }
+        }
     }
-    Some(if survey.holders.iter().any(Vec::is_empty) { UNKNOWN_PAUSE } else { PULLED_PAUSE })
+    let oldest = [running, waiting].into_iter().flat_map(|mut tasks| {
+        tasks.sort_unstable();
+        tasks.into_iter().take(SAMPLE).map(|(_, _, node)| node)
+    });
+    let managers = snapshot.nodes().filter(|it| it.is_manager()).map(|it| it.id);
+    Some(managers.chain(oldest).collect())
 }
 
 /// Where a node gets an image. `survey` is about this image only, and began after `snapshot` was taken.

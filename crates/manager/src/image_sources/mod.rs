@@ -4,6 +4,7 @@
 //! answer from that and the replicated state. So all managers give the same answer.
 
 mod decide;
+mod keepers;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use tonic::{Request, Status};
 use crate::{Core, FOR_NODE, relay};
 use decide::Grant;
 pub use decide::pinned_images;
+use keepers::Keepers;
 
 /// Nodes that are asked at a time.
 const MAX_CONCURRENT_CALLS: usize = 256;
@@ -30,8 +32,8 @@ const MAX_CONCURRENT_CALLS: usize = 256;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Age up to which a survey serves nodes that wait for an image.
 const LOCATE_MAX_AGE: Duration = Duration::from_millis(500);
-/// Age up to which a survey serves the check of copies. Older surveys are dropped.
-const KEEP_MAX_AGE: Duration = Duration::from_secs(10);
+/// Older surveys are dropped.
+const SURVEY_MAX_AGE: Duration = Duration::from_secs(10);
 /// How long this replica may take to get an assignment that another manager has sent.
 const REPLICA_LAG: Duration = Duration::from_secs(2);
 
@@ -53,7 +55,15 @@ pub(crate) struct Survey {
     pub(crate) holders: Vec<Vec<Holder>>,
 }
 
-/// The last survey of some images, and when it began. Callers queue on the lock and share the next survey.
+/// Which nodes a survey asks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Reach {
+    /// Those of [`decide::likely_holders`].
+    Likely,
+    All,
+}
+
+/// The last survey of an image, and when it began. Callers queue on the lock and share the next survey.
 type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Survey>)>>>;
 
 /// Answers the calls of the dispatcher about images.
@@ -61,14 +71,14 @@ type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Survey>)>>>;
 pub(crate) struct ImageSources {
     core: Arc<Core>,
     credentials: Credentials,
-    surveys: Mutex<BTreeMap<Vec<String>, Slot>>,
-    /// Images that need no keeper, and the time until which no node is asked about them.
-    idle: Mutex<Option<(Vec<String>, Instant)>>,
+    surveys: Mutex<BTreeMap<(String, Reach), Slot>>,
+    /// Locked during a survey, which the waiting callers share.
+    keepers: tokio::sync::Mutex<Keepers>,
 }
 
 impl ImageSources {
     pub(crate) fn new(core: Arc<Core>, credentials: Credentials) -> Self {
-        Self { core, credentials, surveys: Mutex::default(), idle: Mutex::default() }
+        Self { core, credentials, surveys: Mutex::default(), keepers: tokio::sync::Mutex::default() }
     }
 
     pub(crate) async fn locate(
@@ -77,12 +87,12 @@ impl ImageSources {
         image: &str,
     ) -> Result<v1::LocateImageResponse, Status> {
         let (image, _) = self.granted(node, image).await?;
-        let names = [decide::name(&image)];
+        let name = decide::name(&image);
         let mut answer = v1::LocateImageResponse::default();
-        // An old survey may miss a finished pull, so only a new one sends the node to the registry.
-        for max_age in [LOCATE_MAX_AGE, Duration::ZERO] {
+        // An old survey may miss a finished pull, so only a new one of all nodes sends the node to the registry.
+        for (reach, max_age) in [(Reach::Likely, LOCATE_MAX_AGE), (Reach::All, Duration::ZERO)] {
             let snapshot = self.core.raft.snapshot();
-            answer = decide::locate(&snapshot, node, &image, &*self.recent(&names, max_age).await);
+            answer = decide::locate(&snapshot, node, &image, &*self.recent(&name, reach, max_age).await);
             if !answer.holders.is_empty() || !answer.puller.is_empty() {
                 break;
             }
@@ -110,26 +120,17 @@ impl ImageSources {
     }
 
     pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
-        let snapshot = self.core.raft.snapshot();
-        let images: Vec<String> = pinned_images(&snapshot).into_keys().collect();
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_idle =
-            idle().as_ref().is_some_and(|(of, until)| *of == images && Instant::now() < *until);
-        if images.is_empty() || is_idle {
-            return Vec::new();
+        let mut keepers = self.keepers.lock().await;
+        if let Some(kept) = keepers.recent(node, Instant::now()) {
+            return kept;
         }
-        let survey = self.recent(&images, KEEP_MAX_AGE).await;
-        if let Some(pause) = decide::pause(&survey) {
-            *idle() = Some((images, Instant::now() + pause));
-            return Vec::new();
-        }
-        let mut kept = Vec::new();
-        for (image, holders) in images.into_iter().zip(&survey.holders) {
-            if decide::must_keep(&snapshot, node, &image, holders) {
-                kept.push(image);
-            }
-        }
-        kept
+        let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
+        let holders = match images.is_empty() {
+            true => Vec::new(),
+            false => survey(&self.core, &self.credentials, &images, None).await.holders,
+        };
+        keepers.decide(&self.core.raft.snapshot(), images.into_iter().zip(holders), Instant::now());
+        keepers.of(node)
     }
 
     /// Fails unless the node may read the image.
@@ -152,38 +153,48 @@ impl ImageSources {
     }
 
     /// A survey that began at most `max_age` before this call.
-    async fn recent(&self, images: &[String], max_age: Duration) -> Arc<Survey> {
-        let (asked_at, slot) = (Instant::now(), self.slot(images));
+    async fn recent(&self, image: &str, reach: Reach, max_age: Duration) -> Arc<Survey> {
+        let (asked_at, slot) = (Instant::now(), self.slot(image, reach));
         let mut last = slot.lock().await;
         if let Some((_, survey)) = last.as_ref().filter(|(began, _)| *began + max_age >= asked_at) {
             return survey.clone();
         }
         let began = Instant::now();
-        let survey = Arc::new(survey(&self.core, &self.credentials, images).await);
+        let only = match reach {
+            Reach::Likely => decide::likely_holders(&self.core.raft.snapshot(), image),
+            Reach::All => None,
+        };
+        let images = [image.to_owned()];
+        let survey = Arc::new(survey(&self.core, &self.credentials, &images, only).await);
         *last = Some((began, survey.clone()));
         survey
     }
 
-    fn slot(&self, images: &[String]) -> Slot {
+    fn slot(&self, image: &str, reach: Reach) -> Slot {
         let mut surveys = self.surveys.lock().unwrap_or_else(PoisonError::into_inner);
         surveys.retain(|_, slot| {
-            let is_new = |(began, _): &(Instant, Arc<Survey>)| began.elapsed() < KEEP_MAX_AGE;
+            let is_new = |(began, _): &(Instant, Arc<Survey>)| began.elapsed() < SURVEY_MAX_AGE;
             Arc::strong_count(slot) > 1
                 || slot.try_lock().is_ok_and(|last| last.as_ref().is_some_and(is_new))
         });
-        surveys.entry(images.to_vec()).or_default().clone()
+        surveys.entry((image.to_owned(), reach)).or_default().clone()
     }
 }
 
-/// Asks every node that is not down which of the images it has.
-pub(crate) async fn survey(core: &Core, credentials: &Credentials, images: &[String]) -> Survey {
-    let mut calls = Vec::new();
+/// Asks the nodes that are not down which of the images they have: all of them, or `only` some.
+pub(crate) async fn survey(
+    core: &Core,
+    credentials: &Credentials,
+    images: &[String],
+    only: Option<BTreeSet<NodeId>>,
+) -> Survey {
+    let (mut calls, references) = (Vec::new(), Arc::<[String]>::from(images));
     let snapshot = core.raft.snapshot();
-    for node in snapshot.nodes().map(|node| node.id) {
+    for node in only.unwrap_or_else(|| snapshot.nodes().map(|node| node.id).collect()) {
         if !snapshot.is_down(node)
             && let Ok(channel) = relay::reach(core, credentials, node)
         {
-            calls.push(ask(TasksClient::new(channel), node, images.to_vec()));
+            calls.push(ask(TasksClient::new(channel), node, references.clone()));
         }
     }
     let answers = futures::stream::iter(calls).buffer_unordered(MAX_CONCURRENT_CALLS);
@@ -206,9 +217,9 @@ pub(crate) async fn survey(core: &Core, credentials: &Credentials, images: &[Str
 async fn ask(
     mut client: TasksClient<tonic::transport::Channel>,
     node: NodeId,
-    references: Vec<String>,
+    references: Arc<[String]>,
 ) -> Option<(NodeId, Vec<v1::HeldImage>)> {
-    let mut request = Request::new(v1::FindImageRequest { references });
+    let mut request = Request::new(v1::FindImageRequest { references: references.to_vec() });
     request.metadata_mut().insert(FOR_NODE, node.as_str().parse().ok()?);
     Some((node, client.find_image(request).await.ok()?.into_inner().images))
 }

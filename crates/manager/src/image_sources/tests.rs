@@ -50,7 +50,7 @@ async fn loaded_image_with_one_holder_gets_one_more_that_may_read_it() {
     let (snapshot, image) = (world.core.raft.snapshot(), image());
     let keepers = |holders: &[Holder]| -> Vec<NodeId> {
         let all = nodes.iter().copied();
-        all.filter(|node| decide::must_keep(&snapshot, *node, &image, holders)).collect()
+        all.filter(|node| decide::must_keep(&snapshot, &image, holders).contains(node)).collect()
     };
     let grant = |node, image: &str| decide::grant(&snapshot, node, &image.parse().unwrap());
 
@@ -93,19 +93,39 @@ async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
     }
 }
 
-#[test]
-fn surveys_pause_unless_a_node_has_a_loaded_image() {
-    let node = swarm_types::IdSource::system().draw();
-    let (pulled, loaded) = (holder(node, false, true), holder(node, true, false));
-    for (holders, expected) in [
-        (vec![vec![pulled.clone()]], Some(600)),
-        (vec![vec![pulled.clone()], vec![]], Some(60)),
-        (vec![vec![pulled, loaded], vec![]], None),
-    ] {
-        let survey = Survey { holders, ..Survey::default() };
+#[tokio::test]
+async fn image_is_surveyed_again_after_its_own_pause() {
+    let (world, nodes) = cluster().await;
+    let (snapshot, began) = (world.core.raft.snapshot(), Instant::now());
+    let (pulled, loaded) = (holder(nodes[0], false, true), holder(nodes[1], true, false));
+    for (holders, expected) in [(vec![pulled.clone()], 6), (vec![], 60), (vec![pulled, loaded], 360)] {
+        let (mut keepers, mut surveys) = (Keepers::default(), 0);
 
-        let seconds = decide::pause(&survey).map(|it| it.as_secs());
+        for second in 0..3600 {
+            let now = began + Duration::from_secs(second);
+            let due = keepers.due(&snapshot, now);
+            surveys += due.len();
+            keepers.decide(&snapshot, due.into_iter().map(|it| (it, holders.clone())), now);
+            assert!(keepers.recent(nodes[2], now).is_some());
+        }
 
-        assert_eq!(seconds, expected, "{survey:?}");
+        assert_eq!(surveys, expected, "{holders:?}");
     }
+}
+
+#[tokio::test]
+async fn large_cluster_is_asked_less_often_and_only_in_part() {
+    let (mut world, nodes) = cluster().await;
+    assert_eq!(decide::likely_holders(&world.core.raft.snapshot(), &image()), None);
+    for _ in 0..64 {
+        let (role, node) = (NodeRole::Worker, manager(world.ids.draw()));
+        let spec = NodeSpec { role, ..NodeSpec::default() };
+        world.change(Change::CreateNode(Box::new(Node { role, spec, ..node }))).await;
+    }
+
+    let asked = decide::likely_holders(&world.core.raft.snapshot(), &image());
+
+    assert_eq!(asked, Some([world.node, nodes[0]].into()));
+    let loaded = [holder(nodes[0], true, false)];
+    assert_eq!([5, 5000].map(|nodes| decide::pause(&loaded, nodes).as_secs()), [10, 100]);
 }

@@ -1,0 +1,68 @@
+//! Which node keeps which image. Every node asks every 10 s, so the answer for all is computed once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::NodeId;
+use tokio::time::Instant;
+
+use super::{Holder, decide};
+
+/// How long an answer serves further nodes.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// What the last surveys have shown.
+#[derive(Debug, Default)]
+pub(super) struct Keepers {
+    /// For each pinned image, when to ask again, and its holders if one of them has loaded it.
+    images: BTreeMap<String, (Instant, Vec<Holder>)>,
+    surveyed_at: Option<Instant>,
+    decided_at: Option<Instant>,
+    kept: BTreeMap<NodeId, Vec<String>>,
+}
+
+impl Keepers {
+    /// The images that the node must keep; `None` if the answer is too old.
+    pub(super) fn recent(&self, node: NodeId, now: Instant) -> Option<Vec<String>> {
+        self.decided_at.filter(|at| now < *at + MAX_AGE).map(|_| self.of(node))
+    }
+
+    pub(super) fn of(&self, node: NodeId) -> Vec<String> {
+        self.kept.get(&node).cloned().unwrap_or_default()
+    }
+
+    /// The images to ask the nodes about now. Forgets those that no spec names.
+    pub(super) fn due(&mut self, snapshot: &Snapshot, now: Instant) -> Vec<String> {
+        let pinned = decide::pinned_images(snapshot);
+        self.images.retain(|image, _| pinned.contains_key(image));
+        if self.surveyed_at.is_some_and(|at| now < at + decide::gap(snapshot.nodes().count())) {
+            return Vec::new();
+        }
+        let is_due = |image: &String| self.images.get(image).is_none_or(|(due, _)| *due <= now);
+        pinned.into_keys().filter(is_due).collect()
+    }
+
+    /// Takes the holders of the images that were due, and decides for all nodes.
+    pub(super) fn decide(
+        &mut self,
+        snapshot: &Snapshot,
+        surveyed: impl IntoIterator<Item = (String, Vec<Holder>)>,
+        now: Instant,
+    ) {
+        let nodes = snapshot.nodes().count();
+        for (image, holders) in surveyed {
+            let due = now + decide::pause(&holders, nodes);
+            let is_loaded = holders.iter().any(|it| it.image.is_loaded);
+            self.images.insert(image, (due, if is_loaded { holders } else { Vec::new() }));
+            self.surveyed_at = Some(now);
+        }
+        self.kept.clear();
+        for (image, (_, holders)) in &self.images {
+            for node in decide::must_keep(snapshot, image, holders) {
+                self.kept.entry(node).or_default().push(image.clone());
+            }
+        }
+        self.decided_at = Some(now);
+    }
+}
