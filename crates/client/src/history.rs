@@ -32,9 +32,19 @@ impl Client {
         stack: &'a str,
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Answer<Vec<HistoryEntry>>, ClientError>> {
+        self.history_of(stack, "", consistency)
+    }
+
+    /// As [`Self::history`], but only of objects with the name `object`, or whose id begins with it.
+    pub(crate) fn history_of<'a>(
+        &'a self,
+        stack: &'a str,
+        object: &'a str,
+        consistency: Consistency,
+    ) -> BoxFuture<'a, Result<Answer<Vec<HistoryEntry>>, ClientError>> {
         Box::pin(async move {
             let stale = consistency == Consistency::Stale;
-            let request = v1::ListHistoryRequest { stale, stack: stack.to_owned() };
+            let request = v1::ListHistoryRequest { stale, stack: stack.to_owned(), object: object.to_owned() };
             let listed = call!(self.control().list_history(request))?;
             let entries: Result<Vec<_>, _> = listed.entries.into_iter().map(read).collect();
             let entries = entries.map_err(|error| self.unreadable(error))?;

@@ -17,6 +17,7 @@ use crate::clock;
 use crate::dispatcher::sessions::SessionRegistry;
 use crate::leader_contact::LeaderContact;
 use crate::metrics::Metrics;
+use crate::problems::LastProblems;
 
 /// Whether a replica is up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +38,7 @@ pub(crate) struct Core {
     pub(crate) stopping: CancellationToken,
     pub(crate) leader_contact: Mutex<LeaderContact>,
     pub(crate) metrics: Metrics,
+    pub(crate) last_problems: LastProblems,
     /// The unlock key that encrypts the keys on this host's disk, as the node last reported it.
     pub(crate) disk_lock: watch::Sender<Sensitive>,
 }
@@ -51,6 +53,7 @@ impl Core {
             stopping: CancellationToken::new(),
             leader_contact: Mutex::default(),
             metrics: Metrics::new(),
+            last_problems: LastProblems::default(),
             disk_lock: watch::Sender::default(),
         }
     }

@@ -1,6 +1,8 @@
 //! Gives the planner what this manager observes, for the list of problems.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use swarm_crypto::ca::root_expiry;
 use swarm_planner::Observations;
@@ -9,10 +11,39 @@ use swarm_types::problem::Problem;
 
 use crate::Core;
 
-/// The problems by the replica of this manager.
+/// A list that took less time than this is never used again, so that of a small cluster is exact.
+const CHEAP: Duration = Duration::from_millis(40);
+/// A list is used for this many times as long as it took: 5 % of a core for all callers together.
+const REUSE_FACTOR: u32 = 20;
+/// Longest time for which a list is used.
+const MAX_AGE: Duration = Duration::from_secs(5);
+
+/// The last list, and until when it is used. A list reads all tasks, and each open page, each scrape of the
+/// metrics and the alerts ask for one.
+#[derive(Debug, Default)]
+pub(crate) struct LastProblems(Mutex<Option<(Instant, Vec<Problem>)>>);
+
+impl LastProblems {
+    fn get(&self, now: Instant) -> Option<Vec<Problem>> {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_ref().filter(|(until, _)| now < *until).map(|(_, list)| list.clone())
+    }
+
+    fn set(&self, list: &[Problem], took: Duration, now: Instant) {
+        let until = now + (took * REUSE_FACTOR).min(MAX_AGE);
+        let last = (took >= CHEAP).then(|| (until, list.to_vec()));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = last;
+    }
+}
+
+/// The problems by the replica of this manager. In a large cluster they are up to [`MAX_AGE`] old.
 pub(crate) fn list(core: &Core) -> Vec<Problem> {
+    let (began, is_fit) = (Instant::now(), core.is_fit());
+    if is_fit && let Some(last) = core.last_problems.get(began) {
+        return last;
+    }
     let snapshot = core.raft.snapshot();
-    let leaderless = (!core.is_fit()).then_some(core.node);
+    let leaderless = (!is_fit).then_some(core.node);
     let (info, reachable) = (core.raft.info(), core.reachable());
     let voters = info.voters.iter().filter_map(|id| info.members.get(id));
     let unreachable = voters.filter(|member| !reachable.contains(&member.node));
@@ -20,7 +51,9 @@ pub(crate) fn list(core: &Core) -> Vec<Problem> {
     let (voters, behind) = (info.voters.len(), core.behind());
     let observed =
         Observations { leaderless, voters, unreachable, behind, ..clocks(core, &snapshot) };
-    swarm_planner::problems(&snapshot, &observed)
+    let list = swarm_planner::problems(&snapshot, &observed);
+    core.last_problems.set(&list, if is_fit { began.elapsed() } else { Duration::ZERO }, Instant::now());
+    list
 }
 
 /// The problems of a state that a quorum has confirmed, before a new leader has reported on the managers.
@@ -32,4 +65,25 @@ fn clocks(core: &Core, snapshot: &Snapshot) -> Observations {
     let (now, clock_ahead) = core.raft.now_and_ahead();
     let root_expires_at = snapshot.cluster().and_then(|it| root_expiry(&it.root_ca.cert).ok());
     Observations { now, clock_ahead, root_expires_at, ..Observations::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_expensive_list_is_used_again() {
+        for (took_ms, expected) in [(1, 100), (100, 5), (1000, 2)] {
+            let (last, began, mut lists) = (LastProblems::default(), Instant::now(), 0);
+
+            for now in (0..100).map(|tick| began + Duration::from_millis(100) * tick) {
+                if last.get(now).is_none() {
+                    last.set(&[], Duration::from_millis(took_ms), now);
+                    lists += 1;
+                }
+            }
+
+            assert_eq!(lists, expected, "{took_ms} ms");
+        }
+    }
 }

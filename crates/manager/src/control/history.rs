@@ -14,8 +14,8 @@ impl Control {
     ) -> Result<v1::ListHistoryResponse, Status> {
         let view = self.view(request.stale).await?;
         let mut entries = view.snapshot.history();
-        if !request.stack.is_empty() {
-            entries.retain(|entry| stack_of(entry).as_ref() == Some(&request.stack));
+        if !request.stack.is_empty() || !request.object.is_empty() {
+            entries.retain(|entry| is_wanted(entry, &request));
         }
         let entries = entries.into_iter().map(|entry| v1::HistoryEntry {
             change: Some(entry.change.into()),
@@ -29,10 +29,13 @@ impl Control {
     }
 }
 
-/// The stack that the object belongs to.
-fn stack_of(entry: &HistoryEntry<'_>) -> Option<String> {
+fn is_wanted(entry: &HistoryEntry<'_>, request: &v1::ListHistoryRequest) -> bool {
     let newest = if entry.after.is_empty() { &entry.change.before[..] } else { &entry.after };
-    Some(decode_object(newest).ok()?.annotations().stack().to_owned())
+    let Ok(object) = decode_object(newest) else { return false };
+    let id = object.id().to_string();
+    let has_id = id.split_once(' ').is_some_and(|(_, id)| id.starts_with(&request.object));
+    (request.stack.is_empty() || object.annotations().stack() == request.stack)
+        && (has_id || object.name() == request.object)
 }
 
 #[cfg(test)]
@@ -55,14 +58,16 @@ mod tests {
         request.metadata_mut().insert(COMMAND, format!("{run} stack deploy").parse().unwrap());
         control.create_service(request).await.unwrap();
 
-        let mut list = async |stack: &str| {
-            let request = v1::ListHistoryRequest { stale: true, stack: stack.to_owned() };
+        let mut list = async |stack: &str, object: &str| {
+            let (stack, object) = (stack.to_owned(), object.to_owned());
+            let request = v1::ListHistoryRequest { stale: true, stack, object };
             control.list_history(request).await.unwrap().into_inner().entries
         };
-        let newest: PastChange = field::part(list("").await.remove(0).change, "change").unwrap();
+        let newest: PastChange = field::part(list("", "").await.remove(0).change, "change").unwrap();
         let caller = format!("local socket on {}", world.node);
         let expected = Origin { caller, command: "stack deploy".to_owned(), run: Some(run) };
         assert_eq!(newest.origin, expected);
-        assert!(list("shop").await.is_empty());
+        assert!(list("shop", "").await.is_empty());
+        assert_eq!((list("", "web").await.len(), list("", "other-name").await.len()), (1, 0));
     }
 }

@@ -185,12 +185,12 @@ impl Control {
     }
 
     fn listed(&self, snapshot: &Snapshot, service: &Service) -> v1::ListedService {
-        let TaskCounts { running, desired, .. } = TaskCounts::of(snapshot, service);
+        let TaskCounts { running, desired, outdated, .. } = TaskCounts::of(snapshot, service);
         v1::ListedService {
             service: Some(credentials::without(service.into())),
             running,
             desired,
-            outdated: task_counts::outdated(snapshot, service),
+            outdated,
             has_registry_auth: credentials::are_stored(&service.spec),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);

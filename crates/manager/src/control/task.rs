@@ -24,7 +24,7 @@ impl Control {
         let (services, nodes) = (services.map_err(invalid)?, nodes.map_err(invalid)?);
         let view = self.view(request.stale).await?;
 
-        let mut found = select(&view.snapshot, &services);
+        let mut found = select(&view.snapshot, &services, &nodes);
         // Attachment tasks have no container of their own, so most requests leave them out.
         found.retain(|task| task.service().is_none() == request.attachments);
         found
@@ -123,9 +123,13 @@ fn verdict_view(snapshot: &Snapshot, planned: swarm_planner::NodeVerdict) -> v1:
     }
 }
 
-fn select(snapshot: &Snapshot, services: &BTreeSet<ServiceId>) -> Vec<Arc<Task>> {
-    if services.is_empty() {
+/// The tasks of the services, or else those of the nodes, or else all.
+fn select(snapshot: &Snapshot, services: &BTreeSet<ServiceId>, nodes: &BTreeSet<NodeId>) -> Vec<Arc<Task>> {
+    if services.is_empty() && nodes.is_empty() {
         return snapshot.tasks().cloned().collect();
+    }
+    if services.is_empty() {
+        return nodes.iter().flat_map(|id| snapshot.tasks_on_node(id)).cloned().collect();
     }
     services.iter().flat_map(|id| snapshot.tasks_of_service(id)).cloned().collect()
 }

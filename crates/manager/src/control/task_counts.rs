@@ -8,7 +8,7 @@ use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Service, Task, TaskState};
 
 /// Number of tasks of a service.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TaskCounts {
     /// Number of running tasks that are not unhealthy. For a job, completed tasks count too.
     pub(crate) running: u64,
@@ -16,6 +16,8 @@ pub(crate) struct TaskCounts {
     pub(crate) updated: u64,
     /// Number of tasks that should run. For a job, the number of completions.
     pub(crate) desired: u64,
+    /// Number of running tasks that have an earlier spec, by their image.
+    pub(crate) outdated: BTreeMap<String, u64>,
 }
 
 impl TaskCounts {
@@ -26,33 +28,31 @@ impl TaskCounts {
             TaskState::Complete => is_job,
             _ => false,
         };
-        let running = || wanted(snapshot, service).filter(counts);
+        let present: Vec<&Arc<Task>> = present(snapshot, service).collect();
+        let wanted = || present.iter().copied().filter(|task| task.wanted());
+        let (updated, earlier): (Vec<_>, Vec<_>) =
+            wanted().partition(|task| task.is_up_to_date(service));
+        let mut outdated = BTreeMap::new();
+        for task in earlier.into_iter().filter(|it| it.status.state == TaskState::Running) {
+            let image = task.spec().container().map(|it| it.image.clone());
+            *outdated.entry(image.unwrap_or_default()).or_default() += 1;
+        }
         Self {
-            running: count_slots(running()),
-            updated: count_slots(running().filter(|task| task.is_up_to_date(service))),
+            running: count_slots(wanted().filter(counts)),
+            updated: count_slots(updated.into_iter().filter(counts)),
+            outdated,
             desired: match service.spec.mode {
                 ServiceMode::Replicated { replicas } => replicas,
                 ServiceMode::ReplicatedJob { .. } => service.completions(),
-                ServiceMode::Global => count_slots(wanted(snapshot, service)),
+                ServiceMode::Global => count_slots(wanted()),
                 // A node on which the job has failed still belongs to it.
                 ServiceMode::GlobalJob => count_slots(
-                    present(snapshot, service)
+                    present.iter().copied()
                         .filter(|task| task.wanted() || task.ended_by_itself()),
                 ),
             },
         }
     }
-}
-
-/// Number of running tasks that have an earlier spec, by their image.
-pub(super) fn outdated(snapshot: &Snapshot, service: &Service) -> BTreeMap<String, u64> {
-    let running = wanted(snapshot, service).filter(|it| it.status.state == TaskState::Running);
-    let mut counts = BTreeMap::new();
-    for task in running.filter(|task| !task.is_up_to_date(service)) {
-        let image = task.spec().container().map(|it| it.image.clone());
-        *counts.entry(image.unwrap_or_default()).or_default() += 1;
-    }
-    counts
 }
 
 /// Tasks that should run, of the present run of a job.
