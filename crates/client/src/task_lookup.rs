@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
+use swarm_proto::{field, v1};
 use swarm_types::lookup::{self, Match};
 use swarm_types::{Node, Service, Task, TaskId, TaskState};
 
+use crate::retry::call;
 use crate::{Client, ClientError, Consistency, TaskFilter, resolve};
 
 const SERVICE_OR_TASK: &str = "service or task";
@@ -50,12 +52,23 @@ impl Client {
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Task, ClientError>> {
         Box::pin(async move {
+            if let Some(task) = self.task_by_id(wanted, consistency).await {
+                return Ok(task);
+            }
             let tasks = self.tasks(&TaskFilter::default(), consistency).await?.value;
             let nodes = self.nodes(consistency).await?.value;
             let found = lookup::find(&tasks, matcher(wanted, &tasks, &nodes, Prefer::Running));
             let found = found.map(|(task, _)| task.clone());
             found.map_err(|miss| resolve::error(miss, "task", wanted, slots(&tasks)))
         })
+    }
+
+    /// A full id needs no list of all tasks. After an error, that list explains it.
+    async fn task_by_id(&self, wanted: &str, consistency: Consistency) -> Option<Task> {
+        let id = field::put_id(wanted.parse::<TaskId>().ok()?);
+        let request = v1::GetTaskRequest { id, stale: consistency == Consistency::Stale };
+        let found = call!(self.control().get_task(request)).ok()?;
+        Task::try_from(found.task?).ok().filter(|task| task.service().is_some())
     }
 
     /// Finds a service or a task. A name wins over the start of an id of either kind, and so does

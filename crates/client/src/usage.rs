@@ -37,7 +37,7 @@ impl UsagePoint {
 }
 
 impl Client {
-    /// Usage of tasks on any node, or of each node if `tasks` is empty. Nodes that do not answer are
+    /// Usage of tasks on any node, or of `nodes` if `tasks` is empty, or else of each node. Nodes that do not answer are
     /// left out. A worker only knows its own.
     ///
     /// # Errors
@@ -46,10 +46,12 @@ impl Client {
     pub fn usage<'a>(
         &'a self,
         tasks: &'a [TaskId],
+        nodes: &'a [NodeId],
     ) -> BoxFuture<'a, Result<Vec<Usage>, ClientError>> {
         Box::pin(async move {
             let tasks = tasks.iter().map(|id| field::put_id(*id)).collect();
-            let answer = call!(self.task_service().usage(v1::UsageRequest { tasks }))?;
+            let nodes = nodes.iter().map(|id| field::put_id(*id)).collect();
+            let answer = call!(self.task_service().usage(v1::UsageRequest { tasks, nodes }))?;
             let usage: Result<Vec<_>, _> = answer.usage.into_iter().map(read).collect();
             usage.map_err(|error| self.unreadable(error))
         })

@@ -1,5 +1,7 @@
 //! The objects that one page shows, as the API gives them to one user.
 
+use std::collections::{BTreeSet, HashMap};
+
 use swarm_client::{
     Client, ClientError, ClusterVolume, Consistency, Managers, NodeVerdict, ServiceRow,
     StackChange, TaskFilter,
@@ -14,6 +16,9 @@ use crate::address::{Address, Source};
 
 /// Reads use the replica of this manager, so pages also work without a leader.
 const STALE: Consistency = Consistency::Stale;
+
+/// Number of nodes whose tasks and load a list shows. The others have them on their own pages.
+pub(crate) const MAX_DETAILED_NODES: usize = 200;
 
 /// The cluster at one time. Every page has the first four fields. The others are empty unless the page
 /// shows them.
@@ -36,6 +41,8 @@ pub(crate) struct Cluster {
     pub(crate) routes: Vec<RouteStatus>,
     /// Why each node can or cannot run the page's task, while the task has no node.
     pub(crate) verdicts: Vec<NodeVerdict>,
+    /// The place of each node in `nodes`.
+    pub(crate) node_places: HashMap<NodeId, usize>,
 }
 
 impl Cluster {
@@ -58,8 +65,9 @@ impl Cluster {
             by_stack.then(natural_cmp(stack(a), stack(b))).then(natural_cmp(name(a), name(b)))
         });
         nodes.sort_by(|a, b| natural_cmp(host(a), host(b)).then(a.id.cmp(&b.id)));
-        let mut cluster = Self { services, nodes, managers, problems, ..Self::default() };
-        if let Some(filter) = cluster.task_filter(address, earlier) {
+        let node_places = nodes.iter().enumerate().map(|(place, it)| (it.id, place)).collect();
+        let mut cluster = Self { services, nodes, managers, problems, node_places, ..Self::default() };
+        if let Some(filter) = cluster.task_filter(client, address, earlier).await {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
         cluster.read_details(client, address, earlier).await?;
@@ -67,25 +75,47 @@ impl Cluster {
     }
 
     /// `None` for a page without tasks.
-    fn task_filter(&self, address: &Address, earlier: &Self) -> Option<TaskFilter> {
-        let of_services = |wanted: &dyn Fn(&ServiceRow) -> bool| {
-            let rows = self.services.iter().filter(|row| wanted(row));
-            let services: Vec<ServiceId> = rows.map(|row| row.service.id).collect();
-            // An empty list would select all tasks.
-            (!services.is_empty()).then(|| TaskFilter { services, ..TaskFilter::default() })
-        };
+    async fn task_filter(&self, client: &Client, address: &Address, earlier: &Self) -> Option<TaskFilter> {
         match address {
-            Address::Service(wanted) => of_services(&|row| name(row) == wanted.as_str()),
-            Address::Stack(wanted) => of_services(&|row| stack(row) == wanted.as_str()),
-            Address::Jobs => of_services(&|row| row.service.spec.mode.is_job()),
+            Address::Service(wanted) => self.of_services(|row| name(row) == wanted.as_str()),
+            Address::Stack(wanted) => self.of_services(|row| stack(row) == wanted.as_str()),
+            Address::Jobs => self.of_services(|row| row.service.spec.mode.is_job()),
             Address::Task(id) | Address::Logs(Source::Task(id)) => {
-                let services = earlier.task(*id).and_then(Task::service).into_iter().collect();
-                Some(TaskFilter { services, ..TaskFilter::default() })
+                let service = match earlier.task(*id) {
+                    Some(task) => task.service(),
+                    None => client.task(id.as_str(), STALE).await.ok()?.service(),
+                };
+                Some(TaskFilter { services: vec![service?], ..TaskFilter::default() })
             }
-            // The successor of a failed task may be on another node.
-            Address::Nodes | Address::Node(_) => Some(TaskFilter::default()),
+            Address::Nodes if self.nodes.len() <= MAX_DETAILED_NODES => Some(TaskFilter::default()),
+            Address::Nodes => Some(TaskFilter { nodes: self.detailed_nodes(), ..TaskFilter::default() }),
+            Address::Node(id) => Some(TaskFilter { nodes: vec![*id], ..TaskFilter::default() }),
             _ => None,
         }
+    }
+
+    /// `None` without such a service, because an empty list would select all tasks.
+    fn of_services(&self, wanted: impl Fn(&ServiceRow) -> bool) -> Option<TaskFilter> {
+        let rows = self.services.iter().filter(|row| wanted(row));
+        let services: Vec<ServiceId> = rows.map(|row| row.service.id).collect();
+        (!services.is_empty()).then(|| TaskFilter { services, ..TaskFilter::default() })
+    }
+
+    /// Adds the other tasks of each service that has an ended task here. Its successor may be on another node.
+    async fn read_successors(&mut self, client: &Client) -> Result<(), ClientError> {
+        let ended = self.tasks.iter().filter(|task| task.has_failed() || task.ended_by_itself());
+        let services: BTreeSet<ServiceId> = ended.filter_map(Task::service).collect();
+        if !services.is_empty() {
+            self.tasks.retain(|task| task.service().is_none_or(|it| !services.contains(&it)));
+            let filter = TaskFilter { services: Vec::from_iter(services), ..TaskFilter::default() };
+            self.tasks.extend(client.tasks(&filter, STALE).await?.value);
+        }
+        Ok(())
+    }
+
+    /// The nodes whose tasks and load a list shows.
+    pub(crate) fn detailed_nodes(&self) -> Vec<NodeId> {
+        self.nodes.iter().take(MAX_DETAILED_NODES).map(|node| node.id).collect()
     }
 
     async fn read_details(
@@ -139,6 +169,8 @@ impl Cluster {
                 let changes = client.changes(Some(name.as_str()), Timestamp::default(), STALE);
                 self.changes = changes.await?.value;
             }
+            Address::Node(_) => self.read_successors(client).await?,
+            Address::Nodes if self.nodes.len() > MAX_DETAILED_NODES => self.read_successors(client).await?,
             Address::Task(id) if self.waits_for_node(*id) => {
                 // The task may be gone by now.
                 let verdicts = client.explain(*id, STALE).await;
@@ -168,7 +200,7 @@ impl Cluster {
     }
 
     pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {
-        self.nodes.iter().find(|node| node.id == id)
+        self.nodes.get(*self.node_places.get(&id)?)
     }
 
     pub(crate) fn task(&self, id: TaskId) -> Option<&Task> {

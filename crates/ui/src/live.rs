@@ -118,9 +118,10 @@ async fn read_usage(
     loop {
         let cluster = clusters.borrow().clone();
         let graphs = match address {
-            Address::Overview | Address::Nodes | Address::Node(_) => {
-                Graphs::read(client, Subject::Nodes).await
+            Address::Overview | Address::Nodes => {
+                Graphs::read(client, Subject::Nodes(&cluster.detailed_nodes())).await
             }
+            Address::Node(id) => Graphs::read(client, Subject::Nodes(&[*id])).await,
             Address::Task(id) => Graphs::read(client, Subject::Tasks(&[*id])).await,
             Address::Stack(_) | Address::Service(_) => {
                 Graphs::read(client, Subject::Tasks(&started_tasks(&cluster))).await

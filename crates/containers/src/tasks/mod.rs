@@ -330,10 +330,10 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::UsageRequest>,
     ) -> Result<Response<v1::UsageResponse>, Status> {
-        let tasks = request.into_inner().tasks;
+        let v1::UsageRequest { tasks, nodes } = request.into_inner();
         let usage = match (tasks.is_empty(), self.cluster().await?) {
             (false, _) => usage::of_tasks(&self.local, self.places(&tasks).await?).await,
-            (true, Some(cluster)) => usage::of_nodes(&cluster).await,
+            (true, Some(cluster)) => usage::of_nodes(&cluster, &nodes).await,
             (true, None) => vec![self.local.usage.total()],
         };
         Ok(Response::new(v1::UsageResponse { usage }))

@@ -89,10 +89,12 @@ pub(super) async fn of_tasks(local: &LocalNode, places: TasksByNode) -> Vec<v1::
 }
 
 /// The total usage of each node. Nodes that do not answer are left out.
-pub(super) async fn of_nodes(cluster: &Cluster) -> Vec<v1::Usage> {
+pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
+    let only: std::collections::BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
+    let is_asked = |id: NodeId| only.is_empty() || only.contains(id.as_str().as_bytes());
     let others: Vec<(NodeId, Vec<TaskId>)> =
-        raft.snapshot().nodes().filter(|it| it.is_up()).map(|it| (it.id, Vec::new())).collect();
+        raft.snapshot().nodes().filter(|it| it.is_up() && is_asked(it.id)).map(|it| (it.id, Vec::new())).collect();
     let others = others.into_iter().filter(|(node, _)| node != own);
     let mut usage = of_others(local, others).await;
     usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });
@@ -113,7 +115,7 @@ async fn of_others(
 async fn ask(local: &LocalNode, node: NodeId, tasks: &[TaskId]) -> Result<Vec<v1::Usage>, Status> {
     let remote = Remote::find(local, node).await?;
     let tasks: Vec<_> = tasks.iter().map(|task| field::put_id(*task)).collect();
-    let request = remote.request(v1::UsageRequest { tasks: tasks.clone() })?;
+    let request = remote.request(v1::UsageRequest { tasks: tasks.clone(), nodes: Vec::new() })?;
     let mut client = remote.client();
     let mut usage = client.usage(request).await?.into_inner().usage;
     // A hostile node could report tasks that it was not asked about, or too many points.

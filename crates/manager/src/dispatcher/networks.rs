@@ -96,7 +96,7 @@ impl NetworkTables {
                 changed.insert(network);
             }
         }
-        let readers = |id| Some((id, std::mem::take(&mut self.tables.get_mut(&id)?.readers)));
+        let readers = |id: NetworkId| Some((id, std::mem::take(&mut self.tables.get_mut(&id)?.readers)));
         changed.into_iter().filter_map(readers).collect()
     }
 

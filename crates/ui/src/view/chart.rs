@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use swarm_client::{Client, Usage, UsagePoint};
-use swarm_types::{Node, TaskId, Timestamp};
+use swarm_types::{Node, NodeId, TaskId, Timestamp};
 
 /// Periods of an hour, and the width of the SVG.
 const PERIODS: u32 = 120;
@@ -23,8 +23,7 @@ const TASKS_PER_CALL: usize = 1000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject<'a> {
     Tasks(&'a [TaskId]),
-    /// All nodes.
-    Nodes,
+    Nodes(&'a [NodeId]),
 }
 
 /// The recorded usage. The default was not read yet.
@@ -36,10 +35,10 @@ impl Graphs {
     pub(crate) async fn read(client: &Client, subject: Subject<'_>) -> Self {
         let mut usage = Vec::new();
         match subject {
-            Subject::Nodes => usage = client.usage(&[]).await.unwrap_or_default(),
+            Subject::Nodes(nodes) => usage = client.usage(&[], nodes).await.unwrap_or_default(),
             Subject::Tasks(tasks) => {
                 for tasks in tasks.chunks(TASKS_PER_CALL) {
-                    usage.extend(client.usage(tasks).await.unwrap_or_default());
+                    usage.extend(client.usage(tasks, &[]).await.unwrap_or_default());
                 }
             }
         }

@@ -13,7 +13,7 @@ use super::parts::{Tone, badge, card, counted, fact, service_link, time};
 use super::{Scene, failures, problems, tasks, volumes};
 use crate::actions::{self, Target};
 use crate::address::Address;
-use crate::cluster::{Cluster, host};
+use crate::cluster::{Cluster, MAX_DETAILED_NODES, host};
 
 /// Maximum number of squares for one service on one node.
 const MAX_SQUARES: usize = 60;
@@ -31,10 +31,15 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
         (problems::list(&cluster.problems_where(|it| it.node.is_some())))
         @if !pending.is_empty() { (card("pending", "Waiting for a node", squares(cluster, &pending))) }
         div.grid id="nodes" {
-            @for node in &cluster.nodes {
+            @for node in cluster.nodes.iter().take(MAX_DETAILED_NODES) {
                 section.card id={ "node-" (node.id.as_str()) } data-name=(host(node)) {
                     div.body { (summary(scene, node)) }
                     (squares(cluster, &on(Some(node.id))))
+                }
+            }
+            @for node in cluster.nodes.iter().skip(MAX_DETAILED_NODES) {
+                section.card id={ "node-" (node.id.as_str()) } data-name=(host(node)) {
+                    div.body { (heading(cluster, node)) }
                 }
             }
         }
@@ -69,12 +74,18 @@ fn squares(cluster: &Cluster, tasks: &[&Task]) -> Markup {
 /// Name, role, state and load.
 pub(super) fn summary(scene: &Scene<'_>, node: &Node) -> Markup {
     html! {
+        (heading(scene.cluster, node))
+        @if node.status.state == NodeState::Ready { (scene.readings.graphs.meters(node, scene.now)) }
+    }
+}
+
+fn heading(cluster: &Cluster, node: &Node) -> Markup {
+    html! {
         p.node {
             a href=(Address::Node(node.id)) { (host(node)) }
-            span.dim { (role(scene.cluster, node)) }
-            (state(scene.cluster, node))
+            span.dim { (role(cluster, node)) }
+            (state(cluster, node))
         }
-        @if node.status.state == NodeState::Ready { (scene.readings.graphs.meters(node, scene.now)) }
     }
 }
 
