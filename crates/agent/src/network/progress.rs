@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shortest time between two heartbeats that report newly applied networks.
 const APPLIED_EVERY: Duration = Duration::from_millis(20);
-/// Time between two heartbeats while a task waits for other nodes.
+/// Time between two heartbeats while a task waits for other nodes. It grows to half of the time waited,
+/// because in a large cluster hundreds of nodes wait for seconds.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Shared by the session and the networks of a node.
@@ -23,12 +24,14 @@ pub(crate) struct Progress {
     everywhere: watch::Sender<u64>,
     /// Number of tasks that wait for other nodes.
     waiting: watch::Sender<usize>,
+    /// When the last of them began to wait.
+    waits_since: watch::Sender<Instant>,
 }
 
 impl Default for Progress {
     fn default() -> Self {
         let (applied, everywhere) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { applied, everywhere, waiting: watch::Sender::new(0) }
+        Self { applied, everywhere, waiting: watch::Sender::new(0), waits_since: watch::Sender::new(Instant::now()) }
     }
 }
 
@@ -60,6 +63,7 @@ impl Progress {
         if *everywhere.borrow() >= index {
             return;
         }
+        self.waits_since.send_replace(Instant::now());
         self.waiting.send_modify(|waiting| *waiting += 1);
         let _waiting = Waiting(&self.waiting);
         // The sender lives as long as `self`.
@@ -77,7 +81,7 @@ impl Progress {
         let early = tokio::select! {
             () = sleep_until(due) => return,
             () = applied => APPLIED_EVERY,
-            () = waiting => ASK_EVERY,
+            () = waiting => ASK_EVERY.max(self.waits_since.borrow().elapsed() / 2),
         };
         sleep_until(due.min(Instant::now() + early)).await;
     }
