@@ -4,10 +4,10 @@
 //! pretends to run the one task it is given. It says that it lives every two seconds, and reports
 //! the state of its task every second; each report is agreed on before it is answered.
 
-mod simulated;
+pub(crate) mod simulated;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use node_test::Node;
@@ -18,26 +18,19 @@ use crate::control::Control;
 use crate::figure::{figure, millis, note, spread};
 use crate::process::{cpu, resident};
 use crate::{Effort, Outcome};
-use simulated::{Failure, Gate, Simulated};
+use simulated::{Failure, Gate, Simulated, Tally, random_below};
 
 /// How long all nodes may take to have their tasks.
 const READY: Duration = Duration::from_secs(180);
 /// Nodes that join at once: as many calls as a connection without a certificate may have.
 const MAX_CONCURRENT_JOINS: usize = 4;
 
+/// Nodes that join over one connection. The manager closes that of a stranger after 30 s.
+const JOINS_PER_CONNECTION: u32 = 100;
+/// Time between two reports of a node.
+const REPORT: Duration = Duration::from_secs(1);
 /// Port of the manager's metrics.
-const METRICS: u16 = 9300;
-
-/// Work done by the simulated nodes.
-#[derive(Debug, Default)]
-pub(crate) struct Tally {
-    /// Nodes that run their task.
-    running: AtomicU64,
-    /// Reports that were answered.
-    reports: AtomicU64,
-    /// Longest time a report took, in microseconds.
-    slowest_us: AtomicU64,
-}
+pub(crate) const METRICS: u16 = 9300;
 
 pub(crate) fn run(effort: Effort) -> Outcome {
     let (counts, time) = match effort {
@@ -54,35 +47,33 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     Ok(())
 }
 
-fn measure(node: &Node, token: &str, count: usize, time: Duration) -> Result<(), Failure> {
+fn measure(node: &Node, token: &str, count: u32, time: Duration) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let control = Control::of(&node.dir().join("state")).map_err(|why| why.to_string());
         control?.create_everywhere().await?;
-        let tally = Arc::new(Tally::default());
-        let mut nodes = JoinSet::new();
-        join(token, count, |node| _ = nodes.spawn(node.live(tally.clone()))).await?;
+        let (tally, start) = (Tally::new(count), Instant::now());
+        join(token, count, &tally, |node| _ = tokio::spawn(keep_reporting(node))).await?;
+        let rate = f64::from(count) / start.elapsed().as_secs_f64();
+        figure(&format!("agents_{count}_admitted"), rate, "1/s");
         let deadline = Instant::now() + READY;
-        while tally.running.load(Ordering::Relaxed) < count as u64 {
-            let there = tally.running.load(Ordering::Relaxed);
+        while tally.running.load(Ordering::Relaxed) < u64::from(count) {
             if Instant::now() > deadline {
-                return Err(format!("{there} of {count} nodes have their task").into());
-            }
-            if let Some(ended) = nodes.try_join_next() {
-                ended??;
+                let (there, error) = (&tally.running, &tally.last_error);
+                return Err(format!("{there:?} of {count} nodes have their task: {error:?}").into());
             }
             sleep(Duration::from_millis(100)).await;
         }
         weigh(node, &tally, count, time).await?;
-        match nodes.try_join_next() {
-            Some(ended) => Ok(ended??),
-            None => Ok(()),
+        match tally.lost_sessions.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            lost => Err(format!("{lost} sessions have ended: {:?}", tally.last_error).into()),
         }
     })
 }
 
 /// Takes the figures of a cluster at work.
-async fn weigh(node: &Node, tally: &Tally, count: usize, time: Duration) -> Result<(), Failure> {
+async fn weigh(node: &Node, tally: &Tally, count: u32, time: Duration) -> Result<(), Failure> {
     sleep(Duration::from_secs(3)).await;
     tally.slowest_us.store(0, Ordering::Relaxed);
     let report_count = tally.reports.load(Ordering::Relaxed);
@@ -110,27 +101,42 @@ async fn weigh(node: &Node, tally: &Tally, count: usize, time: Duration) -> Resu
     Ok(())
 }
 
-/// Lets so many nodes in, each of which lives from then on: what they had to do at once would all
-/// wait for the one thread here.
-async fn join(token: &str, count: usize, mut joined: impl FnMut(Simulated)) -> Result<(), Failure> {
-    let gate = Gate::open(token)?;
-    let mut joining = JoinSet::new();
-    let start = Instant::now();
-    for _ in 0..count {
+async fn keep_reporting(node: Arc<Simulated>) {
+    sleep(random_below(REPORT)).await;
+    let mut ticks = tokio::time::interval(REPORT);
+    loop {
+        ticks.tick().await;
+        node.report_again();
+    }
+}
+
+/// Lets so many nodes in. Each lives from then on, until the runtime ends.
+pub(crate) async fn join(
+    token: &str,
+    count: u32,
+    tally: &Arc<Tally>,
+    mut joined: impl FnMut(Arc<Simulated>),
+) -> Result<(), Failure> {
+    let (mut gate, mut joining) = (Gate::open(token)?, JoinSet::new());
+    let mut start = |node: Simulated| {
+        let node = Arc::new(node);
+        tokio::spawn(node.clone().live());
+        joined(node);
+    };
+    for number in 0..count {
         if joining.len() >= MAX_CONCURRENT_JOINS
             && let Some(simulated) = joining.join_next().await
         {
-            joined(simulated??);
+            let simulated: Result<Simulated, Failure> = simulated?;
+            start(simulated?);
         }
-        joining.spawn(gate.clone().admit());
+        if number.is_multiple_of(JOINS_PER_CONNECTION) {
+            gate = Gate::open(token)?;
+        }
+        joining.spawn(gate.clone().admit(number, tally.clone()));
     }
     while let Some(simulated) = joining.join_next().await {
-        joined(simulated??);
+        start(simulated??);
     }
-    figure(
-        &format!("agents_{count}_admitted"),
-        count as f64 / start.elapsed().as_secs_f64(),
-        "1/s",
-    );
     Ok(())
 }

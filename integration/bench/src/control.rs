@@ -20,8 +20,8 @@ pub(crate) const ADDRESS: &str = "127.0.0.1:2377";
 
 /// One connection.
 pub(crate) struct Control {
-    client: ControlClient<Channel>,
-    ids: IdSource,
+    pub(crate) client: ControlClient<Channel>,
+    pub(crate) ids: IdSource,
 }
 
 impl Control {
@@ -74,7 +74,7 @@ pub(crate) fn request_size() -> usize {
     request(&IdSource::system().draw()).encoded_len()
 }
 
-fn spec(id: &RequestId) -> ServiceSpec {
+pub(crate) fn spec(id: &RequestId) -> ServiceSpec {
     let container = ContainerSpec {
         image: "registry.example.com/team/web:1.2.3".to_owned(),
         env: (0..4).map(|at| format!("VARIABLE_{at}=a value of usual length")).collect(),

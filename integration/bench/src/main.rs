@@ -18,6 +18,7 @@ mod ctr;
 mod docker;
 mod figure;
 mod images;
+mod large;
 mod library;
 mod networks;
 mod process;
@@ -52,7 +53,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 25] = [
+const BENCHES: [Bench; 26] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -69,6 +70,7 @@ const BENCHES: [Bench; 25] = [
     Bench { name: "builds", run: builds::run },
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
+    Bench { name: "large", run: large::run },
     Bench { name: "docker", run: docker::run },
     Bench { name: "containers", run: containers::run },
     Bench { name: "versus", run: versus::run },

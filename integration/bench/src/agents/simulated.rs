@@ -1,9 +1,14 @@
-//! One simulated node.
+//! One simulated node. It makes the calls of an agent, with the same deadlines, and starts and stops its
+//! tasks in no time. It does not read the entries of its networks, and opens no reverse tunnel.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use prost::Message;
 use swarm_crypto::ca::{JoinToken, NodeCertificate, NodeKey};
 use swarm_crypto::{Credentials, tls};
 use swarm_proto::v1::assignment_update::Update;
@@ -11,19 +16,59 @@ use swarm_proto::v1::ca_client::CaClient;
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_proto::{field, v1};
 use swarm_types::object::node::NodeDescription;
-use swarm_types::{TaskState, TaskStatus, Timestamp};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use swarm_types::{IdSource, RequestId, TaskState, TaskStatus, Timestamp};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::Tally;
 use crate::control::ADDRESS;
 
 /// Why a simulated node failed.
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Time between two reports.
-const REPORT: Duration = Duration::from_secs(1);
+type Client = DispatcherClient<Channel>;
+
+/// How long a connection, and then a session, may take to open.
+const OPEN_DEADLINE: Duration = Duration::from_secs(3);
+/// How long a report may take, and how long a stopping task waits for the other nodes.
+const DEADLINE: Duration = Duration::from_secs(10);
+/// Bounds of the random pause before the next session.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+/// Time to the next heartbeat after a change of a network.
+const APPLIED_EVERY: Duration = Duration::from_millis(20);
+/// Shortest time between two heartbeats while a stopping task waits.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+/// Time between two questions about the images to keep.
+const KEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The first address of the range for benchmarks (RFC 2544).
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
+
+/// Work done by all simulated nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    /// Nodes that have got the first assignment of their present session.
+    pub(crate) connected: AtomicU64,
+    /// Sessions that have ended after that.
+    pub(crate) lost_sessions: AtomicU64,
+    /// Tasks that run.
+    pub(crate) running: AtomicU64,
+    /// Calls with reports that were answered.
+    pub(crate) reports: AtomicU64,
+    /// Longest time a report took, in microseconds.
+    pub(crate) slowest_us: AtomicU64,
+    /// Size of the messages on both streams of each node, by its number.
+    pub(crate) bytes: Vec<AtomicU64>,
+    /// Why the last attempt or session has ended.
+    pub(crate) last_error: Mutex<String>,
+}
+
+impl Tally {
+    pub(crate) fn new(nodes: u32) -> Arc<Self> {
+        let bytes = (0..nodes).map(|_| AtomicU64::default()).collect();
+        Arc::new(Self { bytes, ..Self::default() })
+    }
+}
 
 /// Where strangers with a token come in.
 #[derive(Clone)]
@@ -40,7 +85,7 @@ impl Gate {
     }
 
     /// Makes a node.
-    pub(crate) async fn admit(mut self) -> Result<Simulated, Failure> {
+    pub(crate) async fn admit(mut self, number: u32, tally: Arc<Tally>) -> Result<Simulated, Failure> {
         let key = NodeKey::generate()?;
         let request = v1::IssueNodeCertificateRequest {
             token: Some((&self.token.text()).into()),
@@ -50,50 +95,87 @@ impl Gate {
         let answer = self.ca.issue_node_certificate(request).await?.into_inner();
         let certificate = NodeCertificate::new(answer.chain, key)?;
         let credentials = Credentials::node(&certificate, &answer.root)?;
-        let client = DispatcherClient::new(tls::channel(ADDRESS, &credentials)?);
-        Ok(Simulated { client })
+        let (work, to_report, to_beat) = (Mutex::default(), Notify::new(), Notify::new());
+        Ok(Simulated { number, credentials, tally, work, to_report, to_beat })
     }
 }
 
 /// A node that has its certificate.
 pub(crate) struct Simulated {
-    client: DispatcherClient<Channel>,
+    number: u32,
+    credentials: Credentials,
+    tally: Arc<Tally>,
+    work: Mutex<Work>,
+    to_report: Notify,
+    to_beat: Notify,
+}
+
+/// What a node keeps from one session to the next. Tasks and networks are by id.
+#[derive(Default)]
+struct Work {
+    tasks: BTreeMap<Vec<u8>, TaskState>,
+    unsent: BTreeMap<Vec<u8>, TaskState>,
+    /// Each with the log index that all nodes must reach first, and the start of the wait.
+    stopping: BTreeMap<Vec<u8>, (u64, Instant)>,
+    digests: BTreeMap<Vec<u8>, Vec<u8>>,
+    networks_applied: u64,
+    /// Of all statuses, so that a repeated one is news.
+    revision: u64,
+    is_connected: bool,
 }
 
 impl Simulated {
-    /// Lives until it is dropped; returns only when something fails.
-    pub(crate) async fn live(mut self, tally: Arc<Tally>) -> Result<(), Failure> {
-        let (session, mut news) = self.open().await?;
-        let (session_id, epoch) = (session.session_id, session.epoch);
-        let request =
-            v1::AssignmentsRequest { session_id: session_id.clone(), epoch, ..Default::default() };
-        let mut orders = self.client.assignments(request).await?.into_inner();
-        let task = first_task(&mut orders).await?;
-        tally.running.fetch_add(1, Ordering::Relaxed);
-        let mut client = self.client.clone();
-        let beat =
-            v1::HeartbeatRequest { session_id: session_id.clone(), epoch, ..Default::default() };
-        let beats = async {
-            loop {
-                let answer = client.heartbeat(beat.clone()).await?.into_inner();
-                sleep(Duration::from_millis(answer.period_ms.into())).await;
+    /// Opens one session after the other.
+    pub(crate) async fn live(self: Arc<Self>) -> Infallible {
+        let mut bound = BACKOFF.0;
+        loop {
+            let Err(error) = self.session().await.map_err(|error| error.to_string());
+            *self.tally.last_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+            if std::mem::take(&mut self.work().is_connected) {
+                self.tally.connected.fetch_sub(1, Relaxed);
+                self.tally.lost_sessions.fetch_add(1, Relaxed);
+                bound = BACKOFF.0;
             }
+            sleep(random_below(bound)).await;
+            bound = (bound * 2 + BACKOFF.0).min(BACKOFF.1);
+        }
+    }
+
+    /// Reports a new status of each task, as after a change of its health.
+    pub(crate) fn report_again(&self) {
+        let mut work = self.work();
+        work.revision += 1;
+        work.unsent = work.tasks.clone();
+        self.to_report.notify_one();
+    }
+
+    async fn session(&self) -> Result<Infallible, Failure> {
+        let channel = timeout(OPEN_DEADLINE, tls::connected(ADDRESS, &self.credentials)).await??;
+        let mut client = DispatcherClient::new(channel).max_decoding_message_size(64 << 20);
+        let (first, news) = timeout(OPEN_DEADLINE, self.open(&mut client)).await??;
+        let network_digests = {
+            let mut work = self.work();
+            work.unsent = work.tasks.clone();
+            work.digests.values().cloned().collect()
         };
-        let update = v1::TaskUpdate { task, status: Some(running()) };
-        let updates = vec![field::put_message(&update)];
-        let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
+        self.to_report.notify_one();
+        let (session_id, epoch) = (first.session_id.clone(), first.epoch);
+        let request = v1::AssignmentsRequest { session_id, epoch, network_digests };
         tokio::select! {
-            failed = beats => failed,
-            failed = self.report(report, &tally) => failed,
-            ended = drain(&mut news) => ended,
-            ended = drain(&mut orders) => ended,
+            failed = self.heartbeats(client.clone(), &first) => failed,
+            failed = self.reports(client.clone(), &first) => failed,
+            failed = self.assignments(client.clone(), request) => failed,
+            failed = self.follow(news) => failed,
+            never = keep_images(client.clone()) => match never {},
         }
     }
 
     async fn open(
-        &mut self,
+        &self,
+        client: &mut Client,
     ) -> Result<(v1::SessionMessage, Streaming<v1::SessionMessage>), Failure> {
         let description = NodeDescription {
+            hostname: format!("node-{}", self.number),
             nano_cpus: 4_000_000_000,
             memory_bytes: 8 << 30,
             ..NodeDescription::default()
@@ -101,50 +183,173 @@ impl Simulated {
         let request = v1::SessionRequest {
             description: Some((&description).into()),
             boot_id: "simulated".to_owned(),
+            addr: Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + self.number).to_string(),
             ..v1::SessionRequest::default()
         };
-        let mut news = self.client.session(request).await?.into_inner();
+        let mut news = client.session(request).await?.into_inner();
         let first = news.message().await?.ok_or("the session ended at once")?;
+        self.count(&first);
         Ok((first, news))
     }
 
-    async fn report(
-        &mut self,
-        report: v1::UpdateTaskStatusRequest,
-        tally: &Tally,
-    ) -> Result<(), Failure> {
-        let mut ticks = interval(REPORT);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    async fn heartbeats(
+        &self,
+        mut client: Client,
+        session: &v1::SessionMessage,
+    ) -> Result<Infallible, Failure> {
+        let period = Duration::from_millis(session.heartbeat_period_ms.into());
         loop {
-            ticks.tick().await;
-            let start = Instant::now();
-            self.client.update_task_status(report.clone()).await?;
-            let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-            tally.slowest_us.fetch_max(took, Ordering::Relaxed);
-            tally.reports.fetch_add(1, Ordering::Relaxed);
+            let waited = self.work().stopping.values().map(|(_, since)| since.elapsed()).min();
+            let pause = waited.map_or(period, |waited| ASK_EVERY.max(waited / 2).min(period));
+            if timeout(pause, self.to_beat.notified()).await.is_ok() {
+                sleep(APPLIED_EVERY).await;
+            }
+            let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+            let networks_applied = self.work().networks_applied;
+            let beat = v1::HeartbeatRequest { session_id, epoch, networks_applied };
+            let answer = timeout(period, client.heartbeat(beat)).await;
+            let answer = answer.map_err(|_| "a heartbeat was not answered in time")??.into_inner();
+            self.stop_tasks(answer.networks_everywhere);
         }
     }
-}
 
-fn running() -> v1::TaskStatus {
-    let (state, at) = (TaskState::Running, Timestamp::now());
-    (&TaskStatus { state, at, ..TaskStatus::default() }).into()
-}
-
-/// The first task that is ordered.
-async fn first_task(orders: &mut Streaming<v1::AssignmentsMessage>) -> Result<Vec<u8>, Failure> {
-    loop {
-        let message = orders.message().await?.ok_or("the orders ended")?;
-        for update in message.updates {
-            if let Some(Update::Task(task)) = update.update {
-                return Ok(task.id);
+    /// Stops the tasks to which no node sends requests any more.
+    fn stop_tasks(&self, everywhere: u64) {
+        let mut work = self.work();
+        for (task, (index, since)) in std::mem::take(&mut work.stopping) {
+            if index <= everywhere || since.elapsed() > DEADLINE {
+                self.advance(&mut work, task, TaskState::Shutdown);
+            } else {
+                work.stopping.insert(task, (index, since));
             }
         }
     }
+
+    async fn reports(
+        &self,
+        mut client: Client,
+        session: &v1::SessionMessage,
+    ) -> Result<Infallible, Failure> {
+        loop {
+            self.to_report.notified().await;
+            let updates = self.take_unsent();
+            if updates.is_empty() {
+                continue;
+            }
+            let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+            let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
+            let start = Instant::now();
+            while !matches!(timeout(DEADLINE, client.update_task_status(report.clone())).await, Ok(Ok(_))) {
+                sleep(random_below(BACKOFF.1)).await;
+            }
+            let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+            self.tally.slowest_us.fetch_max(took, Relaxed);
+            self.tally.reports.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn take_unsent(&self) -> Vec<Vec<u8>> {
+        let mut work = self.work();
+        let (revision, at) = (work.revision, Timestamp::now());
+        let update = |(task, state): (Vec<u8>, TaskState)| {
+            let status = TaskStatus { state, at, revision, ..TaskStatus::default() };
+            field::put_message(&v1::TaskUpdate { task, status: Some((&status).into()) })
+        };
+        std::mem::take(&mut work.unsent).into_iter().map(update).collect()
+    }
+
+    async fn assignments(
+        &self,
+        mut client: Client,
+        request: v1::AssignmentsRequest,
+    ) -> Result<Infallible, Failure> {
+        let mut messages = client.assignments(request).await?.into_inner();
+        loop {
+            let message = messages.message().await?.ok_or("the assignments ended")?;
+            self.count(&message);
+            self.apply(message)?;
+        }
+    }
+
+    fn apply(&self, message: v1::AssignmentsMessage) -> Result<(), Failure> {
+        let (mut work, index) = (self.work(), message.applied_index);
+        if !std::mem::replace(&mut work.is_connected, true) {
+            self.tally.connected.fetch_add(1, Relaxed);
+        }
+        for update in message.updates.into_iter().filter_map(|it| it.update) {
+            match update {
+                Update::Task(task) => match field::word::<TaskState>(task.desired, "desired")? {
+                    desired if desired <= TaskState::Running => self.advance(&mut work, task.id, desired),
+                    _ if work.tasks.get(&task.id) == Some(&TaskState::Running) => {
+                        work.stopping.entry(task.id).or_insert((index, Instant::now()));
+                        self.to_beat.notify_one();
+                    }
+                    _ => self.advance(&mut work, task.id, TaskState::Shutdown),
+                },
+                Update::Removed(task) => {
+                    self.advance(&mut work, task.clone(), TaskState::Shutdown);
+                    work.stopping.remove(&task);
+                    work.unsent.remove(&task);
+                    work.tasks.remove(&task);
+                }
+                Update::Network(network) => {
+                    work.digests.insert(network.id, network.digest);
+                    if std::mem::replace(&mut work.networks_applied, index) != index {
+                        self.to_beat.notify_one();
+                    }
+                }
+                Update::NetworkRemoved(network) => {
+                    work.digests.remove(&network);
+                    work.networks_applied = index;
+                    self.to_beat.notify_one();
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn advance(&self, work: &mut Work, task: Vec<u8>, state: TaskState) {
+        let before = work.tasks.get(&task).copied();
+        if before >= Some(state) {
+            return;
+        }
+        if state == TaskState::Running {
+            self.tally.running.fetch_add(1, Relaxed);
+        } else if before == Some(TaskState::Running) {
+            self.tally.running.fetch_sub(1, Relaxed);
+        }
+        work.tasks.insert(task.clone(), state);
+        work.unsent.insert(task, state);
+        self.to_report.notify_one();
+    }
+
+    async fn follow(&self, mut news: Streaming<v1::SessionMessage>) -> Result<Infallible, Failure> {
+        loop {
+            let message = news.message().await?.ok_or("the session ended")?;
+            self.count(&message);
+        }
+    }
+
+    fn count(&self, message: &impl Message) {
+        self.tally.bytes[self.number as usize].fetch_add(message.encoded_len() as u64, Relaxed);
+    }
+
+    fn work(&self) -> MutexGuard<'_, Work> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-/// Reads on, so that the manager is not held up.
-async fn drain<T>(stream: &mut Streaming<T>) -> Result<(), Failure> {
-    while stream.message().await?.is_some() {}
-    Err("a stream ended".into())
+async fn keep_images(mut client: Client) -> Infallible {
+    sleep(random_below(KEEP_INTERVAL)).await;
+    loop {
+        let _ = timeout(DEADLINE, client.kept_images(v1::KeptImagesRequest {})).await;
+        sleep(KEEP_INTERVAL).await;
+    }
+}
+
+pub(crate) fn random_below(bound: Duration) -> Duration {
+    let id: RequestId = IdSource::system().draw();
+    let number = id.as_str().bytes().fold(0, |sum, byte| (sum * 37 + u32::from(byte)) % 9973);
+    bound * number / 9973
 }
