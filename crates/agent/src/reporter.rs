@@ -213,7 +213,8 @@ mod tests {
 
         for revision in 0..=6000 {
             let unhealthy = revision % 2 == 1;
-            reporter.observe(task, TaskStatus { unhealthy, revision, ..status(TaskState::Running) });
+            reporter
+                .observe(task, TaskStatus { unhealthy, revision, ..status(TaskState::Running) });
             let batch = reporter.pending();
             reporter.acknowledge(&batch);
             reports += batch.len();

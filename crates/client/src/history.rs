@@ -44,7 +44,11 @@ impl Client {
     ) -> BoxFuture<'a, Result<Answer<Vec<HistoryEntry>>, ClientError>> {
         Box::pin(async move {
             let stale = consistency == Consistency::Stale;
-            let request = v1::ListHistoryRequest { stale, stack: stack.to_owned(), object: object.to_owned() };
+            let request = v1::ListHistoryRequest {
+                stale,
+                stack: stack.to_owned(),
+                object: object.to_owned(),
+            };
             let listed = call!(self.control().list_history(request))?;
             let entries: Result<Vec<_>, _> = listed.entries.into_iter().map(read).collect();
             let entries = entries.map_err(|error| self.unreadable(error))?;

@@ -52,7 +52,11 @@ pub(crate) fn list(core: &Core) -> Vec<Problem> {
     let observed =
         Observations { leaderless, voters, unreachable, behind, ..clocks(core, &snapshot) };
     let list = swarm_planner::problems(&snapshot, &observed);
-    core.last_problems.set(&list, if is_fit { began.elapsed() } else { Duration::ZERO }, Instant::now());
+    core.last_problems.set(
+        &list,
+        if is_fit { began.elapsed() } else { Duration::ZERO },
+        Instant::now(),
+    );
     list
 }
 

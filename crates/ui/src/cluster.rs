@@ -66,7 +66,8 @@ impl Cluster {
         });
         nodes.sort_by(|a, b| natural_cmp(host(a), host(b)).then(a.id.cmp(&b.id)));
         let node_places = nodes.iter().enumerate().map(|(place, it)| (it.id, place)).collect();
-        let mut cluster = Self { services, nodes, managers, problems, node_places, ..Self::default() };
+        let mut cluster =
+            Self { services, nodes, managers, problems, node_places, ..Self::default() };
         if let Some(filter) = cluster.task_filter(client, address, earlier).await {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
@@ -75,7 +76,12 @@ impl Cluster {
     }
 
     /// `None` for a page without tasks.
-    async fn task_filter(&self, client: &Client, address: &Address, earlier: &Self) -> Option<TaskFilter> {
+    async fn task_filter(
+        &self,
+        client: &Client,
+        address: &Address,
+        earlier: &Self,
+    ) -> Option<TaskFilter> {
         match address {
             Address::Service(wanted) => self.of_services(|row| name(row) == wanted.as_str()),
             Address::Stack(wanted) => self.of_services(|row| stack(row) == wanted.as_str()),
@@ -88,7 +94,9 @@ impl Cluster {
                 Some(TaskFilter { services: vec![service?], ..TaskFilter::default() })
             }
             Address::Nodes if self.nodes.len() <= MAX_DETAILED_NODES => Some(TaskFilter::default()),
-            Address::Nodes => Some(TaskFilter { nodes: self.detailed_nodes(), ..TaskFilter::default() }),
+            Address::Nodes => {
+                Some(TaskFilter { nodes: self.detailed_nodes(), ..TaskFilter::default() })
+            }
             Address::Node(id) => Some(TaskFilter { nodes: vec![*id], ..TaskFilter::default() }),
             _ => None,
         }
@@ -170,7 +178,9 @@ impl Cluster {
                 self.changes = changes.await?.value;
             }
             Address::Node(_) => self.read_successors(client).await?,
-            Address::Nodes if self.nodes.len() > MAX_DETAILED_NODES => self.read_successors(client).await?,
+            Address::Nodes if self.nodes.len() > MAX_DETAILED_NODES => {
+                self.read_successors(client).await?
+            }
             Address::Task(id) if self.waits_for_node(*id) => {
                 // The task may be gone by now.
                 let verdicts = client.explain(*id, STALE).await;

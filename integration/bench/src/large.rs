@@ -39,10 +39,12 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (5000, Duration::from_secs(10)),
         Effort::Smoke => (MIN_NODES, POLL),
     };
-    let nodes = std::env::var("BENCH_NODES").map_or(Ok(nodes), |it| it.parse::<u32>())?.max(MIN_NODES);
+    let nodes =
+        std::env::var("BENCH_NODES").map_or(Ok(nodes), |it| it.parse::<u32>())?.max(MIN_NODES);
     let period = std::env::var("BENCH_HEARTBEAT").unwrap_or_else(|_| "2s".to_owned());
     let node = Node::start_with(&["--metrics-addr", &format!("127.0.0.1:{METRICS}")]);
-    let _ = node.swarm(&["init", "--availability", "drain", "--dispatcher-heartbeat", &period]).ok();
+    let _ =
+        node.swarm(&["init", "--availability", "drain", "--dispatcher-heartbeat", &period]).ok();
     let token = node.swarm(&["join-token", "worker", "-q"]).ok().to_owned();
     note(format_args!("large: {nodes} nodes, heartbeats at {period}, in {}", node.dir().display()));
     let cluster = Cluster { node: &node, nodes, tally: Tally::new(nodes) };
@@ -63,7 +65,8 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     async fn phases(&self, token: &str, idle: Duration) -> Result<(), Failure> {
-        let mut control = Control::of(&self.node.dir().join("state")).map_err(|it| it.to_string())?;
+        let mut control =
+            Control::of(&self.node.dir().join("state")).map_err(|it| it.to_string())?;
         workload::widen_ingress(&mut control).await?;
         let (nodes, mut services) = (self.nodes, Vec::new());
         let tasks = u64::from(nodes * workload::TASKS_PER_NODE);
@@ -99,24 +102,37 @@ impl Cluster<'_> {
     }
 
     /// Fails if a node without a task on the service's network gets a message.
-    async fn add_task(&self, control: &mut Control, service: &Service, tasks: u64) -> Result<(), Failure> {
+    async fn add_task(
+        &self,
+        control: &mut Control,
+        service: &Service,
+        tasks: u64,
+    ) -> Result<(), Failure> {
         let (before, replicas) = (self.bytes(), workload::replicas(self.nodes, 3) + 1);
         let mode = ServiceMode::Replicated { replicas: replicas.into() };
         workload::update(control, service, |spec| spec.mode = mode).await?;
         self.settle(tasks + 1).await?;
         let told = self.bytes_since(&before).len();
         if told > replicas as usize {
-            return Err(format!("{told} nodes got a message, for a service of {replicas} tasks").into());
+            return Err(
+                format!("{told} nodes got a message, for a service of {replicas} tasks").into()
+            );
         }
         Ok(())
     }
 
     /// Replaces all tasks of the service, a tenth of them at a time.
-    async fn roll(&self, control: &mut Control, service: &Service, tasks: u64) -> Result<(), Failure> {
+    async fn roll(
+        &self,
+        control: &mut Control,
+        service: &Service,
+        tasks: u64,
+    ) -> Result<(), Failure> {
         workload::update(control, service, |spec| spec.task.force_update += 1).await?;
         loop {
             sleep(POLL).await;
-            let request = v1::GetServiceRequest { id: field::put_id(service.id), ..Default::default() };
+            let request =
+                v1::GetServiceRequest { id: field::put_id(service.id), ..Default::default() };
             let listed = control.client.get_service(request).await?.into_inner().service;
             let present: Service = field::part(listed.and_then(|it| it.service), "service")?;
             if present.update_status.is_some_and(|it| it.state == UpdateState::Completed) {
@@ -155,7 +171,11 @@ impl Cluster<'_> {
         }
     }
 
-    async fn phase(&self, name: &str, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    async fn phase(
+        &self,
+        name: &str,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
         self.finish(name, self.mark(cpu(self.node.pid())?), work).await
     }
 
@@ -183,13 +203,19 @@ impl Cluster<'_> {
             }
         }
         let (pid, bytes) = (self.node.pid(), self.bytes_since(&began.bytes));
-        let print = |what: &str, value: f64, unit: &str| figure(&format!("large_{name}_{what}"), value, unit);
+        let print = |what: &str, value: f64, unit: &str| {
+            figure(&format!("large_{name}_{what}"), value, unit)
+        };
         print("time", began.at.elapsed().as_secs_f64(), "s");
         print("cpu", (cpu(pid)? - began.cpu).as_secs_f64(), "s");
         print("rss", resident(pid)? as f64 / 1e6, "MB");
         print("peak_rss", peak_resident(pid)? as f64 / 1e6, "MB");
         print("nodes_told", bytes.len() as f64, "nodes");
-        print("bytes_per_node", bytes.get(bytes.len() / 2).copied().unwrap_or_default() as f64, "B");
+        print(
+            "bytes_per_node",
+            bytes.get(bytes.len() / 2).copied().unwrap_or_default() as f64,
+            "B",
+        );
         print("bytes_per_node_max", bytes.last().copied().unwrap_or_default() as f64, "B");
         let lost = self.tally.lost_sessions.load(Relaxed) - began.lost_sessions;
         print("lost_sessions", lost as f64, "sessions");

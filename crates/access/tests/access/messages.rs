@@ -145,7 +145,11 @@ fn a_deployer_enters_only_tasks_that_it_could_write() {
                 v1::StatsRequest { tasks: tasks(), follow: false }.encode_to_vec(),
                 read,
             ),
-            ("Tasks/Usage", v1::UsageRequest { tasks: tasks(), nodes: Vec::new() }.encode_to_vec(), read),
+            (
+                "Tasks/Usage",
+                v1::UsageRequest { tasks: tasks(), nodes: Vec::new() }.encode_to_vec(),
+                read,
+            ),
             (
                 "Control/ExplainTask",
                 v1::ExplainTaskRequest { id: container(), stale: true }.encode_to_vec(),

@@ -31,7 +31,12 @@ pub(crate) struct Progress {
 impl Default for Progress {
     fn default() -> Self {
         let (applied, everywhere) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { applied, everywhere, waiting: watch::Sender::new(0), waits_since: watch::Sender::new(Instant::now()) }
+        Self {
+            applied,
+            everywhere,
+            waiting: watch::Sender::new(0),
+            waits_since: watch::Sender::new(Instant::now()),
+        }
     }
 }
 

@@ -84,7 +84,8 @@ impl Client {
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Answer<Vec<StackChange>>, ClientError>> {
         Box::pin(async move {
-            let Answer { value, applied_index, age } = self.history_of("", name.unwrap_or_default(), consistency).await?;
+            let Answer { value, applied_index, age } =
+                self.history_of("", name.unwrap_or_default(), consistency).await?;
             let is_meant = |entry: &HistoryEntry| {
                 let object = entry.after.as_ref().or(entry.before.as_ref());
                 let named = |name| object.is_some_and(|it| it.name() == name || has_id(it, name));

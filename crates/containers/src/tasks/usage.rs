@@ -93,8 +93,12 @@ pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usa
     let Cluster { local, own, raft } = cluster;
     let only: std::collections::BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
     let is_asked = |id: NodeId| only.is_empty() || only.contains(id.as_str().as_bytes());
-    let others: Vec<(NodeId, Vec<TaskId>)> =
-        raft.snapshot().nodes().filter(|it| it.is_up() && is_asked(it.id)).map(|it| (it.id, Vec::new())).collect();
+    let others: Vec<(NodeId, Vec<TaskId>)> = raft
+        .snapshot()
+        .nodes()
+        .filter(|it| it.is_up() && is_asked(it.id))
+        .map(|it| (it.id, Vec::new()))
+        .collect();
     let others = others.into_iter().filter(|(node, _)| node != own);
     let mut usage = of_others(local, others).await;
     usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });

@@ -63,7 +63,8 @@ mod tests {
             let request = v1::ListHistoryRequest { stale: true, stack, object };
             control.list_history(request).await.unwrap().into_inner().entries
         };
-        let newest: PastChange = field::part(list("", "").await.remove(0).change, "change").unwrap();
+        let newest: PastChange =
+            field::part(list("", "").await.remove(0).change, "change").unwrap();
         let caller = format!("local socket on {}", world.node);
         let expected = Origin { caller, command: "stack deploy".to_owned(), run: Some(run) };
         assert_eq!(newest.origin, expected);

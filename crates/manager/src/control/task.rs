@@ -124,7 +124,11 @@ fn verdict_view(snapshot: &Snapshot, planned: swarm_planner::NodeVerdict) -> v1:
 }
 
 /// The tasks of the services, or else those of the nodes, or else all.
-fn select(snapshot: &Snapshot, services: &BTreeSet<ServiceId>, nodes: &BTreeSet<NodeId>) -> Vec<Arc<Task>> {
+fn select(
+    snapshot: &Snapshot,
+    services: &BTreeSet<ServiceId>,
+    nodes: &BTreeSet<NodeId>,
+) -> Vec<Arc<Task>> {
     if services.is_empty() && nodes.is_empty() {
         return snapshot.tasks().cloned().collect();
     }

@@ -47,8 +47,7 @@ impl TaskCounts {
                 ServiceMode::Global => count_slots(wanted()),
                 // A node on which the job has failed still belongs to it.
                 ServiceMode::GlobalJob => count_slots(
-                    present.iter().copied()
-                        .filter(|task| task.wanted() || task.ended_by_itself()),
+                    present.iter().copied().filter(|task| task.wanted() || task.ended_by_itself()),
                 ),
             },
         }

@@ -39,8 +39,8 @@ impl NetworkTables {
     pub(crate) fn of(view: &Snapshot) -> Self {
         let mut tables = Self::default();
         view.networks().for_each(|network| tables.set_network(view, network, view.applied()));
-        view.tasks().for_each(|task| drop(tables.health.follow(view, task)));
-        let tasks = view.tasks().flat_map(|task| task_keys(task));
+        view.tasks_oldest_first().for_each(|task| drop(tables.health.follow(view, task)));
+        let tasks = view.tasks_oldest_first().flat_map(|task| task_keys(task));
         let nodes = view.nodes().flat_map(|node| node_keys(node));
         let services = view.services().flat_map(|service| service_keys(service));
         for (network, key) in tasks.chain(nodes).chain(services) {
@@ -96,7 +96,8 @@ impl NetworkTables {
                 changed.insert(network);
             }
         }
-        let readers = |id: NetworkId| Some((id, std::mem::take(&mut self.tables.get_mut(&id)?.readers)));
+        let readers =
+            |id: NetworkId| Some((id, std::mem::take(&mut self.tables.get_mut(&id)?.readers)));
         changed.into_iter().filter_map(readers).collect()
     }
 

@@ -78,7 +78,12 @@ pub(crate) struct ImageSources {
 
 impl ImageSources {
     pub(crate) fn new(core: Arc<Core>, credentials: Credentials) -> Self {
-        Self { core, credentials, surveys: Mutex::default(), keepers: tokio::sync::Mutex::default() }
+        Self {
+            core,
+            credentials,
+            surveys: Mutex::default(),
+            keepers: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(crate) async fn locate(
@@ -92,7 +97,8 @@ impl ImageSources {
         // An old survey may miss a finished pull, so only a new one of all nodes sends the node to the registry.
         for (reach, max_age) in [(Reach::Likely, LOCATE_MAX_AGE), (Reach::All, Duration::ZERO)] {
             let snapshot = self.core.raft.snapshot();
-            answer = decide::locate(&snapshot, node, &image, &*self.recent(&name, reach, max_age).await);
+            answer =
+                decide::locate(&snapshot, node, &image, &*self.recent(&name, reach, max_age).await);
             if !answer.holders.is_empty() || !answer.puller.is_empty() {
                 break;
             }

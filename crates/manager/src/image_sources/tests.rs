@@ -98,7 +98,9 @@ async fn image_is_surveyed_again_after_its_own_pause() {
     let (world, nodes) = cluster().await;
     let (snapshot, began) = (world.core.raft.snapshot(), Instant::now());
     let (pulled, loaded) = (holder(nodes[0], false, true), holder(nodes[1], true, false));
-    for (holders, expected) in [(vec![pulled.clone()], 6), (vec![], 60), (vec![pulled, loaded], 360)] {
+    for (holders, expected) in
+        [(vec![pulled.clone()], 6), (vec![], 60), (vec![pulled, loaded], 360)]
+    {
         let (mut keepers, mut surveys) = (Keepers::default(), 0);
 
         for second in 0..3600 {

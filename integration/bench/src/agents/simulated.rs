@@ -85,7 +85,11 @@ impl Gate {
     }
 
     /// Makes a node.
-    pub(crate) async fn admit(mut self, number: u32, tally: Arc<Tally>) -> Result<Simulated, Failure> {
+    pub(crate) async fn admit(
+        mut self,
+        number: u32,
+        tally: Arc<Tally>,
+    ) -> Result<Simulated, Failure> {
         let key = NodeKey::generate()?;
         let request = v1::IssueNodeCertificateRequest {
             token: Some((&self.token.text()).into()),
@@ -239,7 +243,10 @@ impl Simulated {
             let (session_id, epoch) = (session.session_id.clone(), session.epoch);
             let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
             let start = Instant::now();
-            while !matches!(timeout(DEADLINE, client.update_task_status(report.clone())).await, Ok(Ok(_))) {
+            while !matches!(
+                timeout(DEADLINE, client.update_task_status(report.clone())).await,
+                Ok(Ok(_))
+            ) {
                 sleep(random_below(BACKOFF.1)).await;
             }
             let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -279,7 +286,9 @@ impl Simulated {
         for update in message.updates.into_iter().filter_map(|it| it.update) {
             match update {
                 Update::Task(task) => match field::word::<TaskState>(task.desired, "desired")? {
-                    desired if desired <= TaskState::Running => self.advance(&mut work, task.id, desired),
+                    desired if desired <= TaskState::Running => {
+                        self.advance(&mut work, task.id, desired)
+                    }
                     _ if work.tasks.get(&task.id) == Some(&TaskState::Running) => {
                         work.stopping.entry(task.id).or_insert((index, Instant::now()));
                         self.to_beat.notify_one();

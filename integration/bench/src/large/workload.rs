@@ -1,11 +1,11 @@
 //! The objects of the large cluster. Each service has its own image, overlay network and user.
 
 use swarm_proto::{field, v1};
+use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, ServiceMode, ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
-use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::{Network, NetworkId, RequestId, Rights, Role, Service, Stacks};
 
 use crate::agents::simulated::Failure;
@@ -47,7 +47,11 @@ pub(super) async fn widen_ingress(control: &mut Control) -> Result<(), Failure> 
 }
 
 /// Creates the service with that number, its network and its user.
-pub(super) async fn create(control: &mut Control, nodes: u32, number: u32) -> Result<Service, Failure> {
+pub(super) async fn create(
+    control: &mut Control,
+    nodes: u32,
+    number: u32,
+) -> Result<Service, Failure> {
     let name = format!("s{number}");
     let subnet = ["100.65.0.0/16", "100.66.0.0/16"].get(number as usize).copied();
     let network = create_network(control, &network_spec(&name, subnet)?).await?;
@@ -126,7 +130,8 @@ fn network_spec(name: &str, subnet: Option<&str>) -> Result<NetworkSpec, Failure
 }
 
 async fn create_network(control: &mut Control, spec: &NetworkSpec) -> Result<NetworkId, Failure> {
-    let request = v1::CreateNetworkRequest { request_id: request_id(control), spec: Some(spec.into()) };
+    let request =
+        v1::CreateNetworkRequest { request_id: request_id(control), spec: Some(spec.into()) };
     let created = control.client.create_network(request).await?.into_inner();
     let network: Network = field::part(created.network, "network")?;
     Ok(network.id)
