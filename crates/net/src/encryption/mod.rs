@@ -16,6 +16,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
 use swarm_types::object::cluster::DataPathKey;
@@ -35,6 +36,9 @@ const TABLE: &str = "swarm-ipsec";
 /// Number of packets after which managers renew a key: half of the 2^32 packets that the kernel
 /// encrypts with one key.
 const REKEY_AFTER_PACKETS: u64 = 1 << 31;
+/// Time between two tests of a kernel that lacks the ciphers. Each test creates a network namespace,
+/// and its removal walks the host's whole conntrack table.
+const RETEST_INTERVAL: Duration = Duration::from_secs(60);
 
 /// State of this host's encryption.
 #[derive(Debug, Default)]
@@ -43,7 +47,16 @@ pub(crate) struct Encryption {
     keys: Mutex<Option<Vec<DataPathKey>>>,
     guard: Mutex<Guard>,
     /// Whether the kernel has the ciphers.
-    is_supported: Mutex<bool>,
+    support: Mutex<Support>,
+}
+
+/// Result of the last test of the kernel's ciphers.
+#[derive(Clone, Copy, Debug, Default)]
+enum Support {
+    #[default]
+    Untested,
+    Present,
+    MissingAt(Instant),
 }
 
 /// Whether the kernel drops packets of encrypted networks that are not encrypted.
@@ -74,12 +87,19 @@ impl Encryption {
         }
     }
 
-    /// Whether the kernel supports the encryption. Checks again after each failure, because the
-    /// operator may load a module.
+    /// Whether the kernel supports the encryption. Tests again some time after a failure, because
+    /// the operator may load a module.
     pub(crate) fn is_supported(&self) -> bool {
-        let mut is_supported = lock(&self.is_supported);
-        *is_supported = *is_supported || try_out().is_ok();
-        *is_supported
+        let mut support = lock(&self.support);
+        match *support {
+            Support::Present => true,
+            Support::MissingAt(tested) if tested.elapsed() < RETEST_INTERVAL => false,
+            Support::Untested | Support::MissingAt(_) => {
+                let works = try_out().is_ok();
+                *support = if works { Support::Present } else { Support::MissingAt(Instant::now()) };
+                works
+            }
+        }
     }
 
     /// Newest generation among the keys that have encrypted [`REKEY_AFTER_PACKETS`] packets; 0 if
