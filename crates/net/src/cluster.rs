@@ -119,6 +119,28 @@ impl ClusterNetwork {
         best.into_iter().map(|(service, (_, endpoints))| (service, endpoints)).collect()
     }
 
+    /// Whether the two differ in endpoints and services at most.
+    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+        self.settings() == other.settings()
+    }
+
+    fn settings(&self) -> Self {
+        Self {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            macvlan: self.macvlan.clone(),
+            endpoints: BTreeMap::new(),
+            services: BTreeMap::new(),
+            ..*self
+        }
+    }
+
+    /// Number of endpoints on other nodes. `node` is the data-path address of this one.
+    #[must_use]
+    pub fn remote_endpoints(&self, node: Ipv4Addr) -> usize {
+        self.endpoints.values().filter(|it| !self.is_local() && it.node_addr != node).count()
+    }
+
     /// The hardware address that belongs to an address of the network.
     #[must_use]
     pub fn mac(&self, address: Ipv4Addr) -> MacAddress {

@@ -1,6 +1,7 @@
 //! The cluster networks and local networks of this host. Brings them to overlays, links and rules of
 //! tasks.
 
+mod incremental;
 mod overlays;
 pub(crate) mod state;
 
@@ -49,7 +50,10 @@ impl HostNetwork {
             scope.has_local_changes = true;
         }
         self.networks.right().values_mut().for_each(|right| *right = None);
-        let mut applied = self.sync_networks(&scope);
+        let mut applied = match before.as_ref().filter(|it| whole && self.can_update(it, &scope)) {
+            Some(before) => self.update_networks(before, &scope),
+            None => self.sync_networks(&scope),
+        };
         for before in before.iter().flat_map(BTreeMap::values).filter(|it| it.is_local()) {
             if let Some(network) = scope.named.get(&before.id) {
                 applied = applied.and(self.forget_neighbours(before, network));
@@ -197,6 +201,7 @@ impl HostNetwork {
         if self.networks.named().is_none() {
             return Ok(());
         }
+        *self.networks.mesh() = None;
         let file = self.namespaces.join(names::ingress());
         let Some((network, mesh)) = self.mesh() else {
             return if file.exists() {
@@ -215,7 +220,11 @@ impl HostNetwork {
             }
             synced.ipv6
         })?;
-        if mesh.ipv6 { host_settings::forward_ipv6(&self.state) } else { Ok(()) }
+        if mesh.ipv6 {
+            host_settings::forward_ipv6(&self.state)?;
+        }
+        *self.networks.mesh() = Some(mesh);
+        Ok(())
     }
 
     /// Corrects the rules for services in a task's namespace. If the tables were correct and did

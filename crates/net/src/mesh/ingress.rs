@@ -70,17 +70,43 @@ pub(crate) fn sync(
     })
     .map_err(failed)??;
     add_return_route(&mut inside).map_err(failed)?;
-    let balance = || {
-        rules::ingress(mesh, TO_HOST, TO_TASKS).sync(&mut Socket::open()?)?;
-        if mesh.balancer == Balancer::Ipvs { ipvs::sync(mesh) } else { Ok(Vec::new()) }
-    };
-    let ended = netns::visit(&netns, balance).map_err(failed)?;
+    let ended = netns::visit(&netns, || balance(&mut Socket::open()?, mesh)).map_err(failed)?;
     let ipv6 = netns::visit(&netns, || sync_ipv6(&mut inside, mesh))
         .and_then(|()| ipv6_end(&mut kernel.route, INGRESS_LINK, link_end(OUTER), mesh.ipv6))
         .map(drop)
         .map_err(|source| NetError::kernel("publish ports for clients with IPv6", source));
     sync_host(kernel, mesh, bridge)?;
     Ok(Synced { is_linked_anew, ended, ipv6 })
+}
+
+/// Like [`sync`], if the kernel has the mesh `before`. Returns the connections that IPVS has ended, or
+/// `None` if more than the tasks behind the ports has changed. Then only [`sync`] helps.
+pub(crate) fn update(
+    kernel: &mut Kernel,
+    file: &Path,
+    (mesh, before): (&Mesh, &Mesh),
+    bridge: (&str, Ipv4Network),
+) -> Result<Option<Vec<Connection>>, NetError> {
+    let failed = |source| NetError::kernel("update the routing mesh", source);
+    if mesh == before {
+        return Ok(Some(Vec::new()));
+    }
+    // With IPv6, the ingress namespace has a neighbour entry for each task.
+    if mesh.ipv6 || before.ipv6 || mesh.own != before.own {
+        return Ok(None);
+    }
+    let Some(netns) = netns::find(file).map_err(failed)? else { return Ok(None) };
+    let mut nft = netns::visit(&netns, Socket::open).map_err(failed)?;
+    let ended = netns::visit(&netns, || balance(&mut nft, mesh)).map_err(failed)?;
+    sync_host(kernel, mesh, bridge)?;
+    Ok(Some(ended))
+}
+
+/// Corrects the balancer of the ingress namespace, which is the calling thread's. Returns the
+/// connections that IPVS has ended.
+fn balance(nft: &mut Socket, mesh: &Mesh) -> io::Result<Vec<Connection>> {
+    rules::ingress(mesh, TO_HOST, TO_TASKS).sync(nft)?;
+    if mesh.balancer == Balancer::Ipvs { ipvs::sync(mesh) } else { Ok(Vec::new()) }
 }
 
 /// Gives the ingress namespace, which is the calling thread's, the same rules, addresses and routes

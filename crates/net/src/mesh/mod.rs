@@ -36,11 +36,11 @@ use crate::netlink::nft::expr::Port;
 use crate::netlink::route::Mac;
 
 pub use balancer::Balancer;
-pub(crate) use ingress::{move_datagrams, remove, sync, sync_host};
+pub(crate) use ingress::{move_datagrams, remove, sync, sync_host, update};
 #[cfg(test)]
 pub(crate) use rules::beside_ipvs;
 pub(crate) use rules::sample;
-pub(crate) use task::{sync_routes, table as task_table};
+pub(crate) use task::{concerns_task, sync_routes, table as task_table};
 pub(crate) use task_side::{GatewayLink, TaskSide};
 
 /// The host's address on its link to the ingress namespace.

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 
 use super::task_side::TaskSide;
 use super::{MARK, ipv6, nodes, published, rules};
+use crate::cluster::ClusterNetwork;
 use crate::netlink::nft::Table;
 use crate::netlink::policy::{self, Policy};
 use crate::netlink::route::{self, Address, Route, RouteSocket};
@@ -37,6 +38,13 @@ pub(crate) fn table(side: &TaskSide<'_>) -> Table {
     let endpoint = side.network.endpoints.get(&side.address);
     let ports: Vec<_> = endpoint.into_iter().flat_map(published).collect();
     rules::task(side, &ports)
+}
+
+/// Whether a change of the ingress network's endpoints changes rules or routes of the task with this
+/// address. They depend on the nodes and on its own ports, and not on other tasks.
+pub(crate) fn concerns_task(before: &ClusterNetwork, now: &ClusterNetwork, task: Ipv4Addr) -> bool {
+    let [old, new] = [before, now].map(|it| it.endpoints.get(&task).map(|own| &own.ports));
+    old != new || nodes(before) != nodes(now)
 }
 
 /// Corrects the settings and routes of the calling thread's namespace.

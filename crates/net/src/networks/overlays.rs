@@ -59,6 +59,39 @@ impl HostNetwork {
             self.encryption.check()?;
         }
         let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let overlay = self.overlay(kernel, network)?;
+        overlay::sync(&mut kernel.route, &self.overlay_file(network), &overlay)
+    }
+
+    /// Like [`HostNetwork::sync_overlay`], if the kernel has the endpoints of `before`.
+    pub(super) fn update_overlay(
+        &self,
+        kernel: &mut Kernel,
+        network: &ClusterNetwork,
+        before: &ClusterNetwork,
+    ) -> Result<(), NetError> {
+        let ports = self.ports_on(before);
+        let mut pairs = network.endpoints.iter().zip(&before.endpoints);
+        let is_unmoved = network.endpoints.len() == before.endpoints.len()
+            && pairs.all(|((a, new), (b, old))| {
+                (a, new.node_addr, new.mac, &new.task) == (b, old.node_addr, old.mac, &old.task)
+            });
+        if is_unmoved && !network.is_proxy() {
+            return Ok(());
+        }
+        let overlay = self.overlay(kernel, network)?;
+        let before = Overlay { network: before, ports, ..overlay };
+        if overlay::update(&mut kernel.route, &self.overlay_file(network), &overlay, &before)? {
+            return Ok(());
+        }
+        self.sync_overlay(kernel, network).map(drop)
+    }
+
+    fn overlay<'a>(
+        &self,
+        kernel: &mut Kernel,
+        network: &'a ClusterNetwork,
+    ) -> Result<Overlay<'a>, NetError> {
         let vxlan = match network.is_local() {
             true => None,
             false => Some(Vxlan {
@@ -68,8 +101,7 @@ impl HostNetwork {
             }),
         };
         let segment = vxlan.and_then(|_| self.segment_size(network));
-        let overlay = Overlay { network, ports: self.ports_on(network), vxlan, segment };
-        overlay::sync(&mut kernel.route, &self.overlay_file(network), &overlay)
+        Ok(Overlay { network, ports: self.ports_on(network), vxlan, segment })
     }
 
     /// The links of this host's tasks on a network. If managers have given an address to another

@@ -25,6 +25,8 @@ pub(crate) struct Networks {
     pub(super) whole: AtomicBool,
     /// Tasks with correct tables, and the generation number of their tables at that time.
     pub(super) right: Mutex<BTreeMap<String, Option<u32>>>,
+    /// The routing mesh in the kernel; `None` if it is not known.
+    pub(super) mesh: Mutex<Option<mesh::Mesh>>,
     /// Connections to end or redirect in the next sweep.
     pub(super) stale: Mutex<Stale>,
 }
@@ -111,6 +113,10 @@ impl Networks {
 
     pub(super) fn stale(&self) -> MutexGuard<'_, Stale> {
         self.stale.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn mesh(&self) -> MutexGuard<'_, Option<mesh::Mesh>> {
+        self.mesh.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn right(&self) -> MutexGuard<'_, BTreeMap<String, Option<u32>>> {

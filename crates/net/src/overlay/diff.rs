@@ -74,9 +74,18 @@ pub(super) fn entries(overlay: &Overlay<'_>, seen: &Entries) -> Vec<Op> {
     let known: BTreeSet<_> = seen.neighbours.iter().copied().collect();
     let found = neighbours.difference(&known).copied().map(Op::AddNeighbour);
     let surplus = old.difference(&forwardings).copied().map(Op::Unforward);
-    let moved = |old: &&Neighbour| !neighbours.iter().any(|new| new.address == old.address);
+    let addresses: BTreeSet<_> = neighbours.iter().map(|new| new.address).collect();
+    let moved = |old: &&Neighbour| !addresses.contains(&old.address);
     let lost = known.difference(&neighbours).filter(moved).copied().map(Op::DeleteNeighbour);
     new.chain(found).chain(surplus).chain(lost).collect()
+}
+
+/// The entries that change on a node whose kernel has those of `before`. `links` are the bridge and
+/// the VXLAN device. The links of this node's tasks must be the same in both.
+pub(super) fn entries_since(overlay: &Overlay<'_>, before: &Overlay<'_>, links: Vec<Link>) -> Vec<Op> {
+    let (forwardings, neighbours) = wanted(before, &links);
+    let (forwardings, neighbours) = (Vec::from_iter(forwardings), Vec::from_iter(neighbours));
+    entries(overlay, &Entries { links, forwardings, neighbours })
 }
 
 fn wanted(overlay: &Overlay<'_>, links: &[Link]) -> (BTreeSet<Forwarding>, BTreeSet<Neighbour>) {

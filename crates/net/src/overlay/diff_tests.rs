@@ -126,3 +126,21 @@ fn a_local_network_has_a_bridge_and_no_vxlan_device() {
         [own, Op::AddNeighbour(Neighbour { address: HERE, link: 1, mac })]
     );
 }
+
+#[test]
+fn changed_endpoint_costs_its_own_entries() {
+    let mut before = network();
+    let away = before.endpoints[&AWAY].clone();
+    before.endpoints.extend((10..250).map(|last| (Ipv4Addr::new(10, 0, 1, last), away.clone())));
+    let steps = |after: &ClusterNetwork| {
+        entries_since(&overlay(after), &overlay(&before), vec![link(1, BRIDGE), link(2, VXLAN)])
+    };
+    let (mut added, mut removed) = (before.clone(), before.clone());
+    added.endpoints.insert(Ipv4Addr::new(10, 0, 1, 5), away.clone());
+    removed.endpoints.remove(&AWAY);
+
+    assert!(steps(&before).is_empty());
+    assert!(matches!(steps(&added)[..], [Op::Forward(_), Op::Forward(_), Op::AddNeighbour(_)]));
+    let removal = steps(&removed);
+    assert!(matches!(removal[..], [Op::Unforward(_), Op::Unforward(_), Op::DeleteNeighbour(_)]));
+}

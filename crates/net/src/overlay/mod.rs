@@ -102,6 +102,31 @@ pub(crate) fn sync(
     Ok(place)
 }
 
+/// Changes the entries of other nodes' endpoints from `before` to `overlay`, without reading any entry.
+/// Returns false if more than these has changed. Then only [`sync`] helps.
+pub(crate) fn update(
+    host: &mut RouteSocket,
+    file: &Path,
+    overlay: &Overlay<'_>,
+    before: &Overlay<'_>,
+) -> Result<bool, NetError> {
+    // The rules of the proxy's network name endpoints.
+    if overlay.vxlan.is_none() || overlay.network.is_proxy() || overlay.ports != before.ports {
+        return Ok(false);
+    }
+    let Some(mut place) = OverlayNetns::find(host, file)? else { return Ok(false) };
+    let mut link = |name: &str| {
+        route::link(&mut place.route, name)
+            .map_err(|source| NetError::file("read the namespace", file, source))
+    };
+    let (Some(bridge), Some(device)) = (link(BRIDGE)?, link(VXLAN)?) else { return Ok(false) };
+    if device.vxlan != overlay.vxlan {
+        return Ok(false);
+    }
+    let ops = diff::entries_since(overlay, before, vec![bridge, device]);
+    apply::apply(host, &mut place, overlay, &ops).map(|()| true)
+}
+
 /// The overlay's namespace, if it has its last device: VXLAN, or the bridge of a local network.
 pub(crate) fn connected(
     host: &RouteSocket,

@@ -7,7 +7,9 @@ use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
 use super::cluster::{Lan, endpoint, network, service};
 use super::world::{TIMEOUT, ask, connecting, question, serve, wait_until, within};
-use crate::netlink::conntrack;
+use crate::netlink::route::RouteSocket;
+use crate::netlink::{Socket, conntrack, neighbour, nft};
+use crate::{Endpoint, names};
 
 const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
@@ -113,4 +115,51 @@ fn a_virtual_address_leads_to_all_that_serve() {
     one.apply(&[&back]).unwrap();
     let refused = within(Some(&caller.netns), || TcpStream::connect(web));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+}
+
+/// Each change arrives alone, so the node writes only the difference.
+#[test]
+fn changes_of_endpoints_leave_what_a_full_comparison_leaves() {
+    let lan = Lan::new();
+    let (mut one, two, three) = (lan.node(1), lan.node(2), lan.node(3));
+    let mut back = network(1);
+    back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
+    back.endpoints.insert(B, endpoint(&two, "b", "web"));
+    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
+    one.apply(&[&back]).unwrap();
+    let caller = one.attach("caller", &[(&back, CALLER)]);
+    let overlay = one.options.run_dir.join("netns").join(names::overlay(back.vni));
+    let kernel = || {
+        let entries = within(Some(&overlay), || {
+            let mut route = RouteSocket::open().unwrap();
+            let forwardings = BTreeSet::from_iter(neighbour::forwardings(&mut route).unwrap());
+            (forwardings, BTreeSet::from_iter(neighbour::neighbours(&mut route).unwrap()))
+        });
+        let rules = within(Some(&caller.netns), || {
+            nft::own_rules(&mut Socket::open().unwrap(), nft::Family::Inet, "swarm-vip").unwrap()
+        });
+        (entries, rules)
+    };
+    let stopping = Endpoint { serving: false, ..endpoint(&two, "b", "web") };
+    let changes = [
+        (C, Some(endpoint(&two, "c", "web"))),
+        (C, Some(endpoint(&three, "d", "web"))),
+        (B, Some(stopping)),
+        (B, None),
+        (C, None),
+    ];
+
+    for (address, change) in changes {
+        let before = kernel();
+        back.endpoints.remove(&address);
+        back.endpoints.extend(change.map(|it| (address, it)));
+        one.apply(&[&back]).unwrap();
+        let updated = kernel();
+        // The first call of a daemon compares everything with the kernel.
+        one.start();
+        one.apply(&[&back]).unwrap();
+
+        assert_ne!(updated, before);
+        assert_eq!(updated, kernel());
+    }
 }

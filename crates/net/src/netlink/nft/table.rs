@@ -1,6 +1,6 @@
 //! The desired state of one of Swarm's tables, and the changes that lead to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -105,6 +105,31 @@ impl Table {
         [self.message(NEWTABLE, NLM_F_CREATE)].into_iter().chain(sets.iter().map(set)).collect()
     }
 
+    /// Like [`Table::sync`], for a namespace that has the table `before`. If only rules differ, it
+    /// replaces those of the changed chains without reading the kernel.
+    pub(crate) fn update(&self, socket: &mut Socket, before: &Self) -> io::Result<()> {
+        let replaced = self.replacements(before).filter(|changes| !changes.is_empty());
+        // A batch that fails changes nothing. Another program may have removed a chain.
+        if replaced.is_some_and(|changes| batch(socket, changes).is_ok()) {
+            return Ok(());
+        }
+        self.sync(socket).map(drop)
+    }
+
+    /// Messages that change the rules of `before` to these; `None` if the chains differ.
+    fn replacements(&self, before: &Self) -> Option<Vec<Message>> {
+        let old: BTreeMap<_, _> = before.chains.iter().map(|it| (&it.name, it)).collect();
+        let mut changes = Vec::new();
+        for chain in &self.chains {
+            let old = old.get(&chain.name).filter(|old| old.hook == chain.hook)?;
+            if old.rules != chain.rules {
+                changes.push(delete_rules(self.family, self.name, &chain.name, None));
+                changes.extend(chain.rules.iter().flat_map(|rule| self.append(&chain.name, rule)));
+            }
+        }
+        (old.len() == self.chains.len()).then_some(changes)
+    }
+
     fn message(&self, kind: u16, flags: u16) -> Message {
         Message::new(kind, NLM_F_ACK | flags, &self.family.generic()).text(1, self.name)
     }
@@ -177,5 +202,31 @@ impl Table {
             message.text(1, self.name).text(2, chain).nest(4, |list| rule.write(list, first));
         all.push(commented(message, rule));
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::expr::Expr;
+    use super::*;
+
+    #[test]
+    fn update_replaces_only_the_rules_of_changed_chains() {
+        let chain = |number: u32| RuleChain {
+            name: number.to_string(),
+            hook: None,
+            rules: vec![Rule(vec![Expr::Accept])],
+        };
+        let table = |count| Table {
+            family: Family::Inet,
+            name: "t",
+            chains: (0..count).map(chain).collect(),
+        };
+        let (before, mut after) = (table(1000), table(1000));
+        after.chains[7].rules = vec![Rule(vec![Expr::Drop])];
+
+        assert_eq!(after.replacements(&before).unwrap().len(), 2);
+        assert!(table(999).replacements(&before).is_none());
+        assert!(table(1001).replacements(&before).is_none());
     }
 }
