@@ -73,6 +73,9 @@ impl Networks {
                     && (wanted.is_none() || wanted == endpoint)
             })
         };
+        if !is_known(&applied.borrow()) {
+            self.shared.changed.notify_one();
+        }
         let known = timeout(APPLY_TIMEOUT, applied.wait_for(is_known)).await;
         let known = known.is_ok_and(|applied| applied.is_ok());
         let mut needed = request.networks.iter();

@@ -16,6 +16,7 @@ mod join;
 mod local;
 mod model;
 mod names;
+mod pace;
 pub(crate) mod progress;
 pub(crate) mod proxy;
 
@@ -33,7 +34,7 @@ use swarm_proto::v1;
 use swarm_types::TaskId;
 use swarm_types::object::cluster::DataPathKey;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
@@ -44,6 +45,7 @@ pub use self::local::LocalNetworkError;
 use self::local::LocalNetworks;
 use self::model::{ClusterNetworks, merge};
 use self::names::Names;
+use self::pace::Pace;
 use self::progress::Progress;
 use self::proxy::Proxy;
 use crate::assignment::{Extent, NetworkChanges};
@@ -115,7 +117,10 @@ struct Shared {
     records: Records,
     /// Gets addresses for them; `None` outside of a cluster.
     attachments: Mutex<Option<Attachments>>,
+    /// Notified of a change that must be applied at once.
     changed: Notify,
+    /// Notified of a change that may wait for [`Pace`].
+    changed_elsewhere: Notify,
     /// The networks in the kernel.
     applied: watch::Sender<ClusterNetworks>,
     /// Locked while networks are applied.
@@ -170,6 +175,7 @@ impl Networks {
             received: Mutex::new(Received { networks, ..Received::default() }),
             attachments: Mutex::default(),
             changed: Notify::new(),
+            changed_elsewhere: Notify::new(),
             applied: watch::Sender::default(),
             names: tokio::sync::Mutex::new(Names::new(program, run_dir, written)),
             progress: Progress::default(),
@@ -272,7 +278,11 @@ impl Networks {
         received.networks = networks;
         received.index = index;
         drop(received);
-        self.shared.changed.notify_one();
+        // Each receiver is a container that waits for its addresses.
+        match extent == Extent::Changes && self.shared.applied.receiver_count() == 0 {
+            true => self.shared.changed_elsewhere.notify_one(),
+            false => self.shared.changed.notify_one(),
+        }
     }
 
     async fn net(&self) -> Result<Net, NetError> {
@@ -348,8 +358,20 @@ impl Shared {
 
     async fn apply_changes(self: Arc<Self>) {
         let mut reported = String::new();
+        let mut pace = Pace::new(Instant::now());
         loop {
-            self.changed.notified().await;
+            let paced = async {
+                self.changed_elsewhere.notified().await;
+                let delay = pace.delay(Instant::now());
+                if !delay.is_zero() {
+                    sleep(delay).await;
+                }
+            };
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = paced => {}
+            }
+            let start = Instant::now();
             let mut tries = 1;
             while let Err(error) = self.apply(tries >= MAX_TRIES).await {
                 let error = error.to_string();
@@ -361,7 +383,15 @@ impl Shared {
                 tries += 1;
             }
             reported.clear();
+            pace.charge(start, Instant::now(), self.remote_endpoints());
         }
+    }
+
+    /// Number of endpoints on other nodes; 0 until this node has an address on the ingress network.
+    fn remote_endpoints(&self) -> usize {
+        let applied = self.applied.borrow();
+        let own = applied.values().find_map(|it| it.endpoints.get(&it.own_address?));
+        own.map_or(0, |own| applied.values().map(|it| it.remote_endpoints(own.node_addr)).sum())
     }
 
     /// Writes the present networks to files and kernel, as far as possible. `gives_up` reports them

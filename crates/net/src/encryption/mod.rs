@@ -96,7 +96,8 @@ impl Encryption {
             Support::MissingAt(tested) if tested.elapsed() < RETEST_INTERVAL => false,
             Support::Untested | Support::MissingAt(_) => {
                 let works = try_out().is_ok();
-                *support = if works { Support::Present } else { Support::MissingAt(Instant::now()) };
+                *support =
+                    if works { Support::Present } else { Support::MissingAt(Instant::now()) };
                 works
             }
         }

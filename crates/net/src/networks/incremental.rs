@@ -44,7 +44,9 @@ impl HostNetwork {
             }
         }
         let mut tasks = self.connected();
-        tasks.retain(|(_, lease)| lease.networks.iter().any(|it| scope.changed.contains(&it.network)));
+        tasks.retain(|(_, lease)| {
+            lease.networks.iter().any(|it| scope.changed.contains(&it.network))
+        });
         for tasks in tasks.chunks(SOCKETS_AT_ONCE) {
             let mut sockets = Vec::new();
             for (id, lease) in tasks {

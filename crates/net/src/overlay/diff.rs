@@ -82,7 +82,11 @@ pub(super) fn entries(overlay: &Overlay<'_>, seen: &Entries) -> Vec<Op> {
 
 /// The entries that change on a node whose kernel has those of `before`. `links` are the bridge and
 /// the VXLAN device. The links of this node's tasks must be the same in both.
-pub(super) fn entries_since(overlay: &Overlay<'_>, before: &Overlay<'_>, links: Vec<Link>) -> Vec<Op> {
+pub(super) fn entries_since(
+    overlay: &Overlay<'_>,
+    before: &Overlay<'_>,
+    links: Vec<Link>,
+) -> Vec<Op> {
     let (forwardings, neighbours) = wanted(before, &links);
     let (forwardings, neighbours) = (Vec::from_iter(forwardings), Vec::from_iter(neighbours));
     entries(overlay, &Entries { links, forwardings, neighbours })
