@@ -67,7 +67,8 @@ impl Drop for Cgroup {
     }
 }
 
-fn used(dir: &Path) -> io::Result<Duration> {
+/// Processor time of the cgroup at `dir`.
+pub(crate) fn used(dir: &Path) -> io::Result<Duration> {
     let number = |text: &str| text.trim().parse::<u64>().map_err(io::Error::other);
     if let Ok(nanos) = fs::read_to_string(dir.join("cpuacct.usage")) {
         return number(&nanos).map(Duration::from_nanos);

@@ -9,18 +9,21 @@
 mod agents;
 mod builds;
 mod cgroup;
+mod churn;
 mod cluster;
 mod conntrack;
 mod containers;
 mod control;
 mod create;
 mod ctr;
+mod dev_cluster;
 mod docker;
 mod figure;
 mod images;
 mod large;
 mod library;
 mod networks;
+mod nodes;
 mod process;
 mod remote;
 mod stacks;
@@ -53,7 +56,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 26] = [
+const BENCHES: [Bench; 28] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -71,6 +74,8 @@ const BENCHES: [Bench; 26] = [
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
     Bench { name: "large", run: large::run },
+    Bench { name: "nodes", run: nodes::run },
+    Bench { name: "churn", run: churn::run },
     Bench { name: "docker", run: docker::run },
     Bench { name: "containers", run: containers::run },
     Bench { name: "versus", run: versus::run },
@@ -94,9 +99,12 @@ fn main() -> ExitCode {
         let known: Vec<_> = BENCHES.iter().map(|bench| bench.name).collect();
         return fail(&format!("no figures called {unknown}; there are: {}", known.join(" ")));
     }
-    for bench in
-        BENCHES.iter().filter(|it| names.is_empty() || names.iter().any(|name| name == it.name))
-    {
+    let is_chosen = |bench: &&Bench| match names.is_empty() {
+        // It takes an hour.
+        true => bench.name != "churn",
+        false => names.iter().any(|name| name == bench.name),
+    };
+    for bench in BENCHES.iter().filter(is_chosen) {
         note(format_args!("{} ...", bench.name));
         if let Err(error) = (bench.run)(effort) {
             return fail(&format!("{}: {error}", bench.name));

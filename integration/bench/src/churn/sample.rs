@@ -1,0 +1,87 @@
+//! What the nodes of a cluster hold at one moment, summed over the nodes.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use netns_test::Cluster;
+
+use super::NODES;
+use crate::dev_cluster::Result;
+use crate::process::resident;
+
+/// One measured value.
+pub(super) struct Gauge {
+    pub(super) name: &'static str,
+    pub(super) value: f64,
+    pub(super) unit: &'static str,
+}
+
+pub(super) fn take(cluster: &Cluster) -> Result<Vec<Gauge>> {
+    let mut sum: Vec<Gauge> = Vec::new();
+    for node in NODES {
+        for gauge in of_node(cluster, node)? {
+            match sum.iter_mut().find(|known| known.name == gauge.name) {
+                Some(known) => known.value += gauge.value,
+                None => sum.push(gauge),
+            }
+        }
+    }
+    Ok(sum)
+}
+
+fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
+    let (status, dir) = (cluster.status(node), cluster.dir().join(node));
+    let pid = |key: &str| {
+        let pid = status[key].as_u64().and_then(|pid| u32::try_from(pid).ok());
+        pid.ok_or_else(|| format!("{node} has no {key}"))
+    };
+    let (daemon, containerd) = (pid("Pid")?, pid("ContainerdPid")?);
+    let entries =
+        |pid: u32, of: &str| fs::read_dir(format!("/proc/{pid}/{of}")).map(Iterator::count);
+    let mounts = fs::read_to_string(format!("/proc/{daemon}/mountinfo"))?;
+    let below = format!("{}/", dir.display());
+    let mut rules = 0;
+    for netns in cluster.namespaces(node).into_values().chain([cluster.netns(node)]) {
+        let listed = netns.run(|| Command::new("nft").args(["list", "ruleset"]).output())?;
+        rules += String::from_utf8_lossy(&listed.stdout).lines().count();
+    }
+    let [state, run, images] = ["state", "run", "containerd"].map(|part| usage(&dir.join(part)));
+    let [raft, worker] = ["state/raft", "state/worker"].map(|part| usage(&dir.join(part)));
+    let count = |name, count: usize| Gauge { name, value: count as f64, unit: "count" };
+    let bytes = |name, bytes: u64| Gauge { name, value: bytes as f64 / 1e6, unit: "MB" };
+    Ok(vec![
+        bytes("memory", resident(daemon)?),
+        count("descriptors", entries(daemon, "fd")?),
+        count("threads", entries(daemon, "task")?),
+        count("mounts", mounts.lines().filter(|line| line.contains(&below)).count()),
+        count("rules", rules),
+        count("files", state.files + run.files),
+        bytes("raft_store", raft.bytes),
+        bytes("worker_store", worker.bytes),
+        bytes("containerd_memory", resident(containerd)?),
+        count("containerd_descriptors", entries(containerd, "fd")?),
+        count("containerd_files", images.files),
+    ])
+}
+
+/// The content of a directory with all below it.
+#[derive(Default)]
+struct Usage {
+    files: usize,
+    /// Allocated on the disk.
+    bytes: u64,
+}
+
+/// Leaves out files that vanish meanwhile.
+fn usage(dir: &Path) -> Usage {
+    let mut total = Usage::default();
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        let below = if metadata.is_dir() { usage(&entry.path()) } else { Usage::default() };
+        total.files += 1 + below.files;
+        total.bytes += metadata.blocks() * 512 + below.bytes;
+    }
+    total
+}
