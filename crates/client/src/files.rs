@@ -8,14 +8,14 @@ use swarm_proto::{field, v1};
 use swarm_types::TaskId;
 use tokio::io::AsyncRead;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::tar::{Tar, download, upload};
+use crate::transport::Transport;
 use crate::{CALL_DEADLINE, Client, ClientError, MAX_ANSWER};
 
 impl Client {
-    fn file_service(&self) -> FilesClient<Channel> {
-        FilesClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
+    fn file_service(&self) -> FilesClient<Transport> {
+        FilesClient::new(self.tars.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 
     /// Looks at a file of a container. A symbolic link is only followed if the path ends with `/` or `/.`.

@@ -15,6 +15,7 @@ use v1::load_request::{Header, Import, OmittedMember, Part};
 
 use crate::retry::call;
 use crate::tar::{Tar, download, upload};
+use crate::transport::Transport;
 use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// An image of the node.
@@ -100,6 +101,10 @@ impl Client {
         ImagesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
+    fn archive_store(&self) -> ImagesClient<Transport> {
+        ImagesClient::new(self.tars.clone()).max_decoding_message_size(crate::MAX_ANSWER)
+    }
+
     /// Loads the images in a tar archive, which has the format docker-archive or OCI layout. If the
     /// archive has a single image, `name` replaces its name. The images of a deployer get no tags:
     /// their names are `REPOSITORY@DIGEST`.
@@ -131,7 +136,7 @@ impl Client {
         import: Import,
     ) -> Result<Image, ClientError> {
         let (mut store, header) =
-            (self.image_store(), Header { import: Some(import), ..header(name) });
+            (self.archive_store(), Header { import: Some(import), ..header(name) });
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         let lost = || ClientError::of(&self.target, Status::data_loss("the import made no image"));
         self.send_archive(source, header, load).await?.pop().ok_or_else(lost)
@@ -149,7 +154,7 @@ impl Client {
         name: Option<&str>,
         omitted: Vec<OmittedMember>,
     ) -> Result<Vec<Image>, ClientError> {
-        let (mut store, header) = (self.image_store(), Header { omitted, ..header(name) });
+        let (mut store, header) = (self.archive_store(), Header { omitted, ..header(name) });
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         self.send_archive(source, header, load).await
     }
@@ -307,7 +312,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Tar, ClientError>> {
         Box::pin(async move {
             let request = v1::SaveImagesRequest { references: references.to_vec() };
-            let mut store = self.image_store();
+            let mut store = self.archive_store();
             let stream = self.call_once(store.save(request), CALL_DEADLINE).await?;
             Ok(download(stream, &self.target, |message| message.chunk))
         })

@@ -42,6 +42,7 @@ mod stacks;
 mod tar;
 mod task_lookup;
 mod tasks;
+mod transport;
 mod ui;
 mod usage;
 mod users;
@@ -61,6 +62,8 @@ use swarm_types::{IdSource, RequestId};
 use tokio::net::UnixStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
+
+use crate::transport::Transport;
 
 pub use attachments::{AttachedLink, Attachment, NewAttachment};
 pub use backup::{Backup, Restoring};
@@ -105,6 +108,7 @@ pub use tasks::{
     Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, LogPart, LogQuery, Logs, Often,
     StatsSample, StatsStream, TaskStats, TerminalSize,
 };
+pub use transport::Handler;
 pub use ui::PageLink;
 pub use usage::{Usage, UsagePoint};
 pub use users::{NewUser, SavedUser};
@@ -142,6 +146,8 @@ pub struct Answer<T> {
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Channel,
+    /// For the calls on the files of containers, and on archives of images.
+    tars: Transport,
     /// Name of the server in errors.
     target: String,
     /// Publish ports even if processes of nodes listen on them.
@@ -178,6 +184,7 @@ impl Client {
             .max_frame_size(MAX_FRAME_BYTES)
             .connect_with_connector_lazy(connector);
         Self {
+            tars: Transport::Connection(channel.clone()),
             channel,
             target,
             allow_port_conflict: false,
@@ -187,11 +194,19 @@ impl Client {
         }
     }
 
+    /// The same client, but its tars go to `handler` instead of through the socket. That saves two copies
+    /// of each byte.
+    #[must_use]
+    pub fn with_tars_by(self, handler: Handler) -> Self {
+        Self { tars: Transport::Direct(handler), ..self }
+    }
+
     /// A client for a manager, over a channel from `swarm-crypto`.
     #[must_use]
     pub fn remote(channel: Channel, address: &str) -> Self {
         let target = format!("the manager at {address}");
         Self {
+            tars: Transport::Connection(channel.clone()),
             channel,
             target,
             allow_port_conflict: false,

@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use swarm_access::{Action, Call, Caller, Denied, Filter, authorize};
-use swarm_client::Client;
+use swarm_client::{Client, Handler};
 use swarm_manager::{Ending, ManagerHandle};
 use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -107,6 +107,8 @@ impl Gate {
     }
 
     fn client(self) -> Client {
+        let gate = self.clone();
+        let handler: Handler = Arc::new(move |request| gate.clone().answer(request));
         let connect = move || {
             let pair = UnixStream::pair().map(|(ours, theirs)| {
                 self.api.daemon.tracker.spawn(self.clone().serve(theirs));
@@ -114,7 +116,17 @@ impl Gate {
             });
             std::future::ready::<io::Result<_>>(pair)
         };
-        Client::over(connect, "this node".to_owned())
+        Client::over(connect, "this node".to_owned()).with_tars_by(handler)
+    }
+
+    /// Answers a call that has no connection, unless the daemon stops first.
+    fn answer(self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let (stopping, call) = (self.api.daemon.stopping.clone(), self.pass(request));
+        Box::pin(async move {
+            let answer = stopping.run_until_cancelled(call).await;
+            let stopped = || Err(Status::unavailable("the daemon stops: try again later"));
+            answer.unwrap_or_else(stopped).unwrap_or_else(Status::into_http)
+        })
     }
 
     fn manager(&self) -> Option<ManagerHandle> {
