@@ -4,9 +4,13 @@
 //! snapshot. So snapshots never cost more writes than the log. A fixed size of log stays for
 //! members that are a little behind, and all entries after a snapshot that is being sent.
 //!
+//! A cluster with few writes would fill that fixed size only after days. So some time after the last
+//! snapshot, a much smaller size applies, and only that much log stays.
+//!
 //! On a full disk a snapshot is due much sooner, because the log grows into the reserve of its
 //! file. The file of the next snapshot is allocated in advance.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +29,10 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// On a full disk: size of the log after which a snapshot is due, and that stays after it.
 const SHORT_LOG: u64 = 4 << 20;
+/// [`SLOW_LOG`] applies this long after a snapshot.
+const SLOW_AFTER: Duration = Duration::from_secs(300);
+/// Size of a slowly growing log after which a snapshot is due, unless the last snapshot is larger.
+const SLOW_LOG: u64 = 256 << 10;
 /// Pause before the next attempt if the disk had no room for a snapshot.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -46,7 +54,7 @@ impl Compactor {
             if self.snapshots.allocate_next(None).await.is_err() {
                 return;
             }
-            self.due().await;
+            let keep = self.due().await;
             let snapshot_lock = self.snapshot_lock.lock().await;
             match self.snapshots.allocate_next(Some(self.publisher.snapshot())).await {
                 Ok(true) => {}
@@ -60,15 +68,22 @@ impl Compactor {
                 }
                 Err(_) => return,
             }
-            if self.compact().await.is_none() {
+            if self.compact(keep).await.is_none() {
                 return;
             }
         }
     }
 
-    /// Resolves once a snapshot is due.
-    async fn due(&self) {
+    /// Resolves once a snapshot is due. Returns the bytes of log that stay after it.
+    async fn due(&self) -> u64 {
         let mut free_space = self.log.free_space();
+        let mut slow = pin!(async {
+            sleep(SLOW_AFTER).await;
+            // A member that is further behind catches up sooner with the snapshot.
+            let size = SLOW_LOG.max(self.snapshots.size());
+            self.log.outgrown(size).await;
+            size.min(self.limits.keep_log)
+        });
         loop {
             let usual = self.limits.snapshot_after.max(self.snapshots.size());
             let due = match *free_space.borrow_and_update() {
@@ -76,7 +91,8 @@ impl Compactor {
                 FreeSpace::Short | FreeSpace::None => usual.min(SHORT_LOG),
             };
             tokio::select! {
-                () = self.log.outgrown(due) => return,
+                () = self.log.outgrown(due) => return self.limits.keep_log,
+                keep = &mut slow => return keep,
                 // Never fails: the log holds the sender.
                 _ = free_space.changed() => {}
             }
@@ -84,7 +100,7 @@ impl Compactor {
     }
 
     /// Returns `None` if raft has ended.
-    async fn compact(&self) -> Option<()> {
+    async fn compact(&self, keep: u64) -> Option<()> {
         let mut metrics = self.raft.metrics();
         let before = metrics.borrow_and_update().snapshot;
         self.raft.trigger().snapshot().await.ok()?;
@@ -92,8 +108,8 @@ impl Compactor {
         let Ok(written) = timeout(SNAPSHOT_TIMEOUT, written).await else { return Some(()) };
         let reaches = written.ok().filter(|now| now.running_state.is_ok())?.snapshot?.index;
         let keep = match *self.log.free_space().borrow() {
-            FreeSpace::Enough => self.limits.keep_log,
-            FreeSpace::Short | FreeSpace::None => self.limits.keep_log.min(SHORT_LOG),
+            FreeSpace::Enough => keep,
+            FreeSpace::Short | FreeSpace::None => keep.min(SHORT_LOG),
         };
         if let Some(point) = self.log.purge_point(keep) {
             let point = self.snapshots.droppable(point.min(reaches));

@@ -1,7 +1,6 @@
 //! What the nodes of a cluster hold at one moment, summed over the nodes.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -70,7 +69,7 @@ fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
 #[derive(Default)]
 struct Usage {
     files: usize,
-    /// Allocated on the disk.
+    /// Lengths of the files. Stores allocate blocks far ahead, which would hide their growth.
     bytes: u64,
 }
 
@@ -81,7 +80,7 @@ fn usage(dir: &Path) -> Usage {
         let Ok(metadata) = entry.metadata() else { continue };
         let below = if metadata.is_dir() { usage(&entry.path()) } else { Usage::default() };
         total.files += 1 + below.files;
-        total.bytes += metadata.blocks() * 512 + below.bytes;
+        total.bytes += metadata.len() + below.bytes;
     }
     total
 }
