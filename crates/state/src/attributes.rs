@@ -23,8 +23,10 @@ pub(crate) enum Attribute {
     Unreported,
     /// A service is a sidecar of the service with this name in lower case, or depends on it.
     Follows(String),
-    /// The spec of a service mounts a volume of this name; `None` for a name with placeholders.
-    Source(Option<String>),
+    /// The spec of a service mounts a volume of this name.
+    Source(String),
+    /// The spec of a service mounts a volume whose name has placeholders after this text.
+    SourcePrefix(String),
     /// A task that may run mounts a volume of this name.
     Mounts(String),
     /// A volume is on this node, has moved from it, or has an operation there.
@@ -44,9 +46,13 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let names = spec.depends_on.iter().map(|it| it.service.as_str()).chain(spec.task.primary());
     let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
     let sources = mounts.filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
-    let sources = sources.map(|name| (!name.contains("{{")).then(|| name.clone()));
+    let sources = sources.map(|name| match name.split_once("{{") {
+        None => Attribute::Source(name.clone()),
+        // `{{-` removes the blanks before it.
+        Some((prefix, _)) => Attribute::SourcePrefix(prefix.trim_end().to_owned()),
+    });
     let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
-    follows.chain(sources.map(Attribute::Source)).collect()
+    follows.chain(sources).collect()
 }
 
 pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
@@ -144,7 +150,9 @@ impl Snapshot {
     /// placeholders, or as an anonymous volume, whose name begins with that of its service and a dot.
     #[must_use]
     pub fn possible_users(&self, volume: &str) -> Vec<&Service> {
-        let sources = [Some(volume.to_owned()), None].map(Attribute::Source).into_iter();
+        let starts = (0..=volume.len()).filter_map(|end| volume.get(..end));
+        let sources = starts.map(|start| Attribute::SourcePrefix(start.to_owned()));
+        let sources = sources.chain([Attribute::Source(volume.to_owned())]);
         let named = sources.flat_map(|source| self.tables().services_having(source));
         let prefixes = volume.match_indices('.').map(|(at, _)| &volume[..at]);
         let owners = prefixes.filter_map(|name| self.service_by_name(name)).map(Arc::as_ref);
@@ -203,14 +211,15 @@ mod tests {
         let view = State::new().snapshot().after(&all.map(create)).unwrap();
 
         assert_eq!(names(view.followers("Db")), ["a", "b"]);
-        assert_eq!(names(view.possible_users("pg")), ["a", "c"]);
-        assert_eq!(names(view.possible_users("b.1.data")), ["b", "c"]);
+        assert_eq!(names(view.possible_users("pg")), ["a"]);
+        assert_eq!(names(view.possible_users("v7")), ["c"]);
+        assert_eq!(names(view.possible_users("b.1.data")), ["b"]);
 
         let update = Change::UpdateService(id("a"), Box::new(spec("a", "logs", "web")));
         let view = view.after(&[update, Change::RemoveService(id("c"))]).unwrap();
 
         assert_eq!(names(view.followers("db")), ["b"]);
         assert_eq!(names(view.followers("web")), ["a"]);
-        assert!(view.possible_users("pg").is_empty());
+        assert!(view.possible_users("pg").is_empty() && view.possible_users("v7").is_empty());
     }
 }

@@ -1,6 +1,5 @@
 //! Finds the node with the data of a `single` volume, from the state and the reports of nodes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
@@ -11,7 +10,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::{Node, NodeId, Service, Volume};
 
 use super::hostname;
-use super::mounts::services_by_volume;
+use super::mounts::users_of;
 use super::standby::standby_problem;
 use crate::schedule::constraint;
 
@@ -67,12 +66,8 @@ pub(crate) struct Fault {
 /// The status of every volume, sorted by name.
 #[must_use]
 pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
-    let mut by_slot = BTreeMap::new();
     let status = |volume: &Arc<Volume>| {
-        let users = by_slot.entry(volume.slot).or_insert_with(|| {
-            services_by_volume(view, view.services().map(Arc::as_ref), volume.slot)
-        });
-        let users = users.get(volume.name()).map_or(&[][..], Vec::as_slice);
+        let users = users_of(view, volume.name(), volume.slot);
         let mut services: Vec<String> =
             users.iter().map(|it| it.spec.annotations.name.clone()).collect();
         services.sort();
@@ -83,7 +78,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         let (state, problem) = match (
             located,
             found.and_then(|it| {
-                unavailable(view, volume, it).or_else(|| excluded(volume, it, users))
+                unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
             }),
         ) {
             _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, String::new()),

@@ -217,25 +217,9 @@ pub(crate) fn is_shared_by_slots(mounter: &Mounter<'_>, name: &str) -> bool {
 
 /// The services that mount the volume of that name in a slot.
 pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v Service> {
-    services_by_volume(view, view.possible_users(name), slot).remove(name).unwrap_or_default()
-}
-
-/// Those of the `candidates` that mount each volume in a slot, by the name of the volume.
-pub(crate) fn services_by_volume<'v>(
-    view: &Snapshot,
-    candidates: impl IntoIterator<Item = &'v Service>,
-    slot: u64,
-) -> BTreeMap<String, Vec<&'v Service>> {
-    let mut services = BTreeMap::<String, Vec<&Service>>::new();
-    for service in candidates {
-        for mount in Mounter::of_service(service).in_slot(view, slot) {
-            let users = services.entry(mount.name).or_default();
-            if users.last().is_none_or(|last| last.id != service.id) {
-                users.push(service);
-            }
-        }
-    }
-    services
+    let mut users = view.possible_users(name);
+    users.retain(|it| Mounter::of_service(it).in_slot(view, slot).iter().any(|it| it.name == name));
+    users
 }
 
 pub(crate) fn is_anonymous(mount: &Mount) -> bool {

@@ -336,5 +336,8 @@ fn new_tasks_copy_one_leaf_of_old_ones() {
     let copied = before.tasks().filter(|task| Arc::strong_count(task) > 1).count();
     assert!((1..=32).contains(&copied), "{copied}");
     assert!(world.view().tasks().map(|task| task.id).is_sorted());
-    assert!(world.view().tasks_oldest_first().map(|task| task.slot).eq(1..2_200));
+    let restored = State::restore(world.view().records()).unwrap().snapshot();
+    for view in [world.view(), restored] {
+        assert!(view.tasks_oldest_first().map(|task| task.slot).eq(1..2_200));
+    }
 }
