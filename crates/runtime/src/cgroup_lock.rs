@@ -21,7 +21,7 @@ const MAX_MOVES: usize = 12;
 /// The lock is global, so the moves for one start serve all others.
 static MOVER: Semaphore = Semaphore::const_new(1);
 
-/// Awaits a call of containerd in which runc starts a process, and takes the lock ahead of runc.
+/// Awaits work in which runc starts a process, and takes the lock ahead of runc.
 pub(crate) async fn ahead_of<T>(call: impl Future<Output = T>) -> T {
     let mut call = std::pin::pin!(call);
     tokio::select! {

@@ -43,7 +43,7 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Probe, Error>> {
         Box::pin(async move {
             let config = ExecConfig { stdin: super::Stdin::Empty, ..config.clone() };
-            let mut exec = match self.exec(id, &config).await {
+            let mut exec = match self.start_exec(id, &config).await {
                 Err(Error::NotExecuted { code, why, .. }) => {
                     let output =
                         why.into_bytes().into_iter().take(MAX_PROBE_OUTPUT_BYTES).collect();
