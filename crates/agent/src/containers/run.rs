@@ -212,14 +212,19 @@ impl Owner {
         self.keep_for_removal().await?;
         if runs {
             self.publish_kill(Signal::KILL);
-            let exit = self.parts.executor.kill_plain(self.id()).await?;
-            self.note_end(exit.map_or(LOST, |exit| exit.code), false);
         }
         self.complete_removal().await
     }
 
-    /// Removes a container whose record says so.
+    /// Removes a container whose record says so. It keeps its ports until its process has ended.
     pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
+        // An earlier daemon may have left a process that this one has not seen.
+        if self.live.pid != 0 || self.live.exits == 0 {
+            let exit = self.parts.executor.kill_plain(self.id()).await?;
+            if std::mem::take(&mut self.live.pid) != 0 {
+                self.note_end(exit.map_or(LOST, |exit| exit.code), false);
+            }
+        }
         self.parts.executor.remove_plain(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());
         removed.map_err(ContainerError::Record)?;
