@@ -1,8 +1,6 @@
 //! All endpoints of the API, in one table: what is served, what differs from Docker, and what is
 //! refused. The router and `docs/reference/docker-compatibility.md` are made of it.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::StatusCode;
@@ -10,8 +8,8 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use swarm_types::{Config, Secret};
 
 use crate::api::{
-    Api, build, cluster, containers, disk_usage, events, images, info, logs, networks, nodes,
-    payloads, registry, services, system, tasks, volumes,
+    build, cluster, containers, disk_usage, events, images, info, logs, networks, nodes, payloads,
+    registry, services, system, tasks, volumes,
 };
 use crate::http::ApiError;
 use crate::http::body::Unused;
@@ -41,7 +39,7 @@ pub struct Endpoint {
 /// An endpoint and its handler.
 struct Route {
     endpoint: Endpoint,
-    answer: MethodRouter<Arc<Api>>,
+    answer: MethodRouter,
 }
 
 impl Route {
@@ -59,7 +57,7 @@ impl Route {
 
 fn served<H, T>(method: &'static str, path: &'static str, handler: H) -> Route
 where
-    H: Handler<T, Arc<Api>>,
+    H: Handler<T, ()>,
     T: 'static,
 {
     let filter = match method {
@@ -73,15 +71,15 @@ where
     Route { endpoint, answer: on(filter, handler) }
 }
 
-fn get<H: Handler<T, Arc<Api>>, T: 'static>(path: &'static str, handler: H) -> Route {
+fn get<H: Handler<T, ()>, T: 'static>(path: &'static str, handler: H) -> Route {
     served("GET", path, handler)
 }
 
-fn post<H: Handler<T, Arc<Api>>, T: 'static>(path: &'static str, handler: H) -> Route {
+fn post<H: Handler<T, ()>, T: 'static>(path: &'static str, handler: H) -> Route {
     served("POST", path, handler)
 }
 
-fn delete<H: Handler<T, Arc<Api>>, T: 'static>(path: &'static str, handler: H) -> Route {
+fn delete<H: Handler<T, ()>, T: 'static>(path: &'static str, handler: H) -> Route {
     served("DELETE", path, handler)
 }
 
@@ -253,12 +251,12 @@ pub fn endpoints() -> Vec<Endpoint> {
     all().map(|route| route.endpoint).collect()
 }
 
-/// Answers every endpoint; any other path is not found.
-pub(crate) fn router(api: Arc<Api>) -> Router {
+/// Answers every endpoint; any other path is not found. Requests need [`crate::api::Shared`].
+pub(crate) fn router() -> Router {
     let nothing = || async { ApiError::new(StatusCode::NOT_FOUND, "page not found") };
     let router =
         all().fold(Router::new(), |router, route| router.route(route.endpoint.path, route.answer));
-    router.fallback(nothing).method_not_allowed_fallback(nothing).with_state(api)
+    router.fallback(nothing).method_not_allowed_fallback(nothing).with_state(())
 }
 
 #[cfg(test)]

@@ -52,6 +52,7 @@ pub struct Installation {
 #[derive(Clone, Debug)]
 pub struct Server {
     node: Arc<dyn Node>,
+    router: Router,
     execs: Arc<ExecTables>,
     events: Arc<Events>,
     started: Timestamp,
@@ -63,7 +64,15 @@ impl Server {
     /// Starts to record the events of the cluster. All work runs in `running`, and ends with `stopping`.
     pub fn start(node: impl Node, running: TaskTracker, stopping: CancellationToken) -> Self {
         let (node, execs, events) = (Arc::new(node), Arc::default(), Arc::default());
-        let server = Self { node, execs, events, started: Timestamp::now(), running, stopping };
+        let server = Self {
+            node,
+            router: routes::router(),
+            execs,
+            events,
+            started: Timestamp::now(),
+            running,
+            stopping,
+        };
         let own = server.clone();
         server.running.spawn(async move {
             let client = own.node.client(Principal::LocalAdmin);
@@ -79,14 +88,15 @@ impl Server {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let router = self.router(principal, closed.clone());
-        let served = connections::connection(stream, move |it| answer(router.clone(), it));
+        let (router, api) = (self.router.clone(), self.api(principal, closed.clone()));
+        let served =
+            connections::connection(stream, move |it| answer(router.clone(), api.clone(), it));
         closed.run_until_cancelled(served).await;
     }
 
     /// Each connection gets a client of its own, because the node limits the calls of a client.
-    fn router(&self, principal: Principal, closed: CancellationToken) -> Router {
-        routes::router(Arc::new(Api {
+    fn api(&self, principal: Principal, closed: CancellationToken) -> Arc<Api> {
+        Arc::new(Api {
             client: self.node.client(principal.clone()),
             execs: self.execs.of(&principal),
             principal,
@@ -96,11 +106,15 @@ impl Server {
             running: self.running.clone(),
             stopping: self.stopping.clone(),
             closed,
-        }))
+        })
     }
 }
 
-async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, Infallible> {
+async fn answer(
+    router: Router,
+    api: Arc<Api>,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
     let (mut parts, body) = request.into_parts();
     let mut response = if parts.method == Method::OPTIONS {
         Response::new(Body::empty())
@@ -109,6 +123,7 @@ async fn answer(router: Router, request: Request<Incoming>) -> Result<Response, 
             Ok((version, uri)) => {
                 parts.uri = uri;
                 parts.extensions.insert(version);
+                parts.extensions.insert(api);
                 router.oneshot(Request::from_parts(parts, Body::new(body))).await?
             }
             Err(error) => error.into_response(),

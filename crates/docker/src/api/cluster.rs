@@ -1,6 +1,6 @@
 //! `/swarm`
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
 use swarm_client::{Joining, Leaving, LocalState, NewCluster};
@@ -20,7 +20,7 @@ use crate::view::json;
 /// Listen address that clients send by default.
 const ANY_ADDRESS: &str = "0.0.0.0:2377";
 
-pub(crate) async fn inspect(State(api): Shared, headers: HeaderMap) -> Outcome {
+pub(crate) async fn inspect(Extension(api): Shared, headers: HeaderMap) -> Outcome {
     let cluster = api.client.cluster().await?;
     // `docker swarm join-token` would print a command with an empty token.
     let agent = headers.get(USER_AGENT);
@@ -43,7 +43,7 @@ async fn tokens(api: &Api) -> Result<[Sensitive; 2], ApiError> {
     Ok([worker.token, manager.token])
 }
 
-pub(crate) async fn init(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn init(Extension(api): Shared, body: Json) -> Outcome {
     let body: Init = decode(&body.0)?;
     let (advertise, listen) = (body.advertise_addr, listen(body.listen_addr));
     let data_path = body.data_path_addr;
@@ -73,7 +73,7 @@ pub(crate) async fn init(State(api): Shared, body: Json) -> Outcome {
     reply::json(&founded.node.as_str())
 }
 
-pub(crate) async fn join(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn join(Extension(api): Shared, body: Json) -> Outcome {
     let body: Join = decode(&body.0)?;
     let joining = Joining {
         token: Sensitive::new(body.join_token.into_bytes()),
@@ -98,7 +98,7 @@ fn availability(text: &str) -> Result<Availability, ReadError> {
     if text.is_empty() { Ok(Availability::default()) } else { read::availability(text) }
 }
 
-pub(crate) async fn leave(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn leave(Extension(api): Shared, query: Query) -> Outcome {
     let leaving = if query.flag("force") { Leaving::Forced } else { Leaving::WorkerOnly };
     if api.client.info().await?.state == LocalState::Inactive {
         let text = "This node is not part of a swarm";
@@ -110,7 +110,7 @@ pub(crate) async fn leave(State(api): Shared, query: Query) -> Outcome {
     reply::done()
 }
 
-pub(crate) async fn update(State(api): Shared, query: Query, body: Json) -> Outcome {
+pub(crate) async fn update(Extension(api): Shared, query: Query, body: Json) -> Outcome {
     let version = query.version()?;
     let mut spec = read::cluster(decode(&body.0)?);
     let rotates_key = query.strict_flag("rotateManagerUnlockKey")?;
@@ -155,12 +155,12 @@ async fn rotate(api: &Api, what: Rotated) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub(crate) async fn unlock_key(State(api): Shared) -> Outcome {
+pub(crate) async fn unlock_key(Extension(api): Shared) -> Outcome {
     let key = api.client.unlock_key().await?;
     reply::json(&Unlock { unlock_key: String::from_utf8_lossy(key.expose()).into_owned() })
 }
 
-pub(crate) async fn unlock(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn unlock(Extension(api): Shared, body: Json) -> Outcome {
     let info = api.client.info().await?;
     if info.state != LocalState::Locked {
         if !info.is_manager {

@@ -1,6 +1,6 @@
 //! `GET /system/df`
 
-use axum::extract::State;
+use axum::extract::Extension;
 use serde::Serialize;
 use swarm_client::LocalVolume;
 
@@ -17,7 +17,7 @@ use crate::view::json;
 const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
 
 /// Sizes of what the node holds, of the given types or of all.
-pub(crate) async fn disk_usage(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn disk_usage(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let wanted: Vec<&str> = query.all("type").filter(|_| version.0 >= 42).collect();
     if let Some(unknown) = wanted.iter().find(|it| !TYPES.contains(it)) {
         return Err(ApiError::invalid(format!("unknown object type: {unknown}")));

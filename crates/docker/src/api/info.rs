@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use axum::extract::State;
+use axum::extract::Extension;
 use swarm_client::{Consistency, LocalState};
 use swarm_types::{NodeId, Timestamp};
 
@@ -16,7 +16,7 @@ use crate::schema::info::{
 };
 use crate::view::json;
 
-pub(crate) async fn info(State(api): Shared, version: Version) -> Outcome {
+pub(crate) async fn info(Extension(api): Shared, version: Version) -> Outcome {
     let (node, images, (running, paused, stopped)) =
         tokio::join!(api.client.info(), api.client.images(), containers(&api));
     let (node, installation) = (node?, api.node.installation());

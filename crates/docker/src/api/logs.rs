@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::response::Response;
 use bytes::Bytes;
 use swarm_client::{
@@ -41,7 +41,7 @@ struct Shape {
 }
 
 pub(crate) async fn of_service(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,
@@ -52,7 +52,7 @@ pub(crate) async fn of_service(
 }
 
 pub(crate) async fn of_task(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,

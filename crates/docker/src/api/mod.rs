@@ -19,7 +19,7 @@ pub(crate) mod volumes;
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::Extension;
 use serde::Serialize;
 use swarm_client::Client;
 use swarm_types::spec::Annotations;
@@ -67,7 +67,7 @@ impl Api {
 }
 
 /// The first argument of every call.
-pub(crate) type Shared = State<Arc<Api>>;
+pub(crate) type Shared = Extension<Arc<Api>>;
 
 fn list_of(items: impl Iterator<Item = impl Serialize>) -> Outcome {
     reply::json(&items.collect::<Vec<_>>())

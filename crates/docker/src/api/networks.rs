@@ -5,7 +5,7 @@ mod members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use swarm_client::{ClientError, Consistency, ContainerChange, RefusalCode, TaskFilter};
 use swarm_types::lookup::{self, Match, Miss};
@@ -79,7 +79,7 @@ fn answer(mut network: wire::Network, version: Version) -> wire::Network {
     network
 }
 
-pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("type", "", &["builtin", "custom"])?;
     let (names, ids) = (filters.expressions("name")?, filters.expressions("id")?);
@@ -137,7 +137,7 @@ fn matches(network: &wire::Network, filters: &Filters) -> bool {
 }
 
 pub(crate) async fn inspect(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,
@@ -174,7 +174,7 @@ fn for_services(network: wire::Network) -> wire::Network {
     wire::Network { id: network.name.clone(), scope: "swarm".to_owned(), ..network }
 }
 
-pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
     let body: wire::Network = decode(&body.0)?;
     let is_of_cluster = body.scope == "swarm" || body.ingress;
     let is_of_node = body.scope == "local";
@@ -256,7 +256,11 @@ async fn find_local(api: &Api, wanted: &str) -> Result<Option<Network>, ApiError
 }
 
 /// Adds a network to a container of this node that belongs to no service, also while it runs.
-pub(crate) async fn connect(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
+pub(crate) async fn connect(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    body: Json,
+) -> Outcome {
     let Connect { container, endpoint_config } = decode(&body.0)?;
     let change = ContainerChange::Connect(read::endpoint(name.clone(), endpoint_config)?);
     if let Err(error) = super::containers::change::change(&api, &container, change).await {
@@ -270,7 +274,7 @@ pub(crate) async fn connect(State(api): Shared, Path(name): Path<String>, body: 
 }
 
 pub(crate) async fn disconnect(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     body: Json,
 ) -> Outcome {
@@ -279,7 +283,7 @@ pub(crate) async fn disconnect(
     reply::done()
 }
 
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn remove(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     if let Some(network) = find_local(&api, &name).await? {
         api.client.remove_bridge_network(network.id).await.map_err(in_use)?;
         return reply::no_content();
@@ -312,7 +316,7 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outc
 }
 
 /// Removes networks that no service and no task uses.
-pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
     let mut removed = Vec::new();

@@ -1,6 +1,6 @@
 //! `/nodes`
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use swarm_client::{Consistency, Removal};
 use swarm_types::Node;
 use swarm_types::spec::node::Membership;
@@ -16,7 +16,7 @@ use crate::view::json;
 
 const KEYS: &[&str] = &["id", "label", "membership", "name", "node.label", "role"];
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("role", "", &["manager", "worker"])?;
     filters.word("membership", "", &["accepted", "pending"])?;
@@ -40,13 +40,13 @@ fn matches(node: &Node, filters: &Filters) -> bool {
         && filters.labels("node.label", &node.spec.annotations.labels)
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     let node = api.client.node(&name, Consistency::Linearizable).await?.value;
     reply::json(&json::node(&node, &api.client.managers().await?))
 }
 
 pub(crate) async fn update(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     body: Json,
@@ -59,7 +59,11 @@ pub(crate) async fn update(
     reply::done()
 }
 
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn remove(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let node = api.client.node(&name, Consistency::Linearizable).await?.value;
     let removal = if query.flag("force") { Removal::Forced } else { Removal::OfDown };
     api.client.remove_node(node.id, removal).await?;

@@ -1,6 +1,6 @@
 //! `/secrets` and `/configs`. No answer has the data of a secret.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use serde_json::Value;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_types::spec::secret::PayloadSpec;
@@ -40,7 +40,7 @@ impl Resource for Config {
     const JSON: fn(&Self) -> Value = json::config;
 }
 
-pub(crate) async fn list<P: Resource>(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn list<P: Resource>(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(P::FILTERS)?;
     let mut all = P::list(&api.client, Consistency::Linearizable).await?.value;
     all.retain(|it| {
@@ -69,18 +69,21 @@ async fn with_data<P: Resource>(client: &Client, listed: &P) -> Result<Option<P>
     }
 }
 
-pub(crate) async fn create<P: Resource>(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn create<P: Resource>(Extension(api): Shared, body: Json) -> Outcome {
     let spec = P::READ(decode(&body.0)?)?;
     let created = P::create(&api.client, &spec).await?;
     reply::created(&Created { id: created.id().to_string() })
 }
 
-pub(crate) async fn inspect<P: Resource>(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect<P: Resource>(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+) -> Outcome {
     reply::json(&P::JSON(&api.client.payload(&name).await?))
 }
 
 pub(crate) async fn update<P: Resource>(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     body: Json,
@@ -103,7 +106,10 @@ pub(crate) async fn update<P: Resource>(
     reply::done()
 }
 
-pub(crate) async fn remove<P: Resource>(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn remove<P: Resource>(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+) -> Outcome {
     let present: P = api.client.payload(&name).await?;
     P::remove(&api.client, present.id()).await?;
     reply::no_content()

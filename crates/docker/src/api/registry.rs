@@ -1,6 +1,6 @@
 //! `/auth`: checks credentials at a registry.
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
@@ -14,7 +14,7 @@ use crate::schema::decode;
 use crate::schema::system::{Credentials, LoggedIn};
 
 /// `docker login`: the client keeps the credentials when the registry takes them.
-pub(crate) async fn login(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn login(Extension(api): Shared, body: Json) -> Outcome {
     let credentials: Credentials = decode(&body.0)?;
     let document = serde_json::to_vec(&credentials).unwrap_or_default();
     let auth = Sensitive::new(URL_SAFE.encode(document).into_bytes());

@@ -1,6 +1,6 @@
 //! `/services`
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::HeaderMap;
 use swarm_client::{Changed, Consistency, ServiceRow};
 use swarm_types::Sensitive;
@@ -29,7 +29,7 @@ pub(crate) fn registry_auth(headers: &HeaderMap) -> Sensitive {
     Sensitive::new(auth.unwrap_or_default().to_vec())
 }
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("mode", "", MODES)?;
     let with_status = query.strict_flag("status")?;
@@ -52,21 +52,25 @@ fn matches(row: &ServiceRow, filters: &Filters) -> bool {
         && filters.labels("label", &spec.annotations.labels)
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn inspect(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let view =
         if query.strict_flag("insertDefaults")? { json::service } else { json::service_as_stored };
     let service = api.client.service(&name, Consistency::Linearizable).await?.value;
     reply::json(&view(&service))
 }
 
-pub(crate) async fn create(State(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
+pub(crate) async fn create(Extension(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
     let spec = spec(&api, decode(&body.0)?, registry_auth(&headers)).await?;
     let Changed { service, warnings, .. } = api.client.create_service(&spec).await?;
     reply::created(&docker::Accepted { id: service.id.to_string(), warnings })
 }
 
 pub(crate) async fn update(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     headers: HeaderMap,
@@ -92,7 +96,7 @@ pub(crate) async fn update(
     reply::json(&docker::Accepted { id: String::new(), warnings: changed.warnings })
 }
 
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn remove(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     let service = api.client.service(&name, Consistency::Linearizable).await?.value;
     api.client.remove_service(service.id).await?;
     reply::done()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::{HeaderValue, Method};
 use axum::response::Response;
 use swarm_client::LocalState;
@@ -17,7 +17,7 @@ use crate::schema::Empty;
 use crate::schema::system::{Component, Product, Versions};
 
 /// Answers also without the node's state: clients negotiate the API version with this call.
-pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
+pub(crate) async fn ping(Extension(api): Shared, method: Method) -> Response {
     let swarm = match api.client.info().await {
         Ok(info) => match info.state {
             LocalState::Active if info.is_manager => "active/manager",
@@ -44,7 +44,7 @@ pub(crate) async fn ping(State(api): Shared, method: Method) -> Response {
     response
 }
 
-pub(crate) async fn version(State(api): Shared) -> Outcome {
+pub(crate) async fn version(Extension(api): Shared) -> Outcome {
     let (versions, host) = (api.client.versions().await?, HostInfo::read());
     let (newest, oldest) = (MAX_API_VERSION.to_string(), MIN_API_VERSION.to_string());
     let details = [

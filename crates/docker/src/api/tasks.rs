@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use swarm_client::{Consistency, TaskFilter};
 use swarm_types::{Network, Service, ServiceId, Task, TaskState};
 
@@ -16,7 +16,7 @@ use crate::view::json;
 const KEYS: &[&str] =
     &["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(KEYS)?;
     let state =
         |word: &str| TaskState::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(word));
@@ -75,7 +75,7 @@ fn matches(task: &Task, filters: &Filters) -> bool {
         && filters.labels("label", &task.template.service_annotations.labels)
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     let task = api.client.task(&name, Consistency::Linearizable).await?;
     let networks = networks(&api, std::slice::from_ref(&task)).await?;
     reply::json(&json::task(&task, &networks))

@@ -1,6 +1,6 @@
 //! `/volumes`: the named volumes of this node.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use swarm_client::{LocalVolume, Missing};
 
 use super::{Api, Shared};
@@ -14,7 +14,7 @@ use crate::schema::decode;
 use crate::schema::volume::{Create, List, Pruned, Volume};
 use crate::view::filter::Filters;
 
-pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query) -> Outcome {
     let unreadable =
         |error: ApiError| ApiError::invalid(format!("error reading volume filters: {error}"));
     let pairs = query.filter_pairs().map_err(unreadable)?;
@@ -31,7 +31,7 @@ pub(crate) async fn list(State(api): Shared, query: Query) -> Outcome {
     reply::json(&List { volumes: volumes.map(Volume::from).collect(), warnings: Vec::new() })
 }
 
-pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
+pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
     let body: Create = decode(&body.0)?;
     if !body.cluster_volume_spec.is_empty() {
         return Err(
@@ -56,7 +56,7 @@ pub(crate) async fn create(State(api): Shared, body: Json) -> Outcome {
     reply::created(&Volume::from(&volume))
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn inspect(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     reply::json(&Volume::from(&find(&api, &name).await?))
 }
 
@@ -70,7 +70,11 @@ fn no_such(name: &str) -> ApiError {
     ApiError::new(axum::http::StatusCode::NOT_FOUND, format!("get {name}: no such volume"))
 }
 
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn remove(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let missing = if query.flag("force") { Missing::Ignore } else { Missing::Refuse };
     match api.client.remove_volume(&name, missing).await {
         Ok(()) => reply::no_content(),
@@ -82,7 +86,7 @@ pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: 
     }
 }
 
-pub(crate) async fn prune(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn prune(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(&["all", "label", "label!"])?;
     // Before 1.42, a prune also removed named volumes.
     let all = filters.flag("all")?.unwrap_or(version.0 < 42);

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::Extension;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -27,7 +27,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// `docker build` looks for BuildKit here. It does not show why the request failed, only why a gRPC call on the
 /// connection did.
-pub(crate) async fn grpc(State(api): Shared, hijack: Hijack) -> Outcome {
+pub(crate) async fn grpc(Extension(api): Shared, hijack: Hijack) -> Outcome {
     if !hijack.is_upgrade {
         return Err(ApiError::not_supported(format!("not supported yet: POST /grpc ({SETUP})")));
     }

@@ -4,7 +4,7 @@ pub(crate) mod buildkit;
 mod options;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::HeaderMap;
 use serde_json::json;
 use swarm_client::{BuildStep, RunningBuild};
@@ -23,7 +23,7 @@ const MAX_QUIET_LINES: usize = 200;
 const PROBE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub(crate) async fn build(
-    State(api): Shared,
+    Extension(api): Shared,
     query: Query,
     headers: HeaderMap,
     body: Body,
@@ -92,7 +92,7 @@ async fn print(sender: &Sender, text: &str) {
 
 /// The cache has no parts that could be chosen. It stays if the caller wants to keep some of it, because
 /// `docker system prune --filter` also calls this.
-pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let mut kept = 0;
     for name in ["keep-storage", "reserved-space", "max-used-space"] {
         kept = kept.max(query.number::<u64>(name)?.unwrap_or_default());

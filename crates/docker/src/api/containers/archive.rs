@@ -1,7 +1,7 @@
 //! `/containers/{id}/archive`, `/export` and `/changes`: the files of a container.
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::Engine;
@@ -25,14 +25,22 @@ use crate::schema::container_calls::{FileChange, PathStat};
 const STAT: &str = "x-docker-container-path-stat";
 
 /// `HEAD`: what a path is.
-pub(crate) async fn stat(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn stat(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let (task, path) = (here(&api, &name).await?.task, path(&query)?);
     let stat = api.client.file_stat(task.id, path).await.map_err(in_container(&name))?;
     with_stat(reply::done()?, &stat)
 }
 
 /// `GET`: a file or directory as a tar.
-pub(crate) async fn read(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn read(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let (task, path) = (here(&api, &name).await?.task, path(&query)?);
     let (stat, tar) =
         api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name))?;
@@ -41,7 +49,7 @@ pub(crate) async fn read(State(api): Shared, Path(name): Path<String>, query: Qu
 
 /// `PUT`: a tar, unpacked into a directory.
 pub(crate) async fn write(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     body: Body,
@@ -61,14 +69,14 @@ pub(crate) async fn write(
 }
 
 /// The whole root file system as a tar, without volumes.
-pub(crate) async fn export(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn export(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     let task = here(&api, &name).await?.task;
     let (_, tar) = api.client.read_files(task.id, None).await?;
     Ok(stream::tar(tar))
 }
 
 /// The files that differ from the image.
-pub(crate) async fn changes(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn changes(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     let task = here(&api, &name).await?.task;
     let changes = api.client.file_changes(task.id).await?;
     let rendered = changes.iter().map(|change| {

@@ -1,6 +1,6 @@
 //! `POST /containers/{id}/attach`: the streams of a container's first process.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
@@ -31,7 +31,7 @@ struct AttachOptions {
 }
 
 pub(crate) async fn attach(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,
@@ -57,7 +57,7 @@ pub(crate) async fn attach(
 
 /// `GET /containers/{id}/attach/ws`. As in Docker, the client cannot tell stdout from stderr.
 pub(crate) async fn by_websocket(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     headers: HeaderMap,

@@ -1,6 +1,6 @@
 //! Changes of containers that belong to no service: start, pause, rename and the size of a terminal.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use swarm_client::{ContainerChange, TerminalSize};
 use swarm_types::{StartFailure, TaskId};
@@ -38,7 +38,7 @@ pub(crate) async fn change(api: &Api, name: &str, change: ContainerChange) -> Ou
     }
 }
 
-pub(crate) async fn start(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn start(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     change(&api, &name, ContainerChange::Start).await.map_err(|error| {
         // A command that cannot be executed is the caller's mistake.
         let is_command = error.status == StatusCode::INTERNAL_SERVER_ERROR
@@ -49,7 +49,7 @@ pub(crate) async fn start(State(api): Shared, Path(name): Path<String>) -> Outco
 
 /// `docker rm --link NAME/ALIAS`
 pub(crate) async fn unlink(
-    State(api): Shared,
+    Extension(api): Shared,
     Path((name, alias)): Path<(String, String)>,
     query: Query,
 ) -> Outcome {
@@ -60,15 +60,19 @@ pub(crate) async fn unlink(
     change(&api, &name, ContainerChange::Unlink(alias)).await
 }
 
-pub(crate) async fn pause(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn pause(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     change(&api, &name, ContainerChange::Pause).await
 }
 
-pub(crate) async fn unpause(State(api): Shared, Path(name): Path<String>) -> Outcome {
+pub(crate) async fn unpause(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     change(&api, &name, ContainerChange::Resume).await
 }
 
-pub(crate) async fn rename(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn rename(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let new = query.text("name").trim_start_matches('/');
     if new.is_empty() {
         return Err(ApiError::invalid("Neither old nor new names may be empty"));
@@ -88,7 +92,11 @@ pub(crate) async fn rename(State(api): Shared, Path(name): Path<String>, query: 
     })
 }
 
-pub(crate) async fn resize(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn resize(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let missing = || ApiError::invalid("the size of a terminal has h and w");
     let size = TerminalSize {
         rows: query.number("h")?.ok_or_else(missing)?,

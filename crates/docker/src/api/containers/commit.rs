@@ -1,6 +1,6 @@
 //! `POST /commit`: an image of a container.
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::StatusCode;
 use swarm_client::ContainerChange;
 use swarm_proto::field;
@@ -18,7 +18,7 @@ use crate::http::reply::{self, Outcome};
 use crate::read;
 use crate::schema::image::Committed;
 
-pub(crate) async fn commit(State(api): Shared, query: Query, body: Json) -> Outcome {
+pub(crate) async fn commit(Extension(api): Shared, query: Query, body: Json) -> Outcome {
     let local = here(&api, query.text("container")).await?;
     let config = instance(&api.client, &local).await.config(&host::name());
     let config = read::image_config(config, &body.0, query.all("changes"))?;

@@ -1,6 +1,6 @@
 //! `POST /containers/create`
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::StatusCode;
 use serde_json::Value;
 use swarm_client::Client;
@@ -19,7 +19,7 @@ const WIDE_MAC_ADDRESS: &str = "The container-wide MacAddress field is now depre
     in EndpointsConfig instead.";
 
 pub(crate) async fn create(
-    State(api): Shared,
+    Extension(api): Shared,
     query: Query,
     version: Version,
     body: Required,

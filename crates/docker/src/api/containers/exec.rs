@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -54,7 +54,11 @@ pub(super) const fn without_program(task: TaskId) -> ExecCommand {
     }
 }
 
-pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
+pub(crate) async fn create(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    body: Json,
+) -> Outcome {
     let body: ExecConfig = decode(&body.0)?;
     if body.cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
@@ -94,7 +98,7 @@ pub(crate) async fn create(State(api): Shared, Path(name): Path<String>, body: J
 }
 
 pub(crate) async fn start(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(id): Path<String>,
     version: Version,
     hijack: Hijack,
@@ -293,7 +297,11 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
     }
 }
 
-pub(crate) async fn resize(State(api): Shared, Path(id): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn resize(
+    Extension(api): Shared,
+    Path(id): Path<String>,
+    query: Query,
+) -> Outcome {
     let missing = || ApiError::invalid("the size of a terminal has h and w");
     let size = TerminalSize {
         rows: query.number("h")?.ok_or_else(missing)?,
@@ -309,7 +317,7 @@ pub(crate) async fn resize(State(api): Shared, Path(id): Path<String>, query: Qu
     reply::done()
 }
 
-pub(crate) async fn inspect(State(api): Shared, Path(id): Path<String>) -> Outcome {
+pub(crate) async fn inspect(Extension(api): Shared, Path(id): Path<String>) -> Outcome {
     let it = api.execs.with(&id, |it| it.clone())?;
     let command = it.command;
     let mut args = command.args.into_iter();

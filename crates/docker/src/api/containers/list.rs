@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State;
+use axum::extract::Extension;
 use serde_json::Value;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
@@ -39,7 +39,7 @@ const HEALTH: &[&str] = &["starting", "healthy", "unhealthy", "none"];
 const STATES: &[&str] =
     &["created", "dead", "exited", "paused", "removing", "restarting", "running"];
 
-pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let mut all = summaries(&api, &query).await?;
     for summary in &mut all {
         super::extras::fit_endpoints(&mut summary.network_settings.networks, version);

@@ -20,7 +20,7 @@ pub(crate) mod update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use serde_json::Value;
 use swarm_client::{Client, Consistency, ContainerChange, LocalTask, TaskFilter, pick_container};
@@ -114,7 +114,7 @@ fn if_running(task: Task) -> Result<Task, ApiError> {
 }
 
 pub(crate) async fn inspect(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,
@@ -186,7 +186,11 @@ async fn surroundings(api: &Api, shown: &[Instance<'_>], needs_images: bool) -> 
 }
 
 /// Answers with the exit code once the container has ended, or another condition holds.
-pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn wait(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let condition = match query.text("condition") {
         "" | "not-running" => Condition::Unspecified,
         "next-exit" => Condition::NextExit,
@@ -220,7 +224,7 @@ pub(crate) async fn wait(State(api): Shared, Path(name): Path<String>, query: Qu
 }
 
 /// Removes the containers that have ended. Those of tasks are removed with their tasks.
-pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
     let (mut removed, mut freed) = (Vec::new(), 0);
@@ -250,7 +254,7 @@ pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
 }
 
 pub(crate) async fn logs(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,

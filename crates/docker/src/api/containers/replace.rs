@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::response::Response;
 use swarm_client::ContainerChange;
 use swarm_proto::v1::change_container_request::Stop;
@@ -21,7 +21,11 @@ use crate::http::reply::{self, Outcome};
 /// Time that a container gets to end on top of its grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(10);
 
-pub(crate) async fn kill(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn kill(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let signal = match query.text("signal") {
         "" => "SIGKILL",
         signal => signal,
@@ -81,7 +85,11 @@ fn stopping(query: &Query) -> Result<Stop, ApiError> {
 }
 
 /// Returns when the container has ended.
-pub(crate) async fn stop(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn stop(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     if let Some(done) = change_own(&api, &name, ContainerChange::Stop(stopping(&query)?)).await? {
         return Ok(done);
     }
@@ -94,7 +102,11 @@ pub(crate) async fn stop(State(api): Shared, Path(name): Path<String>, query: Qu
 
 /// Managers start another container under every restart policy. A worker cannot ask for that, so it
 /// refuses unless the policy replaces every container that ends.
-pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn restart(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     if let Some(done) = change_own(&api, &name, ContainerChange::Restart(stopping(&query)?)).await?
     {
         return Ok(done);
@@ -108,7 +120,11 @@ pub(crate) async fn restart(State(api): Shared, Path(name): Path<String>, query:
 }
 
 /// Containers of services that ended go with the history of their service: there is nothing to do.
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn remove(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     if query.flag("link") {
         find_local(&api.client, &name).await?;
         let text = "Conflict, cannot remove the default link name of the container";

@@ -1,6 +1,6 @@
 //! `/containers/{id}/stats`
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use swarm_client::Often;
 use swarm_proto::v1::{BlockCounter, InterfaceCounters, TaskCounters, TaskStats};
 use swarm_types::Timestamp;
@@ -32,7 +32,7 @@ const MEMORY_V2: &str = "active_anon active_file anon anon_thp file file_dirty f
 /// Each answer contains the previous sample too: clients compute the CPU share from both. A stream
 /// has empty samples while the container does not run, and ends when the container is removed.
 pub(crate) async fn stats(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,

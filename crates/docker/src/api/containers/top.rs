@@ -5,7 +5,7 @@ use std::path::Path as FilePath;
 use std::process::Stdio;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use swarm_types::Task;
 use tokio::process::Command;
@@ -19,7 +19,7 @@ use crate::schema::container_calls::Top;
 /// How long `ps` may take.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-pub(crate) async fn top(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn top(Extension(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let task = super::running(&api, &name).await?;
     // The list shows the arguments of all commands in the container, as `ps` in there would.
     super::exec::authorize(&api, task.id).await?;

@@ -1,6 +1,6 @@
 //! `POST /containers/{id}/update`: limits and restart policy.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 
 use super::super::Shared;
 use super::{find_local, of_service};
@@ -12,7 +12,11 @@ use crate::schema::Config;
 use crate::schema::container_calls::Updated;
 use crate::view::json::Instance;
 
-pub(crate) async fn update(State(api): Shared, Path(name): Path<String>, body: Json) -> Outcome {
+pub(crate) async fn update(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    body: Json,
+) -> Outcome {
     let local = find_local(&api.client, &name).await?;
     if local.container.is_none() {
         return Err(of_service(&local.task));

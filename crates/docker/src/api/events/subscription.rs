@@ -1,6 +1,6 @@
 //! Answers `GET /events`.
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::StatusCode;
 use swarm_client::LocalEvents;
 use swarm_types::Timestamp;
@@ -34,7 +34,7 @@ const KEYS: &[&str] = &[
     "volume",
 ];
 
-pub(crate) async fn events(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn events(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     // Docker ignores unknown keys here.
     let known = query.filter_pairs()?.into_iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
     let filters = Filters::new(known, KEYS)?;

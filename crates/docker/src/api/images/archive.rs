@@ -1,7 +1,7 @@
 //! `/images/load` and `/images/get`: images as a tar.
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 
 use super::super::{Api, Shared};
@@ -12,7 +12,7 @@ use crate::http::{ApiError, body, stream};
 use crate::schema::image::Message;
 use crate::view::short_name;
 
-pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome {
+pub(crate) async fn load(Extension(api): Shared, query: Query, tar: Body) -> Outcome {
     platform::check_own(query.all("platform"))?;
     let mut tar = body::reader(tar);
     let loaded = api.client.load_images(&mut tar, None).await;
@@ -39,7 +39,7 @@ pub(crate) async fn load(State(api): Shared, query: Query, tar: Body) -> Outcome
 }
 
 /// `GET /images/get?names=`: several images.
-pub(crate) async fn save_all(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn save_all(Extension(api): Shared, query: Query) -> Outcome {
     let names: Vec<String> = query.all("names").map(str::to_owned).collect();
     if names.is_empty() {
         return Err(ApiError::invalid("names: at least one image is required"));
@@ -49,7 +49,7 @@ pub(crate) async fn save_all(State(api): Shared, query: Query) -> Outcome {
 
 /// `GET /images/{name}/get`: one image.
 pub(crate) async fn save_one(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
 ) -> Outcome {

@@ -1,6 +1,6 @@
 //! `GET /distribution/{name}/json`: an image in its registry.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::{HeaderMap, StatusCode};
 use swarm_client::ResolvedImage;
 
@@ -12,7 +12,7 @@ use crate::schema::image::{Descriptor, Distribution, Platform};
 
 /// The digest that a reference has now: `docker service create` stores it with the service.
 pub(crate) async fn inspect(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Outcome {

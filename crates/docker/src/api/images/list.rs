@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::extract::State;
+use axum::extract::Extension;
 use serde_json::Value;
 use swarm_client::Image;
 use swarm_types::Timestamp;
@@ -20,7 +20,7 @@ use crate::view::{json, repository};
 
 const KEYS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
 
-pub(crate) async fn list(State(api): Shared, query: Query, version: Version) -> Outcome {
+pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(KEYS)?;
     let (dangling, references) = (filters.flag("dangling")?, filters.globs("reference")?);
     let has_reference = filters.values("reference").next().is_some();

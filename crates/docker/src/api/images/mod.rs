@@ -8,7 +8,7 @@ mod platform;
 pub(crate) mod pull;
 pub(crate) mod push;
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use swarm_client::{Image, ImageRemoval, RemovedImage};
@@ -25,7 +25,7 @@ use crate::schema::image::{Deletion, PruneReport};
 use crate::view::{json, repository, short_name};
 
 pub(crate) async fn inspect(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     version: Version,
@@ -54,7 +54,11 @@ fn read_document<T: DeserializeOwned>(image: &str, document: &[u8]) -> Result<T,
     decode(&document).map_err(|why| failed(why.to_string()))
 }
 
-pub(crate) async fn history(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn history(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let images = api.client.images().await?;
     let image = find(&images, &name)?;
     platform::check(&api, &image.name, query.all("platform")).await?;
@@ -62,7 +66,7 @@ pub(crate) async fn history(State(api): Shared, Path(name): Path<String>, query:
     reply::json(&json::image_history(image, &images, document))
 }
 
-pub(crate) async fn tag(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn tag(Extension(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let target = reference(query.text("repo"), query.text("tag"))?.to_string();
     api.client.tag_image(&reference_of(&api, &name).await?, &target).await?;
     reply::created_empty()
@@ -139,7 +143,11 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     }
 }
 
-pub(crate) async fn remove(State(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
+pub(crate) async fn remove(
+    Extension(api): Shared,
+    Path(name): Path<String>,
+    query: Query,
+) -> Outcome {
     let reference = reference_of(&api, &name).await?;
     platform::check(&api, &reference, query.all("platforms")).await?;
     let removal = if query.flag("force") { ImageRemoval::Forced } else { ImageRemoval::Careful };
@@ -159,7 +167,7 @@ fn steps(removed: &RemovedImage) -> impl Iterator<Item = Deletion> {
     untagged.chain(removed.deleted.iter().map(deleted))
 }
 
-pub(crate) async fn prune(State(api): Shared, query: Query) -> Outcome {
+pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
     // Without the filter only untagged images are pruned.

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
@@ -36,7 +36,7 @@ const PLATFORM_WORDS: &str = "aix android darwin dragonfly freebsd hurd illumos 
     ppc64 ppc64le riscv riscv64 s390 s390x sparc sparc64 wasm";
 
 pub(crate) async fn create(
-    State(api): Shared,
+    Extension(api): Shared,
     query: Query,
     headers: HeaderMap,
     body: Body,

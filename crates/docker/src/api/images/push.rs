@@ -1,6 +1,6 @@
 //! `POST /images/{name}/push`: an upload, with its progress.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path};
 use axum::http::HeaderMap;
 use swarm_client::{Client, Image};
 use swarm_proto::v1::pull_progress::Phase;
@@ -20,7 +20,7 @@ use crate::schema::image::{Message, Progress, PushResult};
 use crate::view::repository;
 
 pub(crate) async fn push(
-    State(api): Shared,
+    Extension(api): Shared,
     Path(name): Path<String>,
     query: Query,
     headers: HeaderMap,
