@@ -320,10 +320,27 @@ impl Node {
     /// When it does neither in time.
     #[track_caller]
     pub fn try_start_daemon(&self) -> Result<(), Ran> {
+        self.try_start(self.daemon_command())
+    }
+
+    /// Stops the daemon, and starts it with further variables in its environment.
+    ///
+    /// # Panics
+    ///
+    /// As [`Node::start_daemon`].
+    #[track_caller]
+    pub fn restart_daemon_with(&self, variables: &[(&str, &str)]) {
+        let _ = self.stop_daemon();
+        let mut command = self.daemon_command();
+        command.envs(variables.iter().copied());
+        self.try_start(command).unwrap_or_else(|ended| panic!("the daemon ended: {ended}"));
+    }
+
+    #[track_caller]
+    fn try_start(&self, mut command: Command) -> Result<(), Ran> {
         let log = File::options().create(true).append(true).open(self.dir().join("daemon.log"));
         let log = log.unwrap_or_else(|why| panic!("open the log: {why}"));
         let before = self.log().len();
-        let mut command = self.daemon_command();
         command.stdout(Stdio::null()).stderr(log);
         let mut child = self.spawn(&mut command);
         let ended = until("the daemon answers", || match child.try_wait() {

@@ -129,6 +129,13 @@ fn a_registry_gets_it(node: &Node, docker: &Docker) {
 
     let pushed = docker.run(&["push", &first]);
     assert!(pushed.ok().contains("1: digest: sha256:"), "{pushed}");
+    let digest = pushed.ok().split_once("digest: sha256:").unwrap().1;
+    let blobs = format!("docker/registry/v2/blobs/sha256/{}/{}/data", &digest[..2], &digest[..64]);
+    let manifest = fs::read_to_string(dir.join("images").join(blobs)).unwrap();
+    let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap();
+    for layer in manifest["layers"].as_array().unwrap() {
+        assert!(layer["mediaType"].as_str().unwrap().ends_with("gzip"), "{manifest}");
+    }
     let again = docker.run(&["push", &first]);
     assert!(
         again.ok().contains("Layer already exists") && !again.ok().contains("Pushed"),

@@ -14,6 +14,7 @@ mod files;
 mod followers;
 mod full_disk;
 mod hostile;
+mod http_proxy;
 mod images;
 mod import;
 mod macvlan;
