@@ -13,7 +13,8 @@ mod long {
     fn tunnel(mut client: &TcpStream, registry: &str) -> io::Result<()> {
         let lines = BufReader::new(client).lines().map_while(Result::ok);
         let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
-        if !head.starts_with("CONNECT registry.example:443 ") || !head.contains("YW5uOmh1bnRlcjI=") {
+        if !head.starts_with("CONNECT registry.example:443 ") || !head.contains("YW5uOmh1bnRlcjI=")
+        {
             return client.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n");
         }
         let server = TcpStream::connect(registry)?;
@@ -32,7 +33,8 @@ mod long {
         let request = "req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=registry \
                        -addext subjectAltName=DNS:registry.example -addext basicConstraints=critical,CA:FALSE";
         let mut openssl = Command::new("openssl");
-        let made = openssl.args(request.split_whitespace()).current_dir(dir.path()).output().unwrap();
+        let made =
+            openssl.args(request.split_whitespace()).current_dir(dir.path()).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         let (cert, key) = (dir.path().join("cert"), dir.path().join("key"));
         let front = Front { tls: Some((cert.clone(), key)), login: None };

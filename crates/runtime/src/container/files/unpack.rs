@@ -29,8 +29,10 @@ const HEADERS: u64 = 1 << 20;
 /// Most bytes of paths of directories that get their time from the tar. Further ones keep that of their last
 /// change.
 const DIRECTORIES: usize = 32 << 20;
-/// Bytes of a file that are written between two checks of the free space.
+/// Bytes that are written to one directory between two checks of the free space.
 const CHECK_INTERVAL: u64 = 8 << 20;
+/// A file counts with so many bytes more towards the next check.
+const ENTRY_BYTES: u64 = 64 << 10;
 /// Bytes of a file that are written at once.
 const WRITE_BYTES: usize = 64 << 10;
 /// In a layer, this begins the name of a file that stands for a removed one.
@@ -63,7 +65,7 @@ impl Unpacker<'_> {
     fn entries(&self, tar: impl Read, removed: fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
         // Files that are written into a directory change its time.
         let (mut directories, mut room) = (Vec::new(), DIRECTORIES);
-        let left = Cell::new(HEADERS);
+        let (left, mut last_check) = (Cell::new(HEADERS), LastCheck::default());
         let mut tar = Archive::new(Bounded { tar, left: &left });
         for entry in tar.entries()? {
             let mut entry = entry?;
@@ -89,7 +91,7 @@ impl Unpacker<'_> {
                     Err(why) => return Err(at(&path, &why.into())),
                 }
             }
-            self.entry(&mut entry, &path).map_err(|why| at(&path, &why))?;
+            self.entry(&mut entry, &path, &mut last_check).map_err(|why| at(&path, &why))?;
             let is_directory = entry.header().entry_type() == EntryType::Directory;
             if is_directory && let Some(left) = room.checked_sub(path.as_os_str().len()) {
                 room = left;
@@ -104,11 +106,19 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn entry(&self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
+    fn entry(
+        &self,
+        entry: &mut Entry<'_, impl Read>,
+        path: &Path,
+        last_check: &mut LastCheck,
+    ) -> io::Result<()> {
         let kind = entry.header().entry_type();
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+        let is_due = last_check.is_due(parent, entry.size());
         let parent = self.top.directory(parent)?;
-        self.check_space(&parent)?;
+        if is_due {
+            self.check_space(&parent)?;
+        }
         let is_there = self.make_room(&parent, name, kind == EntryType::Directory)?;
         let attributes = attributes(entry)?;
         match kind {
@@ -218,6 +228,27 @@ impl Unpacker<'_> {
             }
         }
         Ok(utimensat(parent, name, &times(header.mtime()?), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+/// The last check of the free space. A check costs about as much as a small file.
+#[derive(Default)]
+struct LastCheck {
+    /// Another directory may be on another disk.
+    directory: PathBuf,
+    bytes_since: u64,
+}
+
+impl LastCheck {
+    /// Counts a file of `size` bytes. True if the caller must check before it writes that file.
+    fn is_due(&mut self, directory: &Path, size: u64) -> bool {
+        let bytes = size.saturating_add(ENTRY_BYTES);
+        self.bytes_since = self.bytes_since.saturating_add(bytes);
+        let is_due = self.bytes_since > CHECK_INTERVAL || self.directory != directory;
+        if is_due {
+            *self = Self { directory: directory.to_owned(), bytes_since: bytes };
+        }
+        is_due
     }
 }
 
