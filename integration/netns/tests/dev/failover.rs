@@ -231,18 +231,18 @@ mod long {
         add rule ip fault in tcp flags & rst == 0 tcp dport 2377 reject with tcp reset; \
         add rule ip fault out tcp flags & rst == 0 tcp dport 2377 reject with tcp reset";
 
-    /// An election timeout of 10 s has a lease of 6 s. The last heartbeat is older than the firewall.
+    /// An election timeout of 10 s has a lease of 6 s.
     #[test]
     fn leader_behind_firewall_that_resets_is_replaced_after_its_lease() {
         let cluster = Cluster::of(3, 0);
         let (leader, others) = roles(&cluster, "m1");
         let _ = cluster.swarm(leader, &["update", "--election-timeout", "10s"]).ok();
+        let start = Instant::now();
         // This read of a follower makes the leader send the longer lease.
         for other in &others {
             assert_eq!(roles(&cluster, other).0, leader);
         }
 
-        let start = Instant::now();
         let nft = cluster.netns(leader).run(|| Command::new("nft").arg(RESETS).status());
         assert!(nft.unwrap().success());
 
@@ -251,6 +251,6 @@ mod long {
             found.ok_or_else(|| format!("{leader} leads, or nobody"))
         });
         let waited = start.elapsed();
-        assert!(waited > Duration::from_secs(4), "{leader} was replaced after {waited:?}");
+        assert!(waited >= Duration::from_secs(6), "{leader} was replaced after {waited:?}");
     }
 }
