@@ -46,7 +46,7 @@ struct Latest {
 
 impl Latest {
     fn replace(&mut self, status: TaskStatus, now: Instant) {
-        if status.state != self.status.state {
+        if (status.state, status.unready) != (self.status.state, self.status.unready) {
             self.due = now;
         } else if self.is_sent && self.status.unhealthy && !status.unhealthy {
             self.recoveries_paid_at = self.recoveries_paid_at.max(now) + RECOVERY_INTERVAL;
