@@ -38,6 +38,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Age from which a handshake gives way to a new connection. If all nodes of a large cluster connect at
 /// once, they would otherwise abort each other's handshakes.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(250);
+/// That grace holds only for this long after a handshake has succeeded, so that a flood of silent
+/// connections does not slow down the listener.
+const PROGRESS_WINDOW: Duration = Duration::from_millis(50);
 
 /// Accepts connections until `shutdown` is cancelled or the stream is dropped.
 ///
@@ -130,6 +133,7 @@ where
         handshakes: FuturesUnordered::new(),
         running: BTreeMap::new(),
         accepted: 0,
+        succeeded_at: None,
     };
     unfold((incoming, shutdown), async |(mut incoming, shutdown)| {
         // The end drops the listener as well, so that newcomers are turned away at once.
@@ -148,6 +152,7 @@ struct Incoming<C, H> {
     /// Handshakes in progress by number, the oldest first.
     running: BTreeMap<u64, (tokio::time::Instant, AbortHandle)>,
     accepted: u64,
+    succeeded_at: Option<tokio::time::Instant>,
 }
 
 impl<C, H, F> Incoming<C, H>
@@ -161,7 +166,9 @@ where
         loop {
             let is_full = self.running.len() >= MAX_CONCURRENT_HANDSHAKES;
             let oldest = self.running.first_key_value().filter(|_| is_full);
-            let free_at = oldest.map(|(_, (began, _))| *began + HANDSHAKE_GRACE);
+            let free_at = oldest.zip(self.succeeded_at).map(|((_, (began, _)), succeeded_at)| {
+                (*began + HANDSHAKE_GRACE).min(succeeded_at + PROGRESS_WINDOW)
+            });
             let listener = &self.listener;
             let accepted = async move {
                 if let Some(free_at) = free_at {
@@ -173,6 +180,7 @@ where
                 Some((number, finished)) = self.handshakes.next() => {
                     self.running.remove(&number);
                     if let Some(connection) = finished {
+                        self.succeeded_at = Some(tokio::time::Instant::now());
                         return connection;
                     }
                 }
