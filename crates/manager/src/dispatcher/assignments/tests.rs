@@ -162,7 +162,7 @@ async fn unread_stream_ends_with_its_session() {
     let closed = tokio_util::sync::CancellationToken::new();
     let (node, id) = (world.node, world.ids.draw());
     let live = world.core.sessions.carry(node, id, closed.clone(), || Some(id)).unwrap();
-    let held = stream(world.core.clone(), live.clone());
+    let held = stream(world.core.clone(), live.clone(), SentNetworks::default());
     for slot in 1..=3 {
         let task = task(&mut world, web, slot).await;
         assign(&mut world, task).await;
