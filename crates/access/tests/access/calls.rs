@@ -16,7 +16,7 @@ const HEAD: &str = "# Roles
 
 Every call of a node's gRPC API, and the roles that may make it. `swarm`, the Docker API and the web page
 act only through these calls. A test writes this page from `crates/access/src/calls/table.rs`.
-[Security](../security.md#roles) has the rules for objects.
+[Security](../guides/security.md#roles) has the rules for objects.
 
 - **checked**: only for objects of the caller's stacks. Managers also check each write as a whole.
 - **filtered**: the answer lacks other stacks. For a viewer it also lacks environment values, config data,
