@@ -136,6 +136,26 @@ need_chromium() {
     "$TARGET/playwright/bin/pip" install --quiet --disable-pip-version-check --no-compile playwright==1.66.1
 }
 
+# need_mkdocs: MkDocs Material, which builds the web site of the documentation.
+need_mkdocs() {
+    need_packages python3-venv git
+    export PATH="$TARGET/mkdocs/bin:$PATH"
+    [ ! -e "$TARGET/mkdocs/bin/mkdocs" ] || return 0
+    say "installing MkDocs"
+    python3 -m venv "$TARGET/mkdocs"
+    "$TARGET/mkdocs/bin/pip" install --quiet --disable-pip-version-check --no-compile mkdocs==1.6.1 \
+        mkdocs-material==9.8.3 markdown==3.11.5 pymdown-extensions==14.0.1 \
+        mdx-breakless-lists==1.0.1 mdx-truly-sane-lists==1.3
+}
+
+# need_actionlint: checks workflows of GitHub Actions, and with ShellCheck their commands. Debian lacks it.
+need_actionlint() {
+    export PATH="$TARGET/actionlint/bin:$PATH"
+    [ ! -e "$TARGET/actionlint/bin/actionlint" ] || return 0
+    command -v micromamba >/dev/null || die "micromamba is missing: install it from https://mamba.readthedocs.io"
+    micromamba create -y -q -p "$TARGET/actionlint" -c conda-forge 'actionlint>=1.7.8' shellcheck >/dev/null
+}
+
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
     export PATH="$PATH:$TARGET/prometheus/usr/bin"
