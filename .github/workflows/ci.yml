@@ -1,0 +1,100 @@
+# Checks each change, runs the long suites each night, and releases a tag. Steps only call scripts, which also run
+# without GitHub. After a change, run `scripts/check --workflows`.
+name: ci
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  # The checkout belongs to the runner's user, and the scripts run as root.
+  GIT_CONFIG_COUNT: "1"
+  GIT_CONFIG_KEY_0: safe.directory
+  GIT_CONFIG_VALUE_0: "*"
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The scripts need Debian 12 and root. The tests start containerd, whose overlays cannot lie on an overlay.
+    container: &debian
+      image: rust:1-bookworm
+      options: --privileged --init --cgroupns=host
+      volumes: [/tmp, /var/tmp, /var/lib/swarm-dev, "/dev:/dev", "/lib/modules:/lib/modules:ro"]
+    steps:
+      - &checkout
+        uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: .ci/run
+
+  long:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    container: *debian
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - scripts/test --long
+          - scripts/test --long vm
+          - scripts/test libraries
+          - scripts/check --advisories
+    steps:
+      - *checkout
+      - run: ${{ matrix.command }}
+
+  build:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container: rust:1-bookworm
+    steps:
+      - *checkout
+      - run: scripts/release
+      - uses: actions/upload-artifact@v4
+        with: {name: release, path: target/artifacts, if-no-files-found: error}
+      - run: scripts/site
+        env:
+          REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+      - uses: actions/upload-pages-artifact@v3
+        with: {path: target/site}
+
+  release:
+    needs: [check, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: {name: release}
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes ./*
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  docs:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      id-token: write
+      pages: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - id: deploy
+        uses: actions/deploy-pages@v4
