@@ -4,6 +4,7 @@
 mod incremental;
 mod overlays;
 pub(crate) mod state;
+mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -12,18 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ipnetwork::Ipv4Network;
-use tracing::info;
 
 use crate::cluster::ClusterNetwork;
 use crate::error::{NetError, Outcome};
 use crate::host::HostNetwork;
 use crate::lease::Lease;
 use crate::mesh::{self, GatewayLink, HostSide, Mesh, TaskSide};
-use crate::netlink::conntrack::Connection;
 use crate::netlink::route::{self, RouteSocket};
 use crate::netlink::{Socket, nft};
-use crate::scope::{Named, Scope, Stale};
-use crate::{diff, host_settings, ipv6, names, netns, peers, reset, sysctl, virtual_ip};
+use crate::scope::{Named, Scope, without_reused};
+use crate::{diff, host_settings, ipv6, names, netns, peers, sysctl, virtual_ip};
 
 /// The subnets of a task except the ingress network, each with the task's address.
 fn users(networks: &[Arc<ClusterNetwork>], lease: &Lease) -> Vec<(Ipv4Network, Ipv4Addr)> {
@@ -39,6 +38,18 @@ impl HostNetwork {
         &self,
         networks: Named,
     ) -> (Result<(), NetError>, BTreeSet<Ipv4Addr>) {
+        let before = self.networks.named().clone().unwrap_or_default();
+        let vacated = without_reused(&before, &networks, &self.networks.stale().ended);
+        let Some(vacated) = vacated else { return self.change_networks(networks) };
+        // Connections to the earlier task of an address must end before they can reach the new one.
+        let (removed, mut leaving) = self.change_networks(vacated);
+        let swept = self.sweep();
+        let (applied, more) = self.change_networks(networks);
+        leaving.extend(more);
+        (removed.and(swept).and(applied), leaving)
+    }
+
+    fn change_networks(&self, networks: Named) -> (Result<(), NetError>, BTreeSet<Ipv4Addr>) {
         let before = self.networks.named().replace(networks.clone());
         let whole = self.networks.whole.swap(false, Ordering::Relaxed);
         let mut scope = match &before {
@@ -136,64 +147,6 @@ impl HostNetwork {
         let leases = self.leases();
         let connected = leases.all().iter().filter(|(_, lease)| !lease.networks.is_empty());
         connected.map(|(id, lease)| (id.clone(), lease.clone())).collect()
-    }
-
-    /// Stops datagrams from published ports to tasks that stopped serving.
-    pub(crate) fn move_datagrams(&self, leaving: BTreeSet<Ipv4Addr>) -> Result<(), NetError> {
-        let _ended = self.clear(&names::ingress(), &mut Stale { leaving, ..Stale::default() })?;
-        let Some((_, mesh)) = self.mesh() else { return Ok(()) };
-        let (file, subnet) = (self.namespaces.join(names::ingress()), self.subnet());
-        self.with(|kernel| mesh::move_datagrams(kernel, &file, &mesh, subnet))
-    }
-
-    /// Whether [`HostNetwork::sweep`] is necessary.
-    pub(crate) fn is_stale(&self) -> bool {
-        !self.networks.stale().is_empty()
-    }
-
-    /// Ends or redirects stale connections in every namespace that translates addresses. After an
-    /// error, the next call repeats all of them. Networks may be applied at the same time.
-    pub(crate) fn sweep(&self) -> Result<(), NetError> {
-        let mut stale = std::mem::take(&mut *self.networks.stale());
-        let mut outcome = Outcome(Ok(()));
-        for (id, _) in self.connected() {
-            outcome.note(self.clear(&names::netns(&id), &mut stale).map(drop));
-        }
-        // `move_datagrams` has dealt with the tasks that leave.
-        let ended = match self.networks.all().iter().any(|it| it.ingress && stale.has_ended_on(it))
-        {
-            true => self.clear(&names::ingress(), &mut stale),
-            false => Ok(Vec::new()),
-        };
-        let reset = |mut ended: Vec<Connection>| {
-            ended.extend_from_slice(&stale.ended_by_ipvs);
-            let failed = |source| NetError::kernel("reset clients of published ports", source);
-            self.with(|kernel| reset::reset_clients(&mut kernel.nft, &ended).map_err(failed))
-        };
-        outcome.note(ended.and_then(reset));
-        if outcome.0.is_err() {
-            self.networks.stale().extend(stale);
-        }
-        outcome.0
-    }
-
-    /// Returns the connections that were ended.
-    fn clear(&self, file: &str, stale: &mut Stale) -> Result<Vec<Connection>, NetError> {
-        let failed = |source| NetError::kernel(format!("clear the connections of {file}"), source);
-        let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
-        let Some(netns) = netns else { return Ok(Vec::new()) };
-        let named = || self.networks.named().clone().unwrap_or_default();
-        let with_ipv6 = match file == names::ingress() {
-            true => self.networks.serve_ipv6(),
-            false => self.networks.have_ipv6(),
-        };
-        let ended =
-            netns::visit(&netns, || reset::clear(stale, with_ipv6, named)).map_err(failed)?;
-        if !ended.is_empty() {
-            let count = ended.len();
-            info!(namespace = file, count, "ended connections with tasks that are gone");
-        }
-        Ok(ended)
     }
 
     /// Brings this node's part of the routing mesh to the current state.

@@ -3,13 +3,14 @@
 //! All namespaces share one conntrack table, and the kernel walks all of it for each search. With
 //! these sets, the end of a task costs no search in the namespaces that never talked to it.
 //!
-//! The rules are in `nat` chains, so only the first packet of a connection passes them. Elements are
-//! never removed: a surplus element costs a search at most.
+//! The rules are in `nat` chains, so only the first packet of a connection passes them. An element
+//! goes when its task has ended. A surplus element costs a search at most.
 
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::apply;
 use crate::cluster::ClusterNetwork;
 use crate::lease::Lease;
 use crate::netlink::nft::expr::Expr;
@@ -85,6 +86,22 @@ pub(crate) fn read(socket: &mut Socket) -> io::Result<Option<Vec<Peer>>> {
         peers.extend(elements.iter().filter_map(|(key, _)| parse(key)));
     }
     Ok(Some(peers))
+}
+
+/// Removes peers, so that the end of the next task with such an address costs no search.
+pub(crate) fn remove(socket: &mut Socket, peers: &[Peer]) -> io::Result<()> {
+    let delete = |(address, protocol): &Peer| {
+        let (set, address) = match address {
+            IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
+            IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
+        };
+        nft::delete_element(TABLE, set, &[address, vec![*protocol, 0, 0, 0]].concat())
+    };
+    if peers.is_empty() {
+        return Ok(());
+    }
+    // Another program may have removed the table.
+    apply::absent(nft::batch(socket, peers.iter().map(delete).collect()))
 }
 
 /// A key is an address and a protocol that is padded to 4 bytes.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
 
-use crate::netlink::conntrack::{Connection, Flow, TCP};
+use crate::netlink::conntrack::{Connection, Filter, Flow, TCP};
 use crate::netlink::{Socket, conntrack, sockets};
 use crate::peers;
 use crate::scope::{Fate, Named, Search, Stale};
@@ -22,27 +22,26 @@ const MAX_LOOKUPS: usize = 5000;
 /// Returns the ended ones. `named` returns the present networks. IPv6 connections are
 /// included if `with_ipv6` is true.
 pub(crate) fn clear(
+    nft: &mut Socket,
     stale: &mut Stale,
     with_ipv6: bool,
     named: impl Fn() -> Named,
 ) -> io::Result<Vec<Connection>> {
     let count = conntrack::count();
-    if count == Some(0) {
-        return Ok(Vec::new());
+    let known = peers::read(nft)?;
+    let search = if count == Some(0) { Search::Nowhere } else { stale.search(known.as_deref()) };
+    let filters = stale.filters(count.unwrap_or_default(), with_ipv6);
+    let connections = candidates(nft, search, filters)?;
+    if !connections.is_empty() {
+        // A new task may have got a stale address while the connections were read.
+        stale.update(&named());
     }
-    let mut nft = Socket::open()?;
-    let connections = candidates(&mut nft, stale, count.unwrap_or_default(), with_ipv6)?;
-    if connections.is_empty() {
-        return Ok(Vec::new());
-    }
-    // A new task may have got a stale address while the connections were read.
-    stale.update(&named());
     let mut diag = None;
     let mut ended = Vec::new();
     for connection in connections {
         let fate = stale.fate(&connection);
         // If the entry is gone, its ports may belong to a new connection by now.
-        if fate == Fate::Stays || !conntrack::delete(&mut nft, &connection)? {
+        if fate == Fate::Stays || !conntrack::delete(nft, &connection)? {
             continue;
         }
         if fate == Fate::Ends && connection.protocol == TCP && !connection.closed {
@@ -56,17 +55,15 @@ pub(crate) fn clear(
         }
         ended.extend((fate == Fate::Ends).then_some(connection));
     }
+    let mut gone = known.unwrap_or_default();
+    gone.retain(|(address, _)| stale.has_ended(*address));
+    peers::remove(nft, &gone)?;
     Ok(ended)
 }
 
-/// Reads every connection that may not stay, in a namespace with `count` entries.
-fn candidates(
-    nft: &mut Socket,
-    stale: &Stale,
-    count: usize,
-    with_ipv6: bool,
-) -> io::Result<Vec<Connection>> {
-    let flows = match stale.search(peers::read(nft)?.as_deref()) {
+/// Reads every connection that may not stay. `filters` are for a search in the table.
+fn candidates(nft: &mut Socket, search: Search, filters: Vec<Filter>) -> io::Result<Vec<Connection>> {
+    let flows = match search {
         Search::Nowhere => Some(Vec::new()),
         Search::Sockets => Some(sockets::flows(&mut Socket::open_diag()?)?),
         Search::Table => None,
@@ -77,7 +74,7 @@ fn candidates(
             connections.extend(conntrack::lookup(nft, flow)?);
         }
     } else {
-        for filter in stale.filters(count, with_ipv6) {
+        for filter in filters {
             connections.extend(conntrack::connections(nft, filter)?);
         }
     }

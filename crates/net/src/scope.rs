@@ -85,6 +85,13 @@ impl Stale {
         self.ended_by_ipvs.extend(other.ended_by_ipvs);
     }
 
+    /// Takes everything for a sweep. `ended` stays here too until the sweep is over, see
+    /// [`without_reused`].
+    pub(crate) fn begin_sweep(&mut self) -> Self {
+        let ended = self.ended.clone();
+        std::mem::replace(self, Self { ended, ..Self::default() })
+    }
+
     /// Removes addresses that belong to a new task now, so that its connections are kept.
     pub(crate) fn update(&mut self, named: &Named) {
         let is_used =
@@ -104,13 +111,18 @@ impl Stale {
     /// The search in the namespace of a task with these peers; `None` if they are not known.
     pub(crate) fn search(&self, peers: Option<&[Peer]>) -> Search {
         let Some(peers) = peers.filter(|_| self.unlisted.is_empty()) else { return Search::Table };
-        let search = |&(address, protocol): &Peer| match self.is_in(&self.ended, address) {
+        let search = |&(address, protocol): &Peer| match self.has_ended(address) {
             true if protocol == TCP && !self.is_in(&self.lost, address) => Search::Sockets,
             true => Search::Table,
             false if protocol == UDP && self.is_in(&self.leaving, address) => Search::Table,
             false => Search::Nowhere,
         };
         peers.iter().map(search).max().unwrap_or(Search::Nowhere)
+    }
+
+    /// Whether the address belongs to a task in `ended`.
+    pub(crate) fn has_ended(&self, address: IpAddr) -> bool {
+        self.is_in(&self.ended, address)
     }
 
     /// Whether a task on this network may have ended.
@@ -149,8 +161,8 @@ impl Stale {
     /// Whether the remote end of a connection is gone.
     fn ends(&self, connection: &Connection) -> bool {
         let (caller, callee) = (connection.call.from.0, connection.reply.from.0);
-        self.is_in(&self.ended, caller)
-            || self.is_in(&self.ended, callee)
+        self.has_ended(caller)
+            || self.has_ended(callee)
             // A caller outside the cluster may have an address from the same subnet, so check only
             // the callee.
             || self.unlisted.values().any(|network| lacks(network, callee))
@@ -211,6 +223,29 @@ impl Scope {
         let has_local_changes = local(before) != local(&named);
         Self { named, changed, has_local_changes, stale, leaving_mesh }
     }
+}
+
+/// `named` without the new tasks whose address may still have connections of an earlier task; `None` if
+/// there is no such task. `unswept` are the addresses of ended tasks that no sweep has finished.
+pub(crate) fn without_reused(
+    before: &Named,
+    named: &Named,
+    unswept: &BTreeSet<Ipv4Addr>,
+) -> Option<Named> {
+    let mut vacated: Option<Named> = None;
+    for (id, network) in named {
+        let Some(old) = before.get(id).filter(|old| !Arc::ptr_eq(old, network)) else { continue };
+        for (address, new) in network.endpoints.iter().filter(|(_, it)| it.task.is_some()) {
+            let is_reused = match old.endpoints.get(address) {
+                Some(old) => old.task.is_some() && old.task != new.task,
+                None => unswept.contains(address),
+            };
+            if is_reused && let Some(it) = vacated.get_or_insert_with(|| named.clone()).get_mut(id) {
+                Arc::make_mut(it).endpoints.remove(address);
+            }
+        }
+    }
+    vacated
 }
 
 fn gets_datagrams(endpoint: &Endpoint) -> bool {
@@ -323,6 +358,22 @@ mod tests {
 
             assert_eq!(fate(&stale), Fate::Stays);
         }
+    }
+
+    #[test]
+    fn a_reused_address_is_vacated_until_it_is_swept() {
+        let (one, both) = (named(&[(A, true)]), named(&[(A, true), (B, true)]));
+        let mut replaced = both.clone();
+        let back = Arc::make_mut(replaced.values_mut().next().unwrap());
+        back.endpoints.get_mut(&B.into()).unwrap().task = Some("other".to_owned());
+        let mut pending = Scope::between(&both, one.clone()).stale;
+        let _sweeping = pending.begin_sweep();
+        let none = BTreeSet::new();
+
+        assert_eq!(without_reused(&both, &replaced, &none), Some(one.clone()));
+        assert_eq!(without_reused(&one, &both, &pending.ended), Some(one.clone()));
+        assert_eq!(without_reused(&one, &both, &none), None);
+        assert_eq!(without_reused(&both, &one, &pending.ended), None);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::{mesh, names, netns, virtual_ip};
 
 /// Number of tasks whose sockets are closed together. Closing a socket after a transaction waits for
 /// an RCU grace period, about 10 ms. One wait serves all earlier transactions.
-const SOCKETS_AT_ONCE: usize = 64;
+pub(super) const SOCKETS_AT_ONCE: usize = 64;
 
 impl HostNetwork {
     /// Whether only endpoints and services of cluster networks have changed.

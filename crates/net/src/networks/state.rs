@@ -21,6 +21,8 @@ pub(crate) struct Networks {
     pub(crate) turn: Mutex<()>,
     /// Locked while IPv6 of the gateway bridge is compared and changed.
     pub(crate) ipv6_turn: Mutex<()>,
+    /// Locked during a sweep.
+    pub(super) sweep_turn: Mutex<()>,
     /// Whether the last call succeeded completely.
     pub(super) whole: AtomicBool,
     /// Tasks with correct tables, and the generation number of their tables at that time.

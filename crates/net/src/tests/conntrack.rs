@@ -81,6 +81,28 @@ fn connections_that_a_stopped_task_could_not_close_are_reset() {
 }
 
 #[test]
+fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
+    let lan = Lan::new();
+    let (one, two) = (lan.node(1), lan.node(2));
+    let mut back = network(1);
+    back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
+    back.endpoints.insert(CALLEE, endpoint(&two, "callee", "web"));
+    one.apply(&[&back]).unwrap();
+    two.apply(&[&back]).unwrap();
+    let caller = one.attach("caller", &[(&back, CALLER)]).netns;
+    serve(Some(&two.attach("callee", &[(&back, CALLEE)]).netns), Tcp, 80);
+    let mut stream = within(Some(&caller), || TcpStream::connect((CALLEE, 80)).unwrap());
+    question(&mut stream).unwrap();
+    lan.cut(2);
+
+    back.endpoints.insert(CALLEE, endpoint(&one, "next", "other"));
+    one.apply(&[&back]).unwrap();
+
+    assert_eq!(stream.take_error().unwrap().unwrap().kind(), ErrorKind::ConnectionAborted);
+    assert_eq!(peers_of(&caller), Some(Vec::new()));
+}
+
+#[test]
 fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     let lan = Lan::new();
     let mut node = lan.node(1);
