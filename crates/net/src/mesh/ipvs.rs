@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use swarm_types::spec::service::Protocol;
 
 use super::{Backend, INNER, Mesh, number};
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, TCP};
 use crate::netlink::ipvs::{Change, Destinations, Ipvs, connections};
 use crate::netlink::nft::expr::Port;
 use crate::sysctl;
@@ -47,10 +47,10 @@ pub(super) fn sync(mesh: &Mesh) -> io::Result<Vec<Connection>> {
         ipvs.set_tcp_timeout(TCP_TIMEOUT)?;
     }
     let changes = diff(&mesh.behind_ingress(), &found);
-    let ends = |change: &Change| {
-        matches!(change, Change::DeleteDestination(..) | Change::DeleteService(_))
-    };
-    let mut ended = if changes.iter().any(ends) { connections()? } else { Vec::new() };
+    let mut ended = Vec::new();
+    if may_strand_clients(&changes, &found, |port| ipvs.active(port))? {
+        ended = connections()?;
+    }
     ended.retain(|connection| {
         let tasks = mesh.ports.get(&(connection.protocol, connection.call.to.1));
         let is_task = |task: &Backend| task.address == connection.reply.from.0;
@@ -58,6 +58,30 @@ pub(super) fn sync(mesh: &Mesh) -> io::Result<Vec<Connection>> {
     });
     ipvs.apply(&changes)?;
     Ok(ended)
+}
+
+/// Whether `changes` remove a task that may have TCP clients. A task that left and then closed its
+/// connections has none. `active` counts the open connections to each task of a port.
+fn may_strand_clients(
+    changes: &[Change],
+    found: &BTreeMap<Port, Destinations>,
+    mut active: impl FnMut(Port) -> io::Result<BTreeMap<Ipv4Addr, u32>>,
+) -> io::Result<bool> {
+    let mut removed = BTreeMap::<Port, Vec<&Ipv4Addr>>::new();
+    for change in changes {
+        match change {
+            Change::DeleteDestination(port, task) => removed.entry(*port).or_default().push(task),
+            Change::DeleteService(port) => removed.entry(*port).or_default().extend(found[port].keys()),
+            _ => {}
+        }
+    }
+    for (port, tasks) in removed.into_iter().filter(|((protocol, _), _)| *protocol == TCP) {
+        let (weights, active) = (&found[&port], active(port)?);
+        if tasks.into_iter().any(|task| weights[task] > 0 || active.get(task) != Some(&0)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Ends the datagram flows to leaving tasks, so that the next datagram reaches a serving task.
@@ -115,6 +139,19 @@ mod tests {
         let ports = (!tasks.is_empty()).then(|| (PORT, tasks.iter().map(task).collect()));
         let found = (!found.is_empty()).then(|| (PORT, found.iter().copied().collect()));
         diff(&ports.into_iter().collect(), &found.into_iter().collect())
+    }
+
+    #[test]
+    fn connections_are_read_only_for_a_task_that_served_or_left_some_open() {
+        let is_read = |change, weight, open| {
+            let found = BTreeMap::from([(PORT, Destinations::from([(ONE, weight), (TWO, 1)]))]);
+            may_strand_clients(&[change], &found, |_| Ok([(ONE, open), (TWO, 9)].into())).unwrap()
+        };
+        let end = Change::DeleteDestination(PORT, ONE);
+
+        assert!(!is_read(end, 0, 0) && !is_read(Change::SetWeight(PORT, ONE, 0), 1, 1));
+        assert!(is_read(end, 1, 0) && is_read(end, 0, 1));
+        assert!(is_read(Change::DeleteService(PORT), 0, 0));
     }
 
     #[test]

@@ -24,6 +24,10 @@ const SET_CONFIG: u8 = 12;
 const SERVICE: u16 = 1;
 const DEST: u16 = 2;
 
+/// Attributes of a destination.
+const WEIGHT: u16 = 4;
+const ACTIVE_CONNECTIONS: u16 = 7;
+
 /// Maximum number of changes in one message, because the kernel buffers all answers.
 const PART: usize = 500;
 
@@ -42,7 +46,7 @@ pub(crate) enum Change {
 }
 
 /// The TCP connections through the virtual services of the calling thread's namespace. Netlink does not
-/// list them.
+/// list them, and the kernel's table has those of all namespaces.
 pub(crate) fn connections() -> io::Result<Vec<Connection>> {
     match File::open("/proc/thread-self/net/ip_vs_conn") {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -109,16 +113,22 @@ impl Ipvs {
             is_ours.then_some((protocol, short(find(service, 4), u16::from_be_bytes)?))
         });
         let ports: Vec<Port> = ports.collect();
-        ports.into_iter().map(|port| Ok((port, self.destinations(port)?))).collect()
+        ports.into_iter().map(|port| Ok((port, self.destinations(port, WEIGHT)?))).collect()
     }
 
-    fn destinations(&mut self, port: Port) -> io::Result<Destinations> {
+    /// The number of connections to each destination that neither end has closed.
+    pub(crate) fn active(&mut self, port: Port) -> io::Result<BTreeMap<Ipv4Addr, u32>> {
+        self.destinations(port, ACTIVE_CONNECTIONS)
+    }
+
+    /// One number of each destination.
+    fn destinations(&mut self, port: Port, kind: u16) -> io::Result<BTreeMap<Ipv4Addr, u32>> {
         let question = self.message(GET_DEST, NLM_F_DUMP);
         let question = question.nest(SERVICE, |service| self.name(service, port));
         let answers = self.socket.ask(question)?;
         let destination = |body: &[u8]| {
             let found = find(body.get(4..)?, DEST);
-            Some((address(find(found, 1))?, number(find(found, 4), 0)))
+            Some((address(find(found, 1))?, number(find(found, kind), 0)))
         };
         Ok(answers.iter().filter_map(|answer| destination(&answer.body)).collect())
     }
@@ -180,7 +190,7 @@ fn destination(dest: Message, (_, port): Port, ip: Ipv4Addr, weight: u32) -> Mes
     dest.attr(1, &padded(ip))
         .attr(2, &port.to_be_bytes())
         .attr(3, &TRANSLATE.to_ne_bytes())
-        .attr(4, &weight.to_ne_bytes())
+        .attr(WEIGHT, &weight.to_ne_bytes())
         // No limit on the number of connections.
         .attr(5, &[0; 4])
         .attr(6, &[0; 4])
