@@ -7,7 +7,7 @@
 
 mod tables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnetwork::Ipv4Network;
@@ -308,6 +308,14 @@ pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task, ending: Ending)
     ops
 }
 
+/// Steps that remove the links of retired namespaces, except the `held` ones. Such a link stays by
+/// itself if another program holds the namespace.
+pub(crate) fn abandoned(seen: &ObservedHost, held: &BTreeSet<String>) -> Vec<Op> {
+    let retired = seen.ports.iter().filter(|link| link.alias == names::RETIRED);
+    let abandoned = retired.filter(|link| !held.contains(&link.name));
+    abandoned.map(|link| Op::DeleteLink(link.name.clone())).collect()
+}
+
 /// Whether clients could keep sending to a removed address, as with UDP. TCP connections fail
 /// without help. Listing the kernel's connections takes milliseconds, so avoid it if possible.
 fn sticks(lease: &Lease) -> bool {
@@ -323,7 +331,7 @@ pub(crate) fn purge(bridge: &str, seen: &ObservedHost) -> Vec<Op> {
     let guests = seen.iptables.iter().flat_map(|(_, rules)| rules);
     let ours = guests.filter(|rule| Rule::is_ours(&rule.comment));
     changes.extend(ours.map(|rule| Change::Withdraw(Family::Ip, rule.handle)));
-    let mut ops = Vec::new();
+    let mut ops = abandoned(seen, &BTreeSet::new());
     if !changes.is_empty() {
         ops.push(Op::Tables(changes));
     }

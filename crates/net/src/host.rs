@@ -27,7 +27,7 @@ use crate::mesh::Balancer;
 use crate::netlink::route;
 use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
-use crate::retired::{self, Retired};
+use crate::retired::Retired;
 use crate::{datagrams, firewall, host_settings, ipv6, names, netns, ports, ruleset, subnet};
 
 #[derive(Debug)]
@@ -136,10 +136,10 @@ impl HostNetwork {
 
     /// Restores the objects that all tasks share.
     pub(crate) fn repair(&self) -> Result<(), NetError> {
-        if !retired::is_busy() {
-            self.retired.clear();
-        }
-        self.with(|kernel| self.repair_with(kernel))
+        let repaired = self.with(|kernel| self.repair_with(kernel));
+        // This comes last, so that the kernel removes their links in one batch.
+        self.retired.release(&self.namespaces);
+        repaired
     }
 
     fn repair_with(&self, kernel: &mut Kernel) -> Result<(), NetError> {
@@ -158,7 +158,9 @@ impl HostNetwork {
         if !ops.is_empty() {
             info!(bridge = self.bridge, steps = ops.len(), "repair the gateway network");
         }
-        apply(kernel, self.scope("", Path::new(""), ""), &ops)?;
+        let scope = self.scope("", Path::new(""), "");
+        apply(kernel, scope, &diff::abandoned(&seen, &self.retired.links()))?;
+        apply(kernel, scope, &ops)?;
         if ops.is_empty() {
             return Ok(());
         }
@@ -301,7 +303,7 @@ impl HostNetwork {
         let networks = lease.as_ref().map(|lease| lease.networks.clone()).unwrap_or_default();
         let netns = self.namespaces.join(names::netns(id));
         let is_external = lease.as_ref().is_some_and(|lease| lease.external.is_some());
-        let retired = match !is_external && retired::is_busy() {
+        let retired = match !is_external && self.retired.is_busy(&self.namespaces) {
             true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))?,
             false => None,
         };
@@ -313,7 +315,7 @@ impl HostNetwork {
         self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref(), ending))?;
         self.leases().release(id)?;
         if let Some(netns) = retired {
-            self.retired.push(netns);
+            self.retired.push(id, netns);
             self.trim_retired();
         }
         self.sync_ipv6_if_used()?;

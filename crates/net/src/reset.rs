@@ -62,7 +62,11 @@ pub(crate) fn clear(
 }
 
 /// Reads every connection that may not stay. `filters` are for a search in the table.
-fn candidates(nft: &mut Socket, search: Search, filters: Vec<Filter>) -> io::Result<Vec<Connection>> {
+fn candidates(
+    nft: &mut Socket,
+    search: Search,
+    filters: Vec<Filter>,
+) -> io::Result<Vec<Connection>> {
     let flows = match search {
         Search::Nowhere => Some(Vec::new()),
         Search::Sockets => Some(sockets::flows(&mut Socket::open_diag()?)?),

@@ -5,15 +5,19 @@
 //! So a retired namespace keeps its links up, cut off from all networks, while its entries expire.
 //! The host's links of a batch go down together, and the kernel starts at most 17 walks for that.
 //!
-//! Only an open file holds a retired namespace, so it ends with the daemon.
+//! Only an open file holds a retired namespace, so it ends with the daemon. If another program holds
+//! it too, the next repair removes its link.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::netlink::conntrack;
+use crate::{names, netns};
 
-/// From this number of entries in the host's namespace on, a walk takes several milliseconds.
+/// From this number of entries on, a walk takes several milliseconds.
 pub(crate) const BUSY: usize = 10_000;
 const MAX_NAMESPACES: usize = 256;
 /// Number of namespaces that are removed together. The newest ones stay, since they still have
@@ -21,19 +25,42 @@ const MAX_NAMESPACES: usize = 256;
 const BATCH: usize = 192;
 /// A bridge takes 1,023 ports. The rest is for new tasks, while the kernel removes namespaces.
 const MAX_PORTS: usize = 896;
+/// Shortest time between two visits of all namespaces.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether the calling thread's namespace tracks many connections.
-pub(crate) fn is_busy() -> bool {
-    conntrack::count().is_some_and(|count| count >= BUSY)
+/// The retired namespaces of a host.
+#[derive(Debug, Default)]
+pub(crate) struct Retired {
+    /// Each with the id of its task, oldest first.
+    namespaces: Mutex<VecDeque<(String, File)>>,
+    /// The number of entries in the namespaces of tasks and of the mesh, and when they were counted.
+    inside: Mutex<Option<(Instant, usize)>>,
 }
 
-/// The retired namespaces, oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct Retired(Mutex<VecDeque<File>>);
-
 impl Retired {
-    pub(crate) fn push(&self, netns: File) {
-        self.all().push_back(netns);
+    /// Whether the calling thread's namespace and those in `dir` track many connections together.
+    pub(crate) fn is_busy(&self, dir: &Path) -> bool {
+        let own = conntrack::count().unwrap_or_default();
+        own >= BUSY || own + self.count_inside(dir) >= BUSY
+    }
+
+    fn count_inside(&self, dir: &Path) -> usize {
+        let mut inside = self.inside.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, count)) = inside.filter(|(at, _)| at.elapsed() < COUNT_INTERVAL) {
+            return count;
+        }
+        // A namespace may be removed at any time.
+        let count = |file: &String| {
+            let netns = netns::find(&dir.join(file)).ok()??;
+            netns::visit(&netns, || Ok(conntrack::count())).ok()?
+        };
+        let count = netns::list(dir).unwrap_or_default().iter().filter_map(count).sum();
+        *inside = Some((Instant::now(), count));
+        count
+    }
+
+    pub(crate) fn push(&self, id: &str, netns: File) {
+        self.all().push_back((id.to_owned(), netns));
     }
 
     /// Removes namespaces if there are too many, on a host with this number of tasks.
@@ -43,12 +70,21 @@ impl Retired {
         all.drain(..count);
     }
 
-    pub(crate) fn clear(&self) {
-        self.all().clear();
+    /// Removes all namespaces if the host is no longer busy.
+    pub(crate) fn release(&self, dir: &Path) {
+        let is_empty = self.all().is_empty();
+        if !is_empty && !self.is_busy(dir) {
+            self.all().clear();
+        }
     }
 
-    fn all(&self) -> MutexGuard<'_, VecDeque<File>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The names of the host's links to the namespaces.
+    pub(crate) fn links(&self) -> BTreeSet<String> {
+        self.all().iter().map(|(id, _)| names::link(id)).collect()
+    }
+
+    fn all(&self) -> MutexGuard<'_, VecDeque<(String, File)>> {
+        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -240,7 +240,8 @@ pub(crate) fn without_reused(
                 Some(old) => old.task.is_some() && old.task != new.task,
                 None => unswept.contains(address),
             };
-            if is_reused && let Some(it) = vacated.get_or_insert_with(|| named.clone()).get_mut(id) {
+            if is_reused && let Some(it) = vacated.get_or_insert_with(|| named.clone()).get_mut(id)
+            {
                 Arc::make_mut(it).endpoints.remove(address);
             }
         }

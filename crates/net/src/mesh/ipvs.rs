@@ -71,7 +71,9 @@ fn may_strand_clients(
     for change in changes {
         match change {
             Change::DeleteDestination(port, task) => removed.entry(*port).or_default().push(task),
-            Change::DeleteService(port) => removed.entry(*port).or_default().extend(found[port].keys()),
+            Change::DeleteService(port) => {
+                removed.entry(*port).or_default().extend(found[port].keys())
+            }
             _ => {}
         }
     }

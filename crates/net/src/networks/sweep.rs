@@ -66,7 +66,12 @@ impl HostNetwork {
     }
 
     /// Returns the connections that were ended. Adds the socket of the namespace to `sockets`.
-    fn clear(&self, file: &str, stale: &mut Stale, sockets: &mut Vec<Socket>) -> Result<Vec<Connection>, NetError> {
+    fn clear(
+        &self,
+        file: &str,
+        stale: &mut Stale,
+        sockets: &mut Vec<Socket>,
+    ) -> Result<Vec<Connection>, NetError> {
         let failed = |source| NetError::kernel(format!("clear the connections of {file}"), source);
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };

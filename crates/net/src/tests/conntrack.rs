@@ -110,12 +110,13 @@ fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     back.endpoints.insert(CALLER, endpoint(&node, "old", "x"));
     back.endpoints.insert(CALLEE, endpoint(&node, "callee", "web"));
     node.apply(&[&back]).unwrap();
-    serve(Some(&node.attach("callee", &[(&back, CALLEE)]).netns), Tcp, 80);
+    let callee = node.attach("callee", &[(&back, CALLEE)]).netns;
+    serve(Some(&callee), Tcp, 80);
     serve(Some(&node.netns), Tcp, 80);
     let old = node.attach("old", &[(&back, CALLER)]);
     let servers = [CALLEE, node.address].map(|ip| SocketAddr::from((ip, 80)));
     assert!(servers.iter().all(|to| ask(Some(&old.netns), Tcp, *to).is_ok()));
-    within(Some(&node.netns), || {
+    within(Some(&callee), || {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         for port in (1..=u16::MAX).take(retired::BUSY) {
             socket.send_to(b"", ("127.0.0.2", port)).unwrap();
@@ -145,4 +146,13 @@ fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     node.detach("old");
     node.stop();
     wait_until(|| port().is_none());
+
+    // The next daemon removes the link of a namespace that another program holds.
+    node.start();
+    node.apply(&[&back]).unwrap();
+    let _held = std::fs::File::open(node.attach("old", &[(&back, CALLER)]).netns).unwrap();
+    node.detach("old");
+    assert!(port().is_some());
+    node.start();
+    assert!(port().is_none());
 }
