@@ -64,10 +64,14 @@ impl Raft {
 
     /// Repeats the pre-vote until this member starts an election, hears the leader, or sees the
     /// next term. The usual election starts that term at the latest.
-    async fn campaign_early(&self) -> Result<(), Fatal<MemberId>> {
+    pub(crate) async fn campaign_early(&self) -> Result<(), Fatal<MemberId>> {
         let (me, granted_lease) = (self.0.member, &self.0.granted_lease);
         let followed = self.present_vote();
         let leader = followed.leader_id.node_id;
+        // An election came first, as in a transfer of the leadership.
+        if !followed.committed || leader == me {
+            return Ok(());
+        }
         // Of two candidates in one term, openraft prefers the higher id. So that one goes first.
         let rank = self.membership().voter_ids().filter(|id| *id > me && *id != leader).count();
         sleep(self.0.heartbeat / 4 * u32::try_from(rank).unwrap_or(0)).await;

@@ -3,8 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use tokio::time::timeout_at;
+
 use super::cluster::Cluster;
-use super::eventually;
+use super::{eventually, soon};
 use crate::Limits;
 
 /// A cluster, its leader and its followers.
@@ -38,6 +40,17 @@ async fn a_killed_leader_is_replaced_without_the_election_timeout() {
         vote.committed && vote.leader_id.term == term + 1
     };
     eventually("one election is enough", || followers.iter().all(has_leader)).await;
+    cluster.end().await;
+}
+
+/// A transfer shortens the lease, so the lease before it may end when its follower leads already.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_asks_for_no_votes() {
+    let (cluster, leader, _) = without_timers(84).await;
+
+    let ended = timeout_at(soon().into(), cluster.raft(leader).campaign_early()).await;
+
+    assert!(matches!(ended, Ok(Ok(()))), "{ended:?}");
     cluster.end().await;
 }
 
