@@ -44,12 +44,19 @@ impl GrantedLease {
         Self { granted, shortened, raft, reasons, answers, spread }
     }
 
-    /// Grants the leader a lease from `heard` on. Replaces an earlier lease, also by a shorter one.
+    /// Grants the leader a lease from `received_at` on. Replaces the lease of an earlier append, also
+    /// by a shorter one. Appends may be answered in another order than they arrived.
     pub(crate) fn grant(&self, received_at: Instant, lease: Duration) {
-        let before = self.granted.send_replace(Some((received_at, lease)));
-        if before.is_some_and(|(before, longer)| received_at + lease < before + longer) {
-            self.shortened.notify_one();
-        }
+        self.granted.send_if_modified(|granted| {
+            if granted.is_some_and(|(before, _)| received_at < before) {
+                return false;
+            }
+            let before = granted.replace((received_at, lease));
+            if before.is_some_and(|(before, longer)| received_at + lease < before + longer) {
+                self.shortened.notify_one();
+            }
+            true
+        });
     }
 
     /// Whether this member must not vote for another leader.

@@ -54,6 +54,18 @@ async fn a_leader_asks_for_no_votes() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_answer_to_an_earlier_append_does_not_shorten_the_lease() {
+    let cluster = Cluster::of(1, 85, Limits::default()).await;
+    let (lease, first) = (cluster.raft(0).granted_lease(), tokio::time::Instant::now());
+
+    lease.grant(first + Duration::from_millis(1), Duration::from_secs(600));
+    lease.grant(first, Duration::ZERO);
+
+    assert!(lease.is_valid());
+    cluster.end().await;
+}
+
 /// The followers cannot tell this from the end of the leader's process.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_follower_votes_within_the_lease_of_a_leader_whose_connections_are_reset() {
