@@ -23,8 +23,8 @@ type Delayed = Option<(Instant, Request)>;
 /// The notices for one member in one term. Dropping it drops the waiting notice.
 #[derive(Default)]
 pub(super) struct CommitNotices {
-    /// The commit index of the previous append; `None` before the first append.
-    commit: Option<Option<LogId>>,
+    /// The commit index and the time of the previous append; `None` before the first append.
+    previous: Option<(Option<LogId>, Instant)>,
     delayed: watch::Sender<Delayed>,
     sender: Option<AbortOnDropHandle<()>>,
 }
@@ -33,14 +33,23 @@ impl CommitNotices {
     /// Drops the waiting notice, which this append replaces. Returns whether the append is a notice.
     ///
     /// A heartbeat repeats the commit index, so it is no notice. Neither is the question of a read:
-    /// openraft makes a new client for it.
-    pub(super) fn replace_by(&mut self, append: &AppendEntriesRequest<Types>) -> bool {
+    /// openraft makes a new client for it. Neither is an append that comes later than `heartbeat`
+    /// after the previous one, as after a slow sync: the lease needs its answer.
+    pub(super) fn replace_by(
+        &mut self,
+        append: &AppendEntriesRequest<Types>,
+        heartbeat: Duration,
+    ) -> bool {
         self.delayed.send_if_modified(|delayed| {
             *delayed = None;
             false
         });
-        let before = self.commit.replace(append.leader_commit);
-        append.entries.is_empty() && before.is_some_and(|before| before < append.leader_commit)
+        let now = Instant::now();
+        let previous = self.previous.replace((append.leader_commit, now));
+        append.entries.is_empty()
+            && previous.is_some_and(|(commit, at)| {
+                commit < append.leader_commit && now.duration_since(at) < heartbeat
+            })
     }
 
     /// Sends the notice after [`DELAY`], unless an append replaces it. The first call starts a task
@@ -87,6 +96,8 @@ mod tests {
     use super::*;
     use crate::types::{LeaderId, LogEntry, Vote};
 
+    const HEARTBEAT: Duration = Duration::from_secs(600);
+
     fn append(commit: u64, entries: u64) -> AppendEntriesRequest<Types> {
         let id = |index| LogId::new(LeaderId::new(3, 1), index);
         AppendEntriesRequest {
@@ -102,9 +113,17 @@ mod tests {
         let mut notices = CommitNotices::default();
 
         let found = [(5, 0), (5, 1), (6, 0), (6, 0), (7, 1)]
-            .map(|(commit, entries)| notices.replace_by(&append(commit, entries)));
+            .map(|(commit, entries)| notices.replace_by(&append(commit, entries), HEARTBEAT));
 
         assert_eq!(found, [false, false, true, false, false]);
+    }
+
+    #[test]
+    fn a_new_commit_index_is_a_heartbeat_if_one_is_due() {
+        let mut notices = CommitNotices::default();
+        notices.replace_by(&append(5, 1), Duration::ZERO);
+
+        assert!(!notices.replace_by(&append(6, 0), Duration::ZERO));
     }
 
     #[tokio::test]
@@ -113,8 +132,8 @@ mod tests {
         let mut notices = CommitNotices::default();
 
         for commit in 1..=100 {
-            notices.replace_by(&append(commit - 1, 1));
-            assert!(notices.replace_by(&append(commit, 0)));
+            notices.replace_by(&append(commit - 1, 1), HEARTBEAT);
+            assert!(notices.replace_by(&append(commit, 0), HEARTBEAT));
             notices.delay(Request::ReceivedChunks(commit.to_string()), || {
                 let sent = sent.clone();
                 move |notice| {

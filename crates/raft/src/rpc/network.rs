@@ -92,7 +92,7 @@ impl RaftNetwork<Types> for Client {
         let synced = self.network.log.synced(append.leader_commit).await;
         synced.map_err(|reason| failed(&RpcError::Unreachable(reason.to_string())))?;
         // A member that forwards proposals waits for the commit index before it answers them.
-        if self.notices.replace_by(&append)
+        if self.notices.replace_by(&append, self.network.heartbeat)
             && !self.network.peers.forwarded_within(self.to, self.network.heartbeat)
         {
             self.delay_notice(append);
