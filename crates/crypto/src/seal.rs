@@ -14,9 +14,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
+use rand::Rng;
 use rand::rand_core::UnwrapErr;
 use rand::rngs::SysRng;
-use rand::{Rng, RngExt};
 use sha2::Sha256;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
@@ -247,7 +247,8 @@ impl Sealer {
         let ciphers = self.read();
         let Cipher { key_id, aead, .. } = &ciphers.sealing;
         // From the system each time: a copied process or machine must not repeat a nonce.
-        let nonce: [u8; NONCE_LEN] = UnwrapErr(SysRng).random();
+        let mut nonce = [0; NONCE_LEN];
+        UnwrapErr(SysRng).fill_bytes(&mut nonce);
         let aad = position.associated_data(*key_id);
         let payload = Payload { msg: clear, aad: &aad };
         let sealed = aead.encrypt(&XNonce::from(nonce), payload);
