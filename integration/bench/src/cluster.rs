@@ -4,6 +4,7 @@
 //! Every loss is one that nobody was told of: a daemon killed at once, a cable pulled. Beside the
 //! figures stand what the disk takes for a sync meanwhile, and the time others had the processor.
 
+mod elections;
 mod host;
 mod rig;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 use crate::figure::{figure, note, spread};
 use crate::process::resident;
 use crate::{Effort, Outcome};
+pub(crate) use elections::run as elections;
 pub(crate) use host::HostLoad;
 use rig::{MANAGERS, Rig, Stop};
 
@@ -56,7 +58,9 @@ pub(crate) fn failover(effort: Effort) -> Outcome {
     };
     let host = HostLoad::look()?;
     let rig = Rig::up()?;
+    let before = rig.term()?;
     repeat("cluster_leader_killed_to_write", kills, || rig.lose_leader(Stop::Killed))?;
+    figure("cluster_leader_killed_elections", (rig.term()? - before) as f64, "terms");
     host.report()
 }
 

@@ -56,7 +56,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 28] = [
+const BENCHES: [Bench; 29] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -64,6 +64,7 @@ const BENCHES: [Bench; 28] = [
     Bench { name: "updates", run: updates::run },
     Bench { name: "cluster", run: cluster::run },
     Bench { name: "failover", run: cluster::failover },
+    Bench { name: "elections", run: cluster::elections },
     Bench { name: "networks", run: networks::run },
     Bench { name: "published", run: networks::published },
     Bench { name: "ready", run: networks::ready },

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
@@ -16,6 +16,12 @@ use crate::traces::hierarchies;
 
 /// Where the logs of failed tests are kept, a directory each.
 const FAILED_LOGS_DIR: &str = "/var/tmp/swarm-netns-test";
+/// Rules that answer every packet to the managers' port with a reset.
+const RESETS: &str = "add table ip fault; \
+    add chain ip fault in { type filter hook input priority -10; }; \
+    add chain ip fault out { type filter hook output priority -10; }; \
+    add rule ip fault in tcp flags & rst == 0 tcp dport 2377 reject with tcp reset; \
+    add rule ip fault out tcp flags & rst == 0 tcp dport 2377 reject with tcp reset";
 
 /// A cluster that is removed when dropped. It need not be there.
 #[derive(Debug)]
@@ -132,6 +138,30 @@ impl Cluster {
     pub fn netns(&self, node: &str) -> Netns {
         let netns = Netns::open(&self.dir().join(node).join("netns"));
         netns.unwrap_or_else(|why| panic!("open the network of {node}: {why}"))
+    }
+
+    /// Makes the firewall of a node reset all connections to its managers' port, and to that of
+    /// others. Connections that exist end with their next packet.
+    ///
+    /// # Panics
+    ///
+    /// When `nft` fails.
+    pub fn reset_connections(&self, node: &str) {
+        self.nft(node, RESETS);
+    }
+
+    /// Undoes [`Self::reset_connections`].
+    ///
+    /// # Panics
+    ///
+    /// When `nft` fails.
+    pub fn accept_connections(&self, node: &str) {
+        self.nft(node, "delete table ip fault");
+    }
+
+    fn nft(&self, node: &str, commands: &str) {
+        let status = self.netns(node).run(|| Command::new("nft").arg(commands).status());
+        assert!(status.as_ref().is_ok_and(ExitStatus::success), "nft {commands}: {status:?}");
     }
 
     /// The network namespaces that a node has for its tasks and for the routing mesh, by name.

@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(10);
 const SERVICE: &str = "moving";
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub(super) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// How a leader goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Lost {
 
 /// A cluster, removed when dropped.
 pub(crate) struct Rig {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -76,7 +76,7 @@ impl Rig {
     }
 
     /// The managers, the leader first.
-    fn managers(&self) -> Result<Vec<String>> {
+    pub(super) fn managers(&self) -> Result<Vec<String>> {
         let listing = until("the managers are there", || {
             let ask = ["node", "ls", "--format", "{{.ManagerStatus}} {{.Hostname}}"];
             let listing = self.cluster.swarm("m1", &ask).stdout;
@@ -89,6 +89,18 @@ impl Rig {
         // Leader stands before Reachable.
         managers.sort_unstable();
         Ok(managers.into_iter().map(|(_, name)| name.to_owned()).collect())
+    }
+
+    /// The highest Raft term, once every manager has applied a new write. Each election raises it.
+    pub(crate) fn term(&self) -> Result<u64> {
+        let mut highest = 0;
+        for manager in self.managers()? {
+            let client = self.client(&manager);
+            self.write(&client)?;
+            let raft = self.runtime.block_on(client.metrics())?.raft;
+            highest = highest.max(raft.ok_or_else(|| format!("{manager} is no manager"))?.term);
+        }
+        Ok(highest)
     }
 
     /// The leader is gone; until a write that began after is acknowledged.
@@ -236,7 +248,10 @@ impl Rig {
 }
 
 fn end(pid: u32, stop: Stop) -> Result<()> {
-    let signal = if stop == Stop::Killed { "-KILL" } else { "-TERM" };
+    signal(pid, if stop == Stop::Killed { "-KILL" } else { "-TERM" })
+}
+
+pub(super) fn signal(pid: u32, signal: &str) -> Result<()> {
     let ended = Command::new("kill").args([signal, &pid.to_string()]).status()?;
     if ended.success() { Ok(()) } else { Err(format!("process {pid} was not signalled").into()) }
 }

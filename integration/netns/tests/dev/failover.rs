@@ -219,17 +219,9 @@ fn waiting_command_survives_election() {
 }
 
 mod long {
-    use std::process::Command;
     use std::time::{Duration, Instant};
 
     use super::*;
-
-    /// Resets all connections of the managers' port. The connections that exist end with their next packet.
-    const RESETS: &str = "add table ip fault; \
-        add chain ip fault in { type filter hook input priority -10; }; \
-        add chain ip fault out { type filter hook output priority -10; }; \
-        add rule ip fault in tcp flags & rst == 0 tcp dport 2377 reject with tcp reset; \
-        add rule ip fault out tcp flags & rst == 0 tcp dport 2377 reject with tcp reset";
 
     /// An election timeout of 10 s has a lease of 6 s.
     #[test]
@@ -243,8 +235,7 @@ mod long {
             assert_eq!(roles(&cluster, other).0, leader);
         }
 
-        let nft = cluster.netns(leader).run(|| Command::new("nft").arg(RESETS).status());
-        assert!(nft.unwrap().success());
+        cluster.reset_connections(leader);
 
         until("another manager leads", || {
             let found = cluster.leader(others[0]).filter(|found| found != leader);
