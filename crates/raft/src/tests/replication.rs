@@ -1,12 +1,13 @@
 //! When followers get entries and commit indexes.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use super::cluster::Cluster;
 use super::elections::{Gate, leads};
 use super::{Crash, create, eventually, get, soon};
-use crate::disk::Disk;
+use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Limits};
 
 /// The leader and one follower are a quorum only after the sync of the leader.
@@ -38,28 +39,51 @@ async fn followers_get_an_entry_before_the_sync_of_the_leader_but_do_not_apply_i
     cluster.end().await;
 }
 
+/// A disk on which every step waits at a gate, and then may crash.
+#[derive(Debug)]
+struct Doomed {
+    gate: Gate,
+    crash: Arc<Crash>,
+}
+
+impl Witness for Doomed {
+    fn before(&self, step: Step, path: &Path) -> io::Result<()> {
+        self.gate.before(Step::SyncData, path)?;
+        self.crash.before(step, path)
+    }
+}
+
 /// In the same term, the leader would give the id of the lost entry to another entry.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term() {
-    let (crashes, disks): (Vec<_>, Vec<_>) = (0..3).map(|_| Crash::after(i64::MAX)).unzip();
+    let doomed = [(); 3]
+        .map(|()| Arc::new(Doomed { gate: Gate::default(), crash: Crash::after(i64::MAX).0 }));
+    let disks = doomed.iter().map(|disk| Disk::seen_by(disk.clone())).collect();
     let mut cluster = Cluster::on(disks, 73, Limits::default()).await;
     let old = cluster.leader().await;
     cluster.put(old, "before", b"").await;
-    let term = cluster.raft(old).info().term;
+    let (term, before) = (cluster.raft(old).info().term, cluster.raft(old).0.log.last());
 
-    crashes[old].arm(0);
-    let deadline = Instant::now() + Duration::from_secs(5);
-    let lost = cluster.raft(old).propose(Lane::Control, create("lost", b""), deadline).await;
-    assert!(lost.is_err(), "{lost:?}");
+    doomed[old].gate.set(true);
+    let raft = cluster.raft(old).clone();
+    let lost =
+        tokio::spawn(async move { raft.propose(Lane::Control, create("lost", b""), soon()).await });
+    let has_it = |number: usize| cluster.raft(number).0.log.last() > before;
+    eventually("the followers have it", || (0..3).all(has_it)).await;
+    doomed[old].crash.arm(0);
+    doomed[old].gate.set(false);
+    assert!(lost.await.unwrap().is_err());
     cluster.kill(old).await;
+    cluster.isolate(&[old]);
     cluster.start_on(Disk::default(), old).await;
+    assert_eq!(cluster.raft(old).0.log.last(), before, "its disk has lost the entry");
+    cluster.net.heal();
     cluster.put(old, "after", b"").await;
 
     assert!(cluster.raft(old).info().term > term);
-    let expected = get(&cluster.read(old).await, "lost");
     for number in 0..3 {
         let snapshot = cluster.read(number).await;
-        assert_eq!(get(&snapshot, "lost"), expected, "at {number}");
+        assert!(get(&snapshot, "lost").is_some(), "at {number}");
         assert!(get(&snapshot, "after").is_some(), "at {number}");
     }
     cluster.end().await;
