@@ -18,6 +18,7 @@
 
 mod bootstrap;
 mod disk;
+mod encoded_entry;
 mod error;
 mod fault;
 mod key_rotation;

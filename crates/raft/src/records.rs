@@ -5,13 +5,13 @@
 //! never becomes a default value.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use openraft::EntryPayload;
 use prost::Message;
 use swarm_proto::v1::log_entry::Payload;
 use swarm_proto::{DecodeError, Why, field, v1};
 
+use crate::encoded_entry::EncodedEntry;
 use crate::types::{
     LeaderId, LogEntry, LogId, Member, MemberId, Membership, SnapshotMeta, StoredMembership, Vote,
 };
@@ -104,7 +104,7 @@ pub(crate) type Tag = [u8; 16];
 pub(crate) fn put_entry(entry: &LogEntry, after: &[u8]) -> v1::LogEntry {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank(()),
-        EntryPayload::Normal(groups) => Payload::Groups(swarm_proto::records::encode_entry(groups)),
+        EntryPayload::Normal(groups) => Payload::Groups(groups.bytes().to_vec()),
         EntryPayload::Membership(membership) => Payload::Membership(put_membership(membership)),
     };
     v1::LogEntry { id: Some(put_log_id(entry.log_id)), after: after.into(), payload: Some(payload) }
@@ -113,9 +113,7 @@ pub(crate) fn put_entry(entry: &LogEntry, after: &[u8]) -> v1::LogEntry {
 pub(crate) fn entry(record: v1::LogEntry) -> Result<LogEntry, RecordError> {
     let payload = match required(record.payload, "payload")? {
         Payload::Blank(()) => EntryPayload::Blank,
-        Payload::Groups(groups) => {
-            EntryPayload::Normal(Arc::new(swarm_proto::records::decode_entry(&groups)?))
-        }
+        Payload::Groups(groups) => EntryPayload::Normal(EncodedEntry::decode(groups)?),
         Payload::Membership(record) => EntryPayload::Membership(membership(record)?),
     };
     Ok(LogEntry { log_id: log_id(required(record.id, "id")?), payload })

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use openraft::TokioRuntime;
 use swarm_state::Accepted;
-use swarm_types::{Entry, NodeId, Refusal};
+use swarm_types::{NodeId, Refusal};
 
+use crate::encoded_entry::EncodedEntry;
 use crate::snapshot::SnapshotFile;
 
 openraft::declare_raft_types!(
     /// One raft group: the managers of one cluster.
     pub(crate) Types:
-        D = Arc<Entry>,
+        D = EncodedEntry,
         R = Reply,
         NodeId = MemberId,
         Node = Member,

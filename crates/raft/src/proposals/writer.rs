@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::queue::{PendingProposal, ProposalQueue};
+use crate::encoded_entry::EncodedEntry;
 use crate::error::ProposeError;
 use crate::fault::Fault;
 use crate::leadership::state::Leadership;
@@ -76,7 +77,7 @@ impl Proposer {
         let level = groups.iter().map(|group| group.cluster_level()).fold(blank.level, u32::max);
         let entry = Entry { level, groups, check, ..blank };
         let began = Instant::now();
-        match self.raft.client_write(Arc::new(entry)).await {
+        match self.raft.client_write(EncodedEntry::new(entry)).await {
             Ok(response) => {
                 self.log.metrics().commits.observe(began.elapsed().as_secs_f64());
                 let results = response.data.results.into_iter();
@@ -106,7 +107,7 @@ impl Proposer {
 
     /// Writes an empty entry.
     pub(crate) async fn write_blank(&self) -> Result<(), WriteError> {
-        self.raft.client_write(Arc::new(self.blank())).await.map(drop)
+        self.raft.client_write(EncodedEntry::new(self.blank())).await.map(drop)
     }
 
     /// The last entry in the log.

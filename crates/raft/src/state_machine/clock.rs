@@ -75,11 +75,10 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use swarm_types::{Entry, LEVEL};
 
     use super::*;
+    use crate::encoded_entry::EncodedEntry;
     use crate::tests::{found, options, put};
 
     const HOUR: Duration = Duration::from_secs(3600);
@@ -143,7 +142,7 @@ mod tests {
             check: None,
             clock_ahead: Default::default(),
         };
-        raft.openraft().client_write(Arc::new(entry)).await.unwrap();
+        raft.openraft().client_write(EncodedEntry::new(entry)).await.unwrap();
 
         put(&raft, "first", b"").await;
         let first = raft.snapshot().at();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use swarm_state::{Halt, Snapshot, State};
+use swarm_state::{Snapshot, State};
 
 use self::publisher::Publisher;
 use crate::error::StopReason;
@@ -47,7 +47,7 @@ impl StateMachine {
         self.publisher.clone()
     }
 
-    fn apply_entry(&mut self, entry: LogEntry) -> Result<Reply, Halt> {
+    fn apply_entry(&mut self, entry: LogEntry) -> Result<Reply, StopReason> {
         let id = entry.log_id;
         let mut reply = Reply::default();
         match entry.payload {
@@ -55,8 +55,9 @@ impl StateMachine {
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(id), membership);
             }
-            EntryPayload::Normal(groups) => {
-                let applied = self.state.apply(id.index, &groups)?;
+            EntryPayload::Normal(encoded) => {
+                let groups = encoded.take().map_err(|error| StopReason::Raft(error.to_string()))?;
+                let applied = self.state.apply(id.index, &groups).map_err(StopReason::State)?;
                 let check = self.state.newest_check();
                 self.publisher.publish(self.state.snapshot(), applied.events, check);
                 reply.results = applied.results;
@@ -66,9 +67,9 @@ impl StateMachine {
         Ok(reply)
     }
 
-    fn halted(&self, id: LogId, halt: Halt) -> StorageError {
-        let error = StorageIoError::apply(id, AnyError::new(&halt));
-        self.fault.raise(StopReason::State(halt));
+    fn halted(&self, id: LogId, reason: StopReason) -> StorageError {
+        let error = StorageIoError::apply(id, AnyError::new(&reason));
+        self.fault.raise(reason);
         error.into()
     }
 
@@ -98,7 +99,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut replies = Vec::new();
         for entry in entries {
             let id = entry.log_id;
-            let reply = self.apply_entry(entry).map_err(|halt| self.halted(id, halt))?;
+            let reply = self.apply_entry(entry).map_err(|reason| self.halted(id, reason))?;
             replies.push(reply);
         }
         Ok(replies)

@@ -1,4 +1,3 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::EntryPayload;
@@ -7,6 +6,7 @@ use swarm_types::{Entry, LEVEL, Timestamp};
 
 use super::*;
 use crate::Raft;
+use crate::encoded_entry::EncodedEntry;
 use crate::log::manifest::SnapshotRef;
 use crate::log::sled_store::Closing;
 use crate::tests::damage::copy;
@@ -33,7 +33,7 @@ fn write_beyond(dir: &Path, level: u32) -> u64 {
     let groups = vec![create("beyond", &LARGE)];
     let entry =
         Entry { level, at: Timestamp::now(), groups, check: None, clock_ahead: Default::default() };
-    let entry = LogEntry { log_id, payload: EntryPayload::Normal(Arc::new(entry)) };
+    let entry = LogEntry { log_id, payload: EntryPayload::Normal(EncodedEntry::new(entry)) };
     let mut puts = Vec::new();
     tree.put_entry(&mut puts, &entry, &last.tag.unwrap());
     tree.put(puts).unwrap();
