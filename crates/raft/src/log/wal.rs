@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
+use rustix::fs::{Advice, fadvise};
 use swarm_crypto::seal::Sealer;
 
 use super::sled_store::Put;
@@ -63,6 +64,7 @@ impl Wal {
     pub(super) fn create(path: &Path, disk: Disk, sealer: Sealer) -> Result<Self, OpenError> {
         // Zeros, not only reserved blocks: the first write to a reserved block is slower.
         let file = disk.make(path, &vec![0; 2 * HALF]).map_err(OpenError::io("create", path))?;
+        evict(&file);
         Ok(Self { file, path: path.into(), disk, sealer, next: FIRST, end: 0, pending: None })
     }
 
@@ -86,6 +88,7 @@ impl Wal {
         };
         let file = OpenOptions::new().write(true).open(path);
         let file = file.map_err(OpenError::io("open", path))?;
+        evict(&file);
         let path = path.into();
         let mut this = Self { file, path, disk, sealer, next: first, end: 0, pending: None };
         while let Some(found) = this.find(&bytes, this.end) {
@@ -159,6 +162,13 @@ impl Wal {
         self.end = 0;
         self.pending.take()
     }
+}
+
+/// Drops the file from the page cache. After a large read or write, the cache holds it in large
+/// folios, and each sync of a record would visit all blocks of one.
+fn evict(file: &File) {
+    // A failure only costs time.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
 
 /// A valid record.
