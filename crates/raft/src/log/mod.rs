@@ -166,6 +166,11 @@ impl Log {
         self.shared.state().last
     }
 
+    /// The last entry that is known to be committed.
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.shared.state().committed
+    }
+
     /// The highest index that may be dropped so that `keep` bytes of log stay.
     pub(crate) fn purge_point(&self, keep: u64) -> Option<u64> {
         self.shared.state().purge_point(keep)

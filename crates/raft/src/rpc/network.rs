@@ -1,6 +1,7 @@
 //! openraft's client for each member.
 //!
-//! After a failure, openraft waits one heartbeat before it calls the member again.
+//! After a failure, openraft waits one heartbeat before it calls the member again. A member that the
+//! quorum does not need gets its entries in batches, which saves it calls and syncs.
 //!
 //! A new leader does not know which entries the others have. openraft would search for the end of
 //! each log by halves, and send half a log with each guess. So this client asks the member first,
@@ -22,7 +23,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, Snapshot};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::commit_notice::CommitNotices;
 use super::inflight::Inflight;
@@ -40,6 +41,9 @@ use crate::types::{LogEntry, LogId, Member, MemberId, SnapshotMeta, Types, Vote}
 
 /// Maximum time for a member to say how much it has of a snapshot.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum time between two appends to a member outside the quorum. If the quorum loses a member, a
+/// write may wait that long.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Makes clients.
 #[derive(Clone)]
@@ -91,10 +95,7 @@ impl RaftNetwork<Types> for Client {
         }
         let synced = self.network.log.synced(append.leader_commit).await;
         synced.map_err(|reason| failed(&RpcError::Unreachable(reason.to_string())))?;
-        // A member that forwards proposals waits for the commit index before it answers them.
-        if self.notices.replace_by(&append, self.network.heartbeat)
-            && !self.network.peers.forwarded_within(self.to, self.network.heartbeat)
-        {
+        if self.notices.replace_by(&append, self.network.heartbeat) && !self.has_callers() {
             self.delay_notice(append);
             // A success would extend the lease of this leader without an answer of the member.
             return Err(failed(&RpcError::NoReply("the commit index is sent later".into())));
@@ -119,8 +120,14 @@ impl RaftNetwork<Types> for Client {
                 response => return Ok(response),
             }
         }
+        let next_batch = Instant::now() + BATCH_INTERVAL;
         self.send_entries(append);
-        self.answer().await
+        let answer = self.answer().await?;
+        // openraft sends the next entries as soon as it has this answer.
+        if self.is_outside_quorum() && Instant::now() < next_batch {
+            sleep_until(next_batch).await;
+        }
+        Ok(answer)
     }
 
     async fn vote(
@@ -161,6 +168,17 @@ impl RaftNetwork<Types> for Client {
 }
 
 impl Client {
+    /// Whether the member forwards proposals or reads. It answers them once it has applied the log.
+    fn has_callers(&self) -> bool {
+        self.network.peers.forwarded_within(self.to, self.network.heartbeat)
+    }
+
+    /// Whether the other members committed the last entries before this one answered, and nobody
+    /// waits for it.
+    fn is_outside_quorum(&self) -> bool {
+        self.end.is_some() && self.end <= self.network.log.committed() && !self.has_callers()
+    }
+
     /// Waits for entries that are still on their way when openraft sends them again. Their answer
     /// does not prove that the member hears its leader now, so a heartbeat asks that first.
     /// openraft gives up after a heartbeat interval; this returns earlier.

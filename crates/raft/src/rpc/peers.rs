@@ -37,7 +37,7 @@ pub(crate) struct Peers {
     acked: Answered,
     /// Requests and answers. This map forgets no member.
     contacts: Answered,
-    /// Proposals that members forwarded to this one.
+    /// Proposals and reads that members forwarded to this one.
     forwarded: Answered,
     started_at: Instant,
     moved: Moved,
@@ -56,12 +56,12 @@ impl Peers {
         locked(&self.contacts).insert(from, Instant::now());
     }
 
-    /// Notes that a member forwarded a proposal.
+    /// Notes that a member forwarded a proposal or a read.
     pub(crate) fn note_forwarded(&self, from: MemberId) {
         locked(&self.forwarded).insert(from, Instant::now());
     }
 
-    /// Whether the member forwarded a proposal within this time.
+    /// Whether the member forwarded a proposal or a read within this time.
     pub(crate) fn forwarded_within(&self, member: MemberId, within: Duration) -> bool {
         self.recent(&self.forwarded, within).contains(&member)
     }

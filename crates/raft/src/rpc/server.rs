@@ -95,7 +95,7 @@ impl RaftService {
             }
             request => {
                 self.check_member(caller)?;
-                if matches!(request, Request::Propose(_)) {
+                if matches!(request, Request::Propose(_) | Request::ReadIndex(_)) {
                     self.raft.peers().note_forwarded(message.from);
                 }
                 self.serve_member(request).await?
