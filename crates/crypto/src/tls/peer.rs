@@ -221,7 +221,9 @@ impl AsyncWrite for Connection {
         self.writer()?.poll_write_vectored(cx, bufs)
     }
 
+    /// With vectored writes, HTTP/2 sends a gRPC answer of over 256 bytes and its trailers in two
+    /// packets. Without them, it does so from 1 KiB on. Peers and Docker clients read long streams.
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.is_peer() || self.is_docker()
     }
 }
