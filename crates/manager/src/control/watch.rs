@@ -9,18 +9,23 @@ mod past;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use swarm_proto::{field, v1};
 use swarm_raft::{Leadership, WatchError};
 use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::{Node, NodeId, Object, Origin, Service, Task, Timestamp};
+use swarm_types::{Node, NodeId, Object, ObjectId, Origin, Service, Task, Timestamp};
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::{Control, invalid};
 use crate::Core;
 use crate::access::{self, Caller};
+
+/// Minimum time between two writes to a client. Responses that are ready together share a write.
+const SEND_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The stream of events.
 pub(super) type Events = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
@@ -50,7 +55,8 @@ impl Control {
         let leadership = self.core.raft.leadership();
         let leader = leader(*leadership.borrow(), self.core.node);
         let core = self.core.clone();
-        let watcher = Watcher { core, caller, kinds, watch, leadership, leader };
+        let next_send = Instant::now();
+        let watcher = Watcher { core, caller, kinds, watch, leadership, leader, next_send };
         let rest = futures::stream::unfold(Some(watcher), |watcher| async {
             let mut watcher = watcher?;
             let next = watcher.next().await?;
@@ -71,11 +77,16 @@ struct Watcher {
     leadership: tokio::sync::watch::Receiver<Leadership>,
     /// The last known leader.
     leader: Option<NodeId>,
+    /// Until then, new events are collected.
+    next_send: Instant,
 }
 
 impl Watcher {
     /// The next response with events; `None` when the manager stops.
     async fn next(&mut self) -> Option<Result<v1::WatchResponse, Status>> {
+        if self.watch.is_empty() && Instant::now() < self.next_send {
+            sleep_until(self.next_send).await;
+        }
         loop {
             let batch = tokio::select! {
                 () = self.core.stopping.cancelled() => return None,
@@ -94,6 +105,7 @@ impl Watcher {
                 None => self.led(),
             };
             if !answer.events.is_empty() {
+                self.next_send = Instant::now() + SEND_INTERVAL;
                 return Some(Ok(answer));
             }
         }
@@ -169,7 +181,11 @@ fn answer(batch: &Batch, snapshot: &Snapshot, kinds: &BTreeSet<i32>) -> v1::Watc
         }
         Some(converted)
     };
-    let mut events: Vec<v1::ObjectEvent> = batch.events.iter().filter_map(with_origin).collect();
+    // Most events are of tasks. The Docker API of each manager watches without them.
+    let has_tasks = kinds.is_empty() || kinds.contains(&i32::from(v1::ObjectKind::Task));
+    let is_wanted = |event: &&Event| has_tasks || !matches!(event.object(), ObjectId::Task(_));
+    let mut events: Vec<v1::ObjectEvent> =
+        batch.events.iter().filter(is_wanted).filter_map(with_origin).collect();
     events.retain(|event| kinds.is_empty() || kinds.contains(&event.kind));
     v1::WatchResponse { applied_index: batch.index, at_ns: batch.at.0, events }
 }

@@ -91,6 +91,12 @@ pub enum WatchError {
 }
 
 impl Watch {
+    /// Whether all changes so far have been read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
     /// Waits for the changes of the next entry. Cancel safe.
     ///
     /// # Errors

@@ -154,6 +154,7 @@ async fn a_change_of_leader_is_an_update_of_both_nodes() {
         watch: world.core.raft.watch().1,
         leadership,
         leader: Some(world.node),
+        next_send: Instant::now(),
     };
 
     // Switching between states without a known leader causes no event.
