@@ -13,6 +13,9 @@ use super::invalid;
 /// `INVALID_ARGUMENT` with every field that has an invalid placeholder.
 pub(super) fn checked(spec: &ServiceSpec) -> Result<(), Status> {
     let Some(container) = spec.task.container() else { return Ok(()) };
+    if !texts(container).any(|(_, _, text)| text.contains("{{")) {
+        return Ok(());
+    }
     // Use the real length, because a template may cut the text.
     let id = "x".repeat(25);
     let facts = Placeholders {
@@ -28,29 +31,28 @@ pub(super) fn checked(spec: &ServiceSpec) -> Result<(), Status> {
         task_slot: "1".to_owned(),
     };
     let wrong: Vec<String> = texts(container)
-        .filter_map(|(field, text)| Some(format!("{field}: {}", facts.fill(text).err()?)))
+        .filter_map(|(field, key, text)| {
+            let why = facts.fill(text).err()?;
+            Some(format!("TaskTemplate.ContainerSpec.{field}{key}: {why}"))
+        })
         .collect();
     if wrong.is_empty() { Ok(()) } else { Err(invalid(wrong.join("; "))) }
 }
 
-/// The fields in which nodes fill in placeholders, with their names.
-fn texts(spec: &ContainerSpec) -> impl Iterator<Item = (String, &str)> {
+/// The fields in which nodes fill in placeholders, with their names and the keys of variables.
+fn texts(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, &str, &str)> {
     let env = if spec.has_env_templates() { spec.env.as_slice() } else { &[] };
     let env = env.iter().filter_map(|pair| pair.split_once('='));
-    let env = env.map(|(key, value)| (named(&format!("Env {key}")), value));
+    let env = env.map(|(key, value)| ("Env ", key, value));
     let mounts = spec.mounts.iter().flat_map(|mount| {
         let options = mount.volume.iter();
         let labels = options.clone().flat_map(|it| it.labels.values());
         let driver = options.filter_map(|it| it.driver.as_ref());
         let driver = driver.flat_map(|it| it.options.values());
         let places = [&mount.source, &mount.target].into_iter();
-        places.chain(labels).chain(driver).map(|text| (named("Mounts"), text.as_str()))
+        places.chain(labels).chain(driver).map(|text| ("Mounts", "", text.as_str()))
     });
-    std::iter::once((named("Hostname"), spec.hostname.as_str())).chain(env).chain(mounts)
-}
-
-fn named(field: &str) -> String {
-    format!("TaskTemplate.ContainerSpec.{field}")
+    std::iter::once(("Hostname", "", spec.hostname.as_str())).chain(env).chain(mounts)
 }
 
 #[cfg(test)]
@@ -104,7 +106,8 @@ mod tests {
             let refused = refused.unwrap_or_else(|| panic!("{field} is taken"));
             assert_eq!(refused.code(), Code::InvalidArgument);
             let text = refused.message();
-            assert!(text.contains(&named(field)) && text.contains("field Nope"), "{text}");
+            let name = format!("TaskTemplate.ContainerSpec.{field}");
+            assert!(text.contains(&name) && text.contains("field Nope"), "{text}");
         }
     }
 

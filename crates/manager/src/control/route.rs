@@ -31,7 +31,9 @@ impl Control {
 /// Refuses a public host name that would get no certificate. `specs` are written together. A service
 /// that keeps its routes passes, so that it can still be scaled and updated.
 pub(super) fn check_issuers(snapshot: &Snapshot, specs: &[&ServiceSpec]) -> Result<(), Status> {
-    if snapshot.cluster().is_none_or(|it| !it.spec.https.acme_email.is_empty()) {
+    if !specs.iter().any(|it| it.is_routed())
+        || snapshot.cluster().is_none_or(|it| !it.spec.https.acme_email.is_empty())
+    {
         return Ok(());
     }
     let is_written = |name: &str| specs.iter().any(|it| it.annotations.name == name);
