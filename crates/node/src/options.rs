@@ -56,6 +56,8 @@ pub struct Options {
     pub containers: ContainerPolicy,
     /// Labels of the host, which the node reports to its cluster.
     pub labels: BTreeMap<String, String>,
+    /// Version of the program, which the node reports to its clients and its cluster.
+    pub version: String,
 }
 
 impl Default for Options {
@@ -74,6 +76,7 @@ impl Default for Options {
             docker_socket: Some(DOCKER_SOCKET.into()),
             containers: ContainerPolicy::default(),
             labels: BTreeMap::new(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
 }

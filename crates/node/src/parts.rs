@@ -269,7 +269,7 @@ pub(crate) async fn start_agent(
         containers: Some(daemon.containers.clone()),
         state_dir: daemon.dir.worker(),
         run_dir: daemon.options.run_dir.clone(),
-        engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+        engine_version: daemon.options.version.clone(),
         hostname: String::new(),
         labels: daemon.options.labels.clone(),
         addr: config.part.advertise().as_ref().map(SocketAddr::ip),

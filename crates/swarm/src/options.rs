@@ -22,7 +22,8 @@ use crate::remote::Target;
 
 /// Run containers on a cluster of hosts
 #[derive(Parser, Debug)]
-#[command(name = "swarm", version, propagate_version = true, disable_help_subcommand = true)]
+#[command(name = "swarm", version = crate::VERSION)]
+#[command(propagate_version = true, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,

@@ -170,7 +170,7 @@ impl NodeLocal for NodeService {
         _: Request<v1::InfoRequest>,
     ) -> Result<Response<v1::InfoResponse>, Status> {
         let mut info = v1::InfoResponse {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: self.daemon.options.version.clone(),
             containerd_version: self.daemon.runtime.version().to_owned(),
             hostname: nix::unistd::gethostname()
                 .map(|name| name.to_string_lossy().into_owned())
@@ -242,7 +242,7 @@ impl NodeLocal for NodeService {
         _: Request<v1::VersionRequest>,
     ) -> Result<Response<v1::VersionResponse>, Status> {
         Ok(Response::new(v1::VersionResponse {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: self.daemon.options.version.clone(),
             containerd_version: self.daemon.runtime.version().to_owned(),
             runc_version: check::runc_version().await.unwrap_or_default(),
         }))

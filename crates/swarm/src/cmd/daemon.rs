@@ -305,6 +305,7 @@ impl Settings {
             cdi_spec_dirs: self.cdi_spec_dirs.unwrap_or(default.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.unwrap_or(default.gateway_subnet),
             mesh: self.mesh.map(Into::into),
+            version: crate::VERSION.to_owned(),
         })
     }
 }

@@ -6,9 +6,8 @@
 use serde_json::{Value, json};
 use swarm_client::{Client, Versions};
 
+use crate::VERSION;
 use crate::output::Printer;
-
-const CLIENT: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Version {}
@@ -16,7 +15,7 @@ pub(crate) struct Version {}
 pub(crate) async fn run(_: Version, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let server = client.versions().await;
     if !out.object(&object(server.as_ref().ok()))? {
-        out.line(format_args!("Client:\n Version:  {CLIENT}"))?;
+        out.line(format_args!("Client:\n Version:  {VERSION}"))?;
         if let Ok(server) = &server {
             out.line(text(server))?;
         }
@@ -41,7 +40,7 @@ fn object(server: Option<&Versions>) -> Value {
         let part = |(name, version)| json!({ "Name": name, "Version": version });
         json!({ "Version": server.daemon, "Components": components(server).map(part) })
     });
-    json!({ "Client": { "Version": CLIENT }, "Server": server })
+    json!({ "Client": { "Version": VERSION }, "Server": server })
 }
 
 #[cfg(test)]

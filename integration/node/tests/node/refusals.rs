@@ -62,6 +62,7 @@ fn version_works_with_and_without_daemon() {
 
     let whole = node.swarm(&["version"]);
     let containerd = node.swarm(&["version", "-f", "{{(index .Server.Components 1).Version}}"]);
+    let both = node.swarm(&["version", "-f", "{{.Client.Version}} {{.Server.Version}}"]);
     let _ = node.stop_daemon();
     let half = node.swarm(&["version"]);
 
@@ -69,6 +70,8 @@ fn version_works_with_and_without_daemon() {
         assert!(whole.ok().contains(word), "{word}: {whole}");
     }
     assert!(whole.ok().contains(containerd.ok()), "{containerd}");
+    let (client, server) = both.ok().split_once(' ').unwrap();
+    assert_eq!(client, server, "the daemon must report the commit too");
     assert!(half.stdout.starts_with("Client:") && !half.stdout.contains("Server"), "{half}");
     assert!(half.code == Some(1) && half.stderr.contains("--socket"), "{half}");
 }
