@@ -361,6 +361,22 @@ mod tests {
     }
 
     #[test]
+    fn packaged_file_sets_nothing_and_shows_a_valid_value_of_each_setting() {
+        let packaged = include_str!("../../packaging/daemon.toml");
+        let lines = packaged.lines().filter_map(|line| line.strip_prefix('#'));
+        let settings: Vec<&str> = lines.filter(|it| it.starts_with(char::is_lowercase)).collect();
+        let uncommented = settings.join("\n");
+
+        assert!(packaged.parse::<toml::Table>().unwrap().is_empty());
+        Settings::parse(&uncommented).and_then(Settings::into_options).unwrap();
+        let shown: toml::Table = uncommented.parse().unwrap();
+        let flags = <Settings as clap::Args>::augment_args(clap::Command::new("daemon"));
+        for key in flags.get_arguments().map(|flag| flag.get_id().as_str()) {
+            assert!(shown.contains_key(key), "add {key} to crates/swarm/packaging/daemon.toml");
+        }
+    }
+
+    #[test]
     fn gateway_subnet_needs_enough_addresses() {
         let served = |text: &str| Settings::parse(text).and_then(Settings::into_options);
         served("gateway_subnet = \"10.9.0.0/20\"").unwrap();
