@@ -25,17 +25,27 @@ pub(crate) struct NetworkProgress {
     sent: u64,
     /// Newest message whose networks the node's kernel and DNS have.
     applied: u64,
+    /// The progress before the pending changes. The last message of a node can be hours old, and
+    /// the minimum over all nodes must not fall back to it.
+    floor: u64,
 }
 
 impl NetworkProgress {
-    /// Records a change to a network that the node uses.
+    /// Records that the batch at `index` changes a network that the node uses.
     pub(crate) fn changed(&mut self, index: u64) {
+        self.floor = self.index(index.saturating_sub(1));
+        self.missed(index);
+    }
+
+    /// Records that any batch up to `index` may have changed such a network.
+    pub(crate) fn missed(&mut self, index: u64) {
         self.changed = self.changed.max(index);
     }
 
     /// Records that the stream compared the node's networks with the state at `index`. `sent` is
     /// true if there were differences to send.
     pub(crate) fn compared(&mut self, index: u64, sent: bool) {
+        self.floor = self.index(index.saturating_sub(1));
         self.compared = Some(index);
         if sent {
             self.sent = index;
@@ -51,7 +61,8 @@ impl NetworkProgress {
     /// which [`Self::changed`] was called. Read it before calling this.
     pub(crate) fn index(&self, followed: u64) -> u64 {
         let is_sent = self.compared.is_some_and(|compared| compared >= self.changed);
-        if is_sent && self.applied >= self.sent { followed.max(self.applied) } else { self.applied }
+        let has_all = is_sent && self.applied >= self.sent;
+        self.applied.max(if has_all { followed } else { self.floor })
     }
 }
 
@@ -171,12 +182,28 @@ mod tests {
         assert_eq!(progress.index(9), 9);
 
         progress.changed(10);
-        assert_eq!(progress.index(10), 5, "not sent");
+        assert_eq!(progress.index(10), 9, "not sent");
         progress.compared(12, true);
-        assert_eq!(progress.index(12), 5, "not applied");
+        assert_eq!(progress.index(12), 9, "not applied");
         progress.applied(12);
 
         assert_eq!(progress.index(14), 14);
+        progress.missed(20);
+        assert_eq!(progress.index(20), 12, "the change may be in any batch");
+    }
+
+    #[test]
+    fn minimum_keeps_up_while_some_node_always_has_a_pending_change() {
+        let mut nodes = [NetworkProgress::default(); 100];
+        nodes.iter_mut().for_each(|node| node.compared(0, false));
+
+        for (index, at) in (1..).zip(0..nodes.len()) {
+            nodes[at].changed(index);
+            nodes[at].compared(index, true);
+
+            assert_eq!(nodes.iter().map(|node| node.index(index)).min(), Some(index - 1));
+            nodes[at].applied(index);
+        }
     }
 
     /// Simulates `seconds` in which the leader's log index grows by one each second. Returns the

@@ -509,7 +509,7 @@ impl SessionRegistry {
         let lives: Vec<Arc<Session>> = lock(&self.sessions).values().cloned().collect();
         for live in &lives {
             // A missed batch may have changed the node's networks.
-            lock(&live.progress).changed(snapshot.applied());
+            lock(&live.progress).missed(snapshot.applied());
         }
         *self.networks() = NetworkTables::of(snapshot);
         self.followed.send_replace(snapshot.applied());
