@@ -189,11 +189,16 @@ fn names<'a>(image: &ImageRef, used: impl Iterator<Item = (u64, &'a str)>) -> Ve
     names
 }
 
-/// Which of these images this node has.
+/// Which of these images this node has. Without references: the digests of all of its loaded images.
 pub(crate) async fn here(
     runtime: &Runtime,
     references: &[String],
 ) -> Result<v1::FindImageResponse, Error> {
+    if references.is_empty() {
+        let loaded = |digest| v1::HeldImage { digest, is_loaded: true, ..v1::HeldImage::default() };
+        let images = runtime.loaded_digests().await?.into_iter().map(loaded).collect();
+        return Ok(v1::FindImageResponse { images });
+    }
     let held = (0..).zip(runtime.held_images(references).await?).filter_map(|(index, held)| {
         let swarm_runtime::HeldImage { digest, is_loaded, is_public } = held?;
         Some(v1::HeldImage { index, digest, is_loaded, is_public })

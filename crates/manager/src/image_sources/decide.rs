@@ -157,10 +157,37 @@ pub(super) fn gap(nodes: usize) -> Duration {
     LOADED_PAUSE * u32::try_from(nodes / NODES_PER_PAUSE).unwrap_or(u32::MAX)
 }
 
+/// Whether all nodes can be asked about all images.
+pub(super) fn is_small(snapshot: &Snapshot) -> bool {
+    snapshot.nodes().nth(2 * SAMPLE).is_none()
+}
+
+/// Those of the pinned `images` that a node has loaded, and these nodes. `loaded` lists the loaded images of
+/// each node.
+pub(super) fn loaded_among(
+    images: &[String],
+    loaded: &BTreeMap<NodeId, Vec<v1::HeldImage>>,
+) -> (Vec<String>, BTreeSet<NodeId>) {
+    let mut by_digest = BTreeMap::<&str, Vec<NodeId>>::new();
+    for (node, held) in loaded {
+        held.iter().for_each(|it| by_digest.entry(it.digest.as_str()).or_default().push(*node));
+    }
+    let (mut found, mut nodes) = (Vec::new(), BTreeSet::new());
+    for image in images {
+        if let Some(holders) = image.split_once('@').and_then(|(_, it)| by_digest.get(it)) {
+            found.push(image.clone());
+            nodes.extend(holders.iter().copied());
+        }
+    }
+    (found, nodes)
+}
+
 /// The nodes to ask first for an image: the managers, and the nodes of the oldest tasks that have it or
 /// wait for it. `None` if the cluster is so small that all nodes are asked.
 pub(super) fn likely_holders(snapshot: &Snapshot, image: &str) -> Option<BTreeSet<NodeId>> {
-    snapshot.nodes().nth(2 * SAMPLE)?;
+    if is_small(snapshot) {
+        return None;
+    }
     let (mut running, mut waiting) = (Vec::new(), Vec::new());
     for service in snapshot.services().filter(|it| is_named(it.spec.image(), image)) {
         for task in snapshot.tasks_of_service(&service.id) {

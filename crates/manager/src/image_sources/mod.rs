@@ -131,12 +131,24 @@ impl ImageSources {
             return kept;
         }
         let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
-        let holders = match images.is_empty() {
-            true => Vec::new(),
-            false => survey(&self.core, &self.credentials, &images, None).await.holders,
-        };
-        keepers.decide(&self.core.raft.snapshot(), images.into_iter().zip(holders), Instant::now());
+        let mut holders = self.holders_to_keep(&images).await;
+        let surveyed = images.into_iter().map(|it| holders.remove_entry(&it).unwrap_or((it, vec![])));
+        keepers.decide(&self.core.raft.snapshot(), surveyed, Instant::now());
         keepers.of(node)
+    }
+
+    /// The holders of these images. In a large cluster only those of loaded images: thousands of names
+    /// to thousands of nodes would be gigabytes.
+    async fn holders_to_keep(&self, images: &[String]) -> BTreeMap<String, Vec<Holder>> {
+        let (images, only) = if images.is_empty() || decide::is_small(&self.core.raft.snapshot()) {
+            (images.to_vec(), None)
+        } else {
+            let loaded = ask_all(&self.core, &self.credentials, &[], None).await;
+            let (images, nodes) = decide::loaded_among(images, &loaded);
+            (images, Some(nodes))
+        };
+        let holders = survey(&self.core, &self.credentials, &images, only).await.holders;
+        images.into_iter().zip(holders).collect()
     }
 
     /// Fails unless the node may read the image.
@@ -194,19 +206,11 @@ pub(crate) async fn survey(
     images: &[String],
     only: Option<BTreeSet<NodeId>>,
 ) -> Survey {
-    let (mut calls, references) = (Vec::new(), Arc::<[String]>::from(images));
-    let snapshot = core.raft.snapshot();
-    for node in only.unwrap_or_else(|| snapshot.nodes().map(|node| node.id).collect()) {
-        if !snapshot.is_down(node)
-            && let Ok(channel) = relay::reach(core, credentials, node)
-        {
-            calls.push(ask(TasksClient::new(channel), node, references.clone()));
-        }
-    }
-    let answers = futures::stream::iter(calls).buffer_unordered(MAX_CONCURRENT_CALLS);
-    let answers: Vec<_> = answers.take_until(sleep(SURVEY_TIMEOUT)).collect().await;
     let mut survey = Survey { holders: vec![Vec::new(); images.len()], ..Survey::default() };
-    for (node, held) in answers.into_iter().flatten().collect::<BTreeMap<_, _>>() {
+    if images.is_empty() {
+        return survey;
+    }
+    for (node, held) in ask_all(core, credentials, images, only).await {
         survey.responsive.insert(node);
         for image in held {
             let holders =
@@ -218,6 +222,27 @@ pub(crate) async fn survey(
         }
     }
     survey
+}
+
+/// The answers that come within [`SURVEY_TIMEOUT`]. Without `images`, each node lists its loaded ones.
+async fn ask_all(
+    core: &Core,
+    credentials: &Credentials,
+    images: &[String],
+    only: Option<BTreeSet<NodeId>>,
+) -> BTreeMap<NodeId, Vec<v1::HeldImage>> {
+    let (mut calls, references) = (Vec::new(), Arc::<[String]>::from(images));
+    let snapshot = core.raft.snapshot();
+    for node in only.unwrap_or_else(|| snapshot.nodes().map(|node| node.id).collect()) {
+        if !snapshot.is_down(node)
+            && let Ok(channel) = relay::reach(core, credentials, node)
+        {
+            calls.push(ask(TasksClient::new(channel), node, references.clone()));
+        }
+    }
+    let answers = futures::stream::iter(calls).buffer_unordered(MAX_CONCURRENT_CALLS);
+    let answers: Vec<_> = answers.take_until(sleep(SURVEY_TIMEOUT)).collect().await;
+    answers.into_iter().flatten().collect()
 }
 
 async fn ask(

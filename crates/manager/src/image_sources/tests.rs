@@ -131,3 +131,23 @@ async fn large_cluster_is_asked_less_often_and_only_in_part() {
     let loaded = [holder(nodes[0], true, false)];
     assert_eq!([5, 5000].map(|nodes| decide::pause(&loaded, nodes).as_secs()), [10, 100]);
 }
+
+#[test]
+fn only_nodes_with_a_loaded_image_are_asked_and_only_about_that() {
+    let mut ids = swarm_types::IdSource::seeded(1);
+    let images: Vec<String> = (0..2000).map(|it| format!("r.io/web@sha256:{it:064}")).collect();
+    let loaded = |number: u32| v1::HeldImage {
+        digest: format!("sha256:{number:064}"),
+        is_loaded: true,
+        ..v1::HeldImage::default()
+    };
+    let mut answers = BTreeMap::<NodeId, Vec<v1::HeldImage>>::new();
+    answers.extend((0..5000).map(|_| (ids.draw::<NodeId>(), vec![loaded(9999)])));
+    let holder: NodeId = ids.draw();
+    answers.insert(holder, vec![loaded(7)]);
+
+    let (asked_about, asked) = decide::loaded_among(&images, &answers);
+
+    assert_eq!(asked_about, [images[7].clone()]);
+    assert_eq!(asked, BTreeSet::from([holder]));
+}

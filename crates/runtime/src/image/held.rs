@@ -1,5 +1,6 @@
 //! The images of this node as other nodes see them: by repository and digest, whatever their tags are.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use containerd_client::services::v1::Image as Record;
@@ -72,6 +73,20 @@ impl Runtime {
             }
             Ok(images)
         })
+    }
+
+    /// The digests by which [`Self::held_images`] finds a loaded image.
+    ///
+    /// # Errors
+    ///
+    /// When containerd does not answer.
+    pub async fn loaded_digests(&self) -> Result<BTreeSet<String>, Error> {
+        let mut digests = BTreeSet::new();
+        for record in self.records().await?.iter().filter(|it| !it.labels.contains_key(DIGEST)) {
+            digests.insert(manifest_digest(record).to_owned());
+            digests.extend(record.name.split_once('@').map(|(_, digest)| digest.to_owned()));
+        }
+        Ok(digests)
     }
 
     /// Gives a loaded image of this node the name `REPOSITORY@DIGEST` of `reference`, so that it stays when
