@@ -61,7 +61,7 @@ use crate::payloads::Payloads;
 pub use crate::payloads::release_payloads;
 pub use crate::peer_images::PeerImages;
 use crate::reporter::Reporter;
-pub use crate::session::reverse_tunnel::Calls;
+pub use crate::session::reverse_tunnel::{Calls, keep_tunnel};
 use crate::session::{End, Sessions};
 pub use crate::shutdown_drain::stop_containers;
 pub use crate::store::{Attempts, LocalHealth, LocalTask, ProbeRecord, StoreError};

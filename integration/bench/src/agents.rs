@@ -5,6 +5,7 @@
 //! the state of its task every second; each report is agreed on before it is answered.
 
 pub(crate) mod simulated;
+mod tunnels;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -118,9 +119,10 @@ pub(crate) async fn join(
     mut joined: impl FnMut(Arc<Simulated>),
 ) -> Result<(), Failure> {
     let (mut gate, mut joining) = (Gate::open(token)?, JoinSet::new());
+    let calls = tunnels::serve();
     let mut start = |node: Simulated| {
         let node = Arc::new(node);
-        tokio::spawn(node.clone().live());
+        tokio::spawn(node.clone().live(calls.clone()));
         joined(node);
     };
     for number in 0..count {

@@ -232,7 +232,7 @@ impl<E: Executor> Sessions<E> {
         info!(manager, session = %String::from_utf8_lossy(&open.id), "session");
         let Open { client, relay, id, epoch, mut period, first, messages } = open;
         let images = clean(self.images.as_ref(), client.clone());
-        let calls = reverse_tunnel::take(relay, id.clone(), epoch, self.calls.clone());
+        let calls = reverse_tunnel::keep_tunnel(relay, id.clone(), epoch, self.calls.clone());
         let streams = SessionStreams { client, id, epoch };
         self.present.send_replace(Some(streams.clone()));
         let host_stops = streams.clone().announce_host_stop(self.host_stops.clone());

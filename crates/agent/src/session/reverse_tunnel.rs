@@ -31,8 +31,8 @@ const PIECE: usize = 16 << 10;
 /// Maximum number of messages that wait for the manager.
 const IN_FLIGHT: usize = 4;
 
-/// Keeps the tunnel open.
-pub(crate) async fn take(
+/// Keeps the tunnel of a session open.
+pub async fn keep_tunnel(
     client: RelayClient<Channel>,
     session_id: Vec<u8>,
     epoch: u64,

@@ -1,5 +1,5 @@
 //! One simulated node. It makes the calls of an agent, with the same deadlines, and starts and stops its
-//! tasks in no time. It does not read the entries of its networks, and opens no reverse tunnel.
+//! tasks in no time. It does not read the entries of its networks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,18 +9,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
+use swarm_agent::{Calls, keep_tunnel};
 use swarm_crypto::ca::{JoinToken, NodeCertificate, NodeKey};
 use swarm_crypto::{Credentials, tls};
 use swarm_proto::v1::assignment_update::Update;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
+use swarm_proto::v1::relay_client::RelayClient;
 use swarm_proto::{field, v1};
 use swarm_types::object::node::NodeDescription;
 use swarm_types::{IdSource, RequestId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Streaming;
 use tonic::transport::Channel;
+use tonic::{Status, Streaming};
 
 use crate::control::ADDRESS;
 
@@ -123,17 +125,31 @@ struct Work {
     stopping: BTreeMap<Vec<u8>, (u64, Instant)>,
     digests: BTreeMap<Vec<u8>, Vec<u8>>,
     networks_applied: u64,
+    /// By name.
+    volumes: BTreeMap<String, v1::ReportedVolume>,
+    are_volumes_reported: bool,
     /// Of all statuses, so that a repeated one is news.
     revision: u64,
     is_connected: bool,
 }
 
+impl Work {
+    fn create_volume(&mut self, volume: v1::TaskVolume) {
+        let (Some(mount), Some(copy)) = (volume.mount, volume.copy) else { return };
+        // A volume has only one copy here, so its id can also name the copy.
+        let (id, generation) = (copy.volume.clone(), copy.generation);
+        let mark = Some(v1::CopyMark { volume: copy.volume, generation, id, revision: 1 });
+        let reported = v1::ReportedVolume { name: mount.name.clone(), mark, ..Default::default() };
+        self.are_volumes_reported &= self.volumes.insert(mount.name, reported).is_some();
+    }
+}
+
 impl Simulated {
     /// Opens one session after the other.
-    pub(crate) async fn live(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn live(self: Arc<Self>, calls: Calls) -> Infallible {
         let mut bound = BACKOFF.0;
         loop {
-            let Err(error) = self.session().await.map_err(|error| error.to_string());
+            let Err(error) = self.session(&calls).await.map_err(|error| error.to_string());
             *self.tally.last_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
             if std::mem::take(&mut self.work().is_connected) {
                 self.tally.connected.fetch_sub(1, Relaxed);
@@ -153,23 +169,26 @@ impl Simulated {
         self.to_report.notify_one();
     }
 
-    async fn session(&self) -> Result<Infallible, Failure> {
+    async fn session(&self, calls: &Calls) -> Result<Infallible, Failure> {
         let channel = timeout(OPEN_DEADLINE, tls::connected(ADDRESS, &self.credentials)).await??;
+        let relay = RelayClient::new(channel.clone());
         let mut client = DispatcherClient::new(channel).max_decoding_message_size(64 << 20);
         let (first, news) = timeout(OPEN_DEADLINE, self.open(&mut client)).await??;
         let network_digests = {
             let mut work = self.work();
-            work.unsent = work.tasks.clone();
+            (work.unsent, work.are_volumes_reported) = (work.tasks.clone(), false);
             work.digests.values().cloned().collect()
         };
         self.to_report.notify_one();
         let (session_id, epoch) = (first.session_id.clone(), first.epoch);
+        let tunnel = keep_tunnel(relay, session_id.clone(), epoch, calls.clone());
         let request = v1::AssignmentsRequest { session_id, epoch, network_digests };
         tokio::select! {
             failed = self.heartbeats(client.clone(), &first) => failed,
             failed = self.reports(client.clone(), &first) => failed,
             failed = self.assignments(client.clone(), request) => failed,
             failed = self.follow(news) => failed,
+            never = tunnel => match never {},
             never = keep_images(client.clone()) => match never {},
         }
     }
@@ -236,6 +255,11 @@ impl Simulated {
     ) -> Result<Infallible, Failure> {
         loop {
             self.to_report.notified().await;
+            if let Some(volumes) = self.take_volumes() {
+                let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+                let report = v1::ReportVolumesRequest { session_id, epoch, volumes };
+                while !succeeds(client.report_volumes(report.clone())).await {}
+            }
             let updates = self.take_unsent();
             if updates.is_empty() {
                 continue;
@@ -243,16 +267,17 @@ impl Simulated {
             let (session_id, epoch) = (session.session_id.clone(), session.epoch);
             let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
             let start = Instant::now();
-            while !matches!(
-                timeout(DEADLINE, client.update_task_status(report.clone())).await,
-                Ok(Ok(_))
-            ) {
-                sleep(random_below(BACKOFF.1)).await;
-            }
+            while !succeeds(client.update_task_status(report.clone())).await {}
             let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.tally.slowest_us.fetch_max(took, Relaxed);
             self.tally.reports.fetch_add(1, Relaxed);
         }
+    }
+
+    fn take_volumes(&self) -> Option<Vec<Vec<u8>>> {
+        let mut work = self.work();
+        let is_news = !std::mem::replace(&mut work.are_volumes_reported, true);
+        is_news.then(|| work.volumes.values().map(field::put_message).collect())
     }
 
     fn take_unsent(&self) -> Vec<Vec<u8>> {
@@ -287,7 +312,8 @@ impl Simulated {
             match update {
                 Update::Task(task) => match field::word::<TaskState>(task.desired, "desired")? {
                     desired if desired <= TaskState::Running => {
-                        self.advance(&mut work, task.id, desired)
+                        task.volumes.into_iter().for_each(|it| work.create_volume(it));
+                        self.advance(&mut work, task.id, desired);
                     }
                     _ if work.tasks.get(&task.id) == Some(&TaskState::Running) => {
                         work.stopping.entry(task.id).or_insert((index, Instant::now()));
@@ -347,6 +373,15 @@ impl Simulated {
     fn work(&self) -> MutexGuard<'_, Work> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Pauses after a call that has failed.
+async fn succeeds<T>(call: impl Future<Output = Result<T, Status>>) -> bool {
+    let has_succeeded = timeout(DEADLINE, call).await.is_ok_and(|answer| answer.is_ok());
+    if !has_succeeded {
+        sleep(random_below(BACKOFF.1)).await;
+    }
+    has_succeeded
 }
 
 async fn keep_images(mut client: Client) -> Infallible {
