@@ -267,6 +267,12 @@ async fn work_comes_from_a_follower_and_only_its_own_node_reports_on_it() {
     assert_eq!(state(), TaskState::Assigned);
     assert_eq!(code(session.report(task)).await, Code::Ok);
     assert_eq!(state(), TaskState::Running, "a report is answered when it is agreed on");
+
+    let before = follower.snapshot().applied();
+    for _ in 0..10 {
+        session.report(task).await.unwrap();
+    }
+    assert!(follower.snapshot().applied() < before + 10, "a repeated report is no log entry");
     many.end().await;
 }
 
