@@ -32,11 +32,12 @@ use tonic::service::{Interceptor, Routes};
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
+use tower::util::MapResponseLayer;
 
 use crate::access::{self, Access};
 use crate::ca::{Ca, docker_certificate};
 use crate::call_limits::CallLimits;
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::{Dispatcher, message_body};
 use crate::managers::Managers;
 use crate::relay::{Forward, Relay};
 use crate::{Core, UserConnection, control_server};
@@ -105,6 +106,7 @@ impl CallerLimits {
             .initial_stream_window_size(self.window)
             .initial_connection_window_size(self.window)
             .layer(CallLimits::new(self.in_progress, self.deadline))
+            .layer(MapResponseLayer::new(message_body::install))
             .add_routes(routes);
         Box::pin(server.serve_with_incoming_shutdown(connections, stopping.cancelled_owned()))
     }

@@ -14,9 +14,10 @@ use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::{NodeId, Task, TaskId, TaskState};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use tonic::codegen::Bytes;
 
+use super::message_body::{Messages, encode};
 use super::networks::{NetworkChanges, SentNetworks};
 use super::payloads::SentPayloads;
 use super::proxy::SentProxy;
@@ -24,13 +25,11 @@ use super::sessions::{ChangeQueue, ChangeSet, Session};
 use super::{IN_FLIGHT, closed, volume_jobs};
 use crate::Core;
 
-type Message = Result<v1::AssignmentsMessage, Status>;
-
 pub(super) fn stream(
     core: Arc<Core>,
     live: Arc<Session>,
     networks: SentNetworks,
-) -> ReceiverStream<Message> {
+) -> Messages {
     let (sender, receiver) = mpsc::channel(IN_FLIGHT);
     let queue = live.begin_stream();
     core.tracker.clone().spawn(async move {
@@ -43,7 +42,7 @@ pub(super) fn stream(
         };
         let _ = sender.try_send(Err(why));
     });
-    ReceiverStream::new(receiver)
+    receiver
 }
 
 /// Sends changes until the stream is closed.
@@ -52,7 +51,7 @@ async fn feed(
     live: &Session,
     queue: &ChangeQueue,
     mut networks: SentNetworks,
-    sender: &mpsc::Sender<Message>,
+    sender: &mpsc::Sender<Result<Bytes, Status>>,
 ) {
     let (mut sent, mut proxy) = (Sent::default(), SentProxy::default());
     loop {
@@ -77,7 +76,7 @@ async fn feed(
         let has_networks = !networks.is_empty();
         let mut message = sent.next(&snapshot, live.node, &changes, networks);
         while let Some(next) = message {
-            if sender.send(Ok(next)).await.is_err() {
+            if sender.send(encode(&next)).await.is_err() {
                 return;
             }
             core.metrics.assignments.inc();

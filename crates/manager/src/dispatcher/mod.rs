@@ -10,6 +10,7 @@ pub(crate) mod assignments;
 mod attach;
 mod duplicate_identity;
 mod images;
+pub(crate) mod message_body;
 pub(crate) mod network_progress;
 pub(crate) mod networks;
 mod pacer;
@@ -106,7 +107,7 @@ fn heartbeat_ms(snapshot: &Snapshot) -> u32 {
 #[tonic::async_trait]
 impl v1::dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = ReceiverStream<Result<v1::SessionMessage, Status>>;
-    type AssignmentsStream = ReceiverStream<Result<v1::AssignmentsMessage, Status>>;
+    type AssignmentsStream = tokio_stream::Empty<Result<v1::AssignmentsMessage, Status>>;
 
     async fn session(
         &self,
@@ -167,7 +168,7 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         self.core.require_fit()?;
         let live = self.live(node, &request.session_id)?;
         let networks = networks::SentNetworks::resuming(&request.network_digests);
-        Ok(Response::new(assignments::stream(self.core.clone(), live, networks)))
+        Ok(message_body::response(assignments::stream(self.core.clone(), live, networks)))
     }
 
     async fn used_images(
