@@ -55,12 +55,12 @@ async fn feed(
 ) {
     let (mut sent, mut proxy) = (Sent::default(), SentProxy::default());
     loop {
-        let changes = tokio::select! {
+        let pacer = tokio::select! {
             biased;
             () = sender.closed() => return,
-            changes = queue.take() => changes,
-            () = core.sessions.turn_for_networks(queue) => ChangeSet::default(),
+            pacer = core.sessions.turn(queue) => pacer,
         };
+        let changes = queue.take();
         let snapshot = core.raft.snapshot();
         // The message claims to contain all changes up to its index, so wait until the tables of
         // networks have them too.
@@ -75,8 +75,12 @@ async fn feed(
         };
         let has_networks = !networks.is_empty();
         let mut message = sent.next(&snapshot, live.node, &changes, networks);
+        if message.is_none() {
+            pacer.refund();
+        }
         while let Some(next) = message {
-            if sender.send(encode(&next)).await.is_err() {
+            let encoded = encode(&next).inspect(|bytes| pacer.sent(bytes.len()));
+            if sender.send(encoded).await.is_err() {
                 return;
             }
             core.metrics.assignments.inc();

@@ -1,25 +1,67 @@
-//! Limits the messages that tell nodes about the tasks of other nodes.
+//! Limits the rate of assignments, so that they leave time for heartbeats and users.
 //!
-//! One changed task concerns every node on its networks, and each of them answers with a heartbeat.
-//! While a node waits for its turn, further changes join its next message. So the load of a manager
-//! has a bound, and in a large cluster the delay grows instead. A node's own tasks never wait.
+//! A message costs the manager about 0.1 ms, and so does each call with which the node answers it. While a
+//! stream waits for its turn, further changes join its next message. So the load of a manager has a
+//! bound, and in a large cluster the delay grows instead.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Time between two messages: 2,500 a second.
-const GAP: Duration = Duration::from_micros(400);
-/// Messages whose gaps add up to this time are sent at once: 250.
-const BURST: Duration = Duration::from_millis(100);
+use tokio::time::{Instant, sleep};
 
-/// The time at which all reserved turns are paid for.
-#[derive(Debug, Default)]
-pub(super) struct Pacer(Duration);
+/// Time between two messages about the tasks of other nodes: 1,600 a second.
+pub(super) const NETWORK_GAP: Duration = Duration::from_micros(625);
+/// Time between two messages about a node's own tasks: 800 a second. These also cause reports.
+pub(super) const OWN_GAP: Duration = Duration::from_micros(1250);
+/// A large message counts by its size instead: 500 MB a second.
+const PER_BYTE: Duration = Duration::from_nanos(2);
+/// Messages that are sent at once after a pause.
+const BURST: u32 = 250;
+
+/// A token bucket with a fair queue.
+#[derive(Debug)]
+pub(super) struct Pacer {
+    gap: Duration,
+    /// Held by the first stream that waits.
+    queue: tokio::sync::Mutex<()>,
+    /// When the bucket is full again.
+    full_at: Mutex<Instant>,
+}
 
 impl Pacer {
-    /// Reserves the next turn, and returns the time until it. `now` comes from a monotonic clock.
-    pub(super) fn reserve(&mut self, now: Duration) -> Duration {
-        self.0 = self.0.max(now) + GAP;
-        self.0.saturating_sub(now + BURST)
+    pub(super) fn new(gap: Duration) -> Self {
+        Self { gap, queue: tokio::sync::Mutex::default(), full_at: Mutex::new(Instant::now()) }
+    }
+
+    /// Waits until the caller may send a small message. A dropped future costs nothing.
+    pub(super) async fn turn(&self) {
+        let _first = self.queue.lock().await;
+        let wait = self.full_at().saturating_duration_since(Instant::now() + self.gap * BURST);
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+        self.charge(self.gap);
+    }
+
+    /// Charges the size of a message, as far as its turn has not paid for it.
+    pub(super) fn sent(&self, bytes: usize) {
+        let cost = PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.charge(cost.saturating_sub(self.gap));
+    }
+
+    /// Returns a turn in which there was nothing to send.
+    pub(super) fn refund(&self) {
+        let mut full_at = self.full_at();
+        *full_at = full_at.checked_sub(self.gap).unwrap_or(*full_at);
+    }
+
+    fn charge(&self, cost: Duration) {
+        let mut full_at = self.full_at();
+        *full_at = Instant::now().max(*full_at) + cost;
+    }
+
+    fn full_at(&self) -> MutexGuard<'_, Instant> {
+        self.full_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -27,14 +69,22 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    #[test]
-    fn small_cluster_never_waits_and_a_large_one_takes_turns() {
-        let mut pacer = Pacer::default();
+    #[tokio::test(start_paused = true)]
+    async fn time_grows_with_messages_and_bytes_beyond_the_burst() {
+        for (turns, bytes, tenths) in
+            [(250, 100, 0), (5000, 100, 29), (5000, 1_000_000, 98), (5000, 0, 0)]
+        {
+            let (pacer, began) = (Pacer::new(NETWORK_GAP), Instant::now());
 
-        let waits: Vec<Duration> = (0..5000).map(|_| pacer.reserve(Duration::ZERO)).collect();
+            for _ in 0..turns {
+                pacer.turn().await;
+                match bytes {
+                    0 => pacer.refund(),
+                    bytes => pacer.sent(bytes),
+                }
+            }
 
-        assert_eq!(waits.iter().filter(|it| it.is_zero()).count(), 250);
-        assert_eq!(waits.last(), Some(&Duration::from_millis(1900)));
-        assert!(pacer.reserve(Duration::from_secs(2)).is_zero());
+            assert_eq!(began.elapsed().as_millis() / 100, tenths, "{turns} of {bytes} bytes");
+        }
     }
 }

@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use super::duplicate_identity::BootIds;
 use super::network_progress::{NetworkLag, NetworkProgress, ReportedProgress};
 use super::networks::NetworkTables;
-use super::pacer::Pacer;
+use super::pacer::{NETWORK_GAP, OWN_GAP, Pacer};
 use super::report_rate_limit::ReportRateLimit;
 use super::session_check;
 use super::session_rate_limit::SessionRateLimit;
@@ -49,7 +49,9 @@ pub(crate) struct SessionRegistry {
     rate_limit: Mutex<SessionRateLimit>,
     report_rate_limit: Mutex<ReportRateLimit>,
     networks: Mutex<NetworkTables>,
-    pacer: Mutex<Pacer>,
+    /// Two queues, so that a node's own tasks do not wait behind the changes of a large network.
+    own_pacer: Pacer,
+    network_pacer: Pacer,
     /// Log index of the last batch that the tables of networks contain.
     followed: watch::Sender<u64>,
     /// Log index of the newest change of a network.
@@ -138,10 +140,8 @@ impl ChangeQueue {
         })
     }
 
-    /// Waits for changes and removes them from the queue. The future may be dropped and the call
-    /// repeated.
-    pub(crate) async fn take(&self) -> ChangeSet {
-        self.changed.notified().await;
+    /// Removes the changes from the queue.
+    pub(super) fn take(&self) -> ChangeSet {
         std::mem::take(&mut *lock(&self.changes))
     }
 
@@ -228,7 +228,8 @@ impl SessionRegistry {
             rate_limit: Mutex::new(SessionRateLimit::new()),
             report_rate_limit: Mutex::new(ReportRateLimit::new()),
             networks: Mutex::default(),
-            pacer: Mutex::default(),
+            own_pacer: Pacer::new(OWN_GAP),
+            network_pacer: Pacer::new(NETWORK_GAP),
             followed: watch::Sender::new(0),
             networks_changed: watch::Sender::new(0),
             reported_progress: Mutex::default(),
@@ -340,12 +341,20 @@ impl SessionRegistry {
         lock(&self.networks)
     }
 
-    /// Waits until a network of the stream has changed, and the [`Pacer`] lets it send.
-    pub(super) async fn turn_for_networks(&self, queue: &ChangeQueue) {
-        queue.networks_changed.notified().await;
-        let wait = lock(&self.pacer).reserve(boot_time());
-        if !wait.is_zero() {
-            tokio::time::sleep(wait).await;
+    /// Waits until the stream has changes, and a [`Pacer`] lets it send all of them. Returns that pacer.
+    pub(super) async fn turn(&self, queue: &ChangeQueue) -> &Pacer {
+        let own = async {
+            queue.changed.notified().await;
+            self.own_pacer.turn().await;
+        };
+        let networks = async {
+            queue.networks_changed.notified().await;
+            self.network_pacer.turn().await;
+        };
+        tokio::select! {
+            biased;
+            () = own => &self.own_pacer,
+            () = networks => &self.network_pacer,
         }
     }
 

@@ -16,6 +16,11 @@ fn carried(sessions: &SessionRegistry, node: NodeId, id: SessionId) -> Arc<Sessi
     sessions.carry(node, id, CancellationToken::new(), || Some(id)).unwrap()
 }
 
+async fn next(queue: &ChangeQueue) -> ChangeSet {
+    queue.changed.notified().await;
+    queue.take()
+}
+
 fn some(tasks: impl IntoIterator<Item = TaskId>) -> ChangeSet {
     ChangeSet { tasks: tasks.into_iter().collect(), ..ChangeSet::default() }
 }
@@ -54,12 +59,12 @@ fn a_stream_begins_with_everything_and_then_takes_each_mark_once() {
 
     let queue = live.begin_stream();
 
-    assert_eq!(queue.take().now_or_never(), Some(ChangeSet::all()));
+    assert_eq!(next(&queue).now_or_never(), Some(ChangeSet::all()));
     live.mark(first);
     live.mark(second);
     live.mark(first);
-    assert_eq!(queue.take().now_or_never(), Some(some([first, second])));
-    assert_eq!(queue.take().now_or_never(), None);
+    assert_eq!(next(&queue).now_or_never(), Some(some([first, second])));
+    assert_eq!(next(&queue).now_or_never(), None);
 }
 
 #[test]
@@ -68,17 +73,17 @@ fn marks_go_to_the_newest_stream_even_while_an_older_one_waits() {
     let live = carried(&sessions, source.draw(), source.draw());
     let [task] = ids();
     let older = live.begin_stream();
-    older.take().now_or_never();
-    let mut waiting = Box::pin(older.take());
+    next(&older).now_or_never();
+    let mut waiting = Box::pin(next(&older));
     assert!((&mut waiting).now_or_never().is_none());
 
     let newer = live.begin_stream();
-    newer.take().now_or_never();
+    next(&newer).now_or_never();
     live.mark(task);
 
     assert!(older.replaced.is_cancelled());
     assert_eq!(waiting.now_or_never(), None);
-    assert_eq!(newer.take().now_or_never(), Some(some([task])));
+    assert_eq!(next(&newer).now_or_never(), Some(some([task])));
 }
 
 #[test]
@@ -86,14 +91,14 @@ fn a_slow_stream_costs_a_bounded_number_of_marks_and_loses_none() {
     let (sessions, mut source) = (SessionRegistry::new(), IdSource::seeded(1));
     let live = carried(&sessions, source.draw(), source.draw());
     let queue = live.begin_stream();
-    queue.take().now_or_never();
+    next(&queue).now_or_never();
 
     for task in ids::<{ MAX_MARKS + 10 }>() {
         live.mark(task);
         assert!(lock(&queue.changes).tasks.len() <= MAX_MARKS);
     }
 
-    assert_eq!(queue.take().now_or_never(), Some(ChangeSet::all()));
+    assert_eq!(next(&queue).now_or_never(), Some(ChangeSet::all()));
 }
 
 fn node(id: NodeId, session: SessionId, state: NodeState) -> Node {
