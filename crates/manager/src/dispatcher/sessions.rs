@@ -8,7 +8,7 @@
 
 pub(crate) mod follow;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -35,15 +35,15 @@ use crate::leader::heartbeat_timeout::Liveness;
 const MAX_MARKS: usize = 4096;
 /// Shortest interval between two computations of [`Sessions::networks_everywhere`].
 const EVERYWHERE_EVERY: Duration = Duration::from_millis(20);
-/// What each node adds to that interval, so that the computation takes about 1 % of a core.
-const EVERYWHERE_PER_NODE: Duration = Duration::from_micros(50);
+/// What each node adds to that interval, so that the computation takes about 2 % of a core.
+const EVERYWHERE_PER_NODE: Duration = Duration::from_micros(100);
 /// Maximum number of connections of a session. Broken connections count until they are detected.
 pub(crate) const MAX_CONNECTIONS: usize = 4;
 
 /// The sessions of this manager.
 #[derive(Debug)]
 pub(crate) struct SessionRegistry {
-    sessions: Mutex<BTreeMap<NodeId, Arc<Session>>>,
+    sessions: Mutex<HashMap<NodeId, Arc<Session>>>,
     liveness: Mutex<Liveness>,
     boot_ids: Mutex<BootIds>,
     rate_limit: Mutex<SessionRateLimit>,
@@ -222,7 +222,7 @@ impl Session {
 impl SessionRegistry {
     pub(crate) fn new() -> Self {
         Self {
-            sessions: Mutex::new(BTreeMap::new()),
+            sessions: Mutex::default(),
             liveness: Mutex::new(Liveness::new()),
             boot_ids: Mutex::new(BootIds::new()),
             rate_limit: Mutex::new(SessionRateLimit::new()),
@@ -430,12 +430,14 @@ impl SessionRegistry {
         self.followed.send_replace(batch.index);
     }
 
-    fn note(&self, batch: &Batch) {
+    pub(super) fn note(&self, batch: &Batch) {
         if batch.events.iter().any(super::proxy::changes_routes) {
             lock(&self.sessions).values().for_each(|live| live.mark_routes());
         }
         for event in &batch.events {
             match event {
+                Event::Updated { old: Object::Task(old), new: Object::Task(new) }
+                    if assigned_part(old) == assigned_part(new) => {}
                 Event::Updated { new: Object::Task(task), .. }
                 | Event::Created(Object::Task(task))
                 | Event::Removed(Object::Task(task)) => self.task_changed(task),
@@ -546,6 +548,11 @@ impl SessionRegistry {
     fn everything_changed(&self) {
         lock(&self.sessions).values().for_each(|live| live.mark_all());
     }
+}
+
+/// What the assignment of a node depends on. Most reports change none of it.
+fn assigned_part(task: &Task) -> (u64, Option<NodeId>, bool, bool) {
+    (task.meta.decided_version, task.node, task.may_run(), task.status.state.is_terminal())
 }
 
 /// The value is valid even if another thread panicked while it held the lock.

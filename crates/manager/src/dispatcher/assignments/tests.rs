@@ -119,10 +119,20 @@ async fn own_status_is_not_echoed_and_removal_is_sent_once() {
     };
     assert!(next(&world, &ChangeSet::all()).is_some());
 
-    for state in [TaskState::Running, TaskState::Failed] {
+    let closed = tokio_util::sync::CancellationToken::new();
+    let live = world.core.sessions.carry(node, session, closed, || Some(session)).unwrap();
+    let (queue, (_, mut watch)) = (live.begin_stream(), world.core.raft.watch());
+    assert_eq!(queue.take(), ChangeSet::all());
+
+    for (state, queued) in
+        [(TaskState::Running, ChangeSet::default()), (TaskState::Failed, of(first))]
+    {
         let status = TaskStatus { state, ..TaskStatus::default() };
         let observe = ObserveTask { task: first, node, session, status };
         world.change(Change::ObserveTask(Box::new(observe))).await;
+        let batch = watch.next().await.unwrap();
+        world.core.sessions.note(&batch);
+        assert_eq!(queue.take(), queued, "only an end changes the node's secrets and networks");
         assert_eq!(next(&world, &of(first)), None, "{state}");
         assert_eq!(next(&world, &ChangeSet::all()), None, "{state}");
     }
