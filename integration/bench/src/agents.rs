@@ -7,6 +7,7 @@
 pub(crate) mod simulated;
 mod tunnels;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -54,7 +55,7 @@ fn measure(node: &Node, token: &str, count: u32, time: Duration) -> Result<(), F
         let control = Control::of(&node.dir().join("state")).map_err(|why| why.to_string());
         control?.create_everywhere().await?;
         let (tally, start) = (Tally::new(count), Instant::now());
-        join(token, count, &tally, |node| _ = tokio::spawn(keep_reporting(node))).await?;
+        join(token, 0..count, &tally, |node| _ = tokio::spawn(keep_reporting(node))).await?;
         let rate = f64::from(count) / start.elapsed().as_secs_f64();
         figure(&format!("agents_{count}_admitted"), rate, "1/s");
         let deadline = Instant::now() + READY;
@@ -111,10 +112,10 @@ async fn keep_reporting(node: Arc<Simulated>) {
     }
 }
 
-/// Lets so many nodes in. Each lives from then on, until the runtime ends.
+/// Lets the nodes with these numbers in. Each lives from then on, until the runtime ends.
 pub(crate) async fn join(
     token: &str,
-    count: u32,
+    numbers: Range<u32>,
     tally: &Arc<Tally>,
     mut joined: impl FnMut(Arc<Simulated>),
 ) -> Result<(), Failure> {
@@ -125,7 +126,7 @@ pub(crate) async fn join(
         tokio::spawn(node.clone().live(calls.clone()));
         joined(node);
     };
-    for number in 0..count {
+    for number in numbers {
         if joining.len() >= MAX_CONCURRENT_JOINS
             && let Some(simulated) = joining.join_next().await
         {

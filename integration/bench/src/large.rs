@@ -2,7 +2,7 @@
 //! services, networks, volumes and users.
 //!
 //! `BENCH_NODES` sets another number of nodes, and everything else grows with it. `BENCH_HEARTBEAT` sets
-//! the heartbeat period, such as `10s`. Each phase prints its figures as soon as it ends.
+//! another heartbeat period than `5s`. Each phase prints its figures as soon as it ends.
 
 mod reads;
 mod workload;
@@ -27,6 +27,8 @@ use crate::{Effort, Outcome};
 
 /// The smallest cluster that has all kinds of services.
 const MIN_NODES: u32 = 20;
+/// Clients that create services at once.
+const CLIENTS: usize = 4;
 /// How long a phase may take.
 const DEADLINE: Duration = Duration::from_secs(240);
 /// Time between two looks at a condition.
@@ -41,7 +43,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     };
     let nodes =
         std::env::var("BENCH_NODES").map_or(Ok(nodes), |it| it.parse::<u32>())?.max(MIN_NODES);
-    let period = std::env::var("BENCH_HEARTBEAT").unwrap_or_else(|_| "2s".to_owned());
+    let period = std::env::var("BENCH_HEARTBEAT").unwrap_or_else(|_| "5s".to_owned());
     let node = Node::start_with(&["--metrics-addr", &format!("127.0.0.1:{METRICS}")]);
     let _ =
         node.swarm(&["init", "--availability", "drain", "--dispatcher-heartbeat", &period]).ok();
@@ -65,21 +67,30 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     async fn phases(&self, token: &str, idle: Duration) -> Result<(), Failure> {
-        let mut control =
-            Control::of(&self.node.dir().join("state")).map_err(|it| it.to_string())?;
-        workload::widen_ingress(&mut control).await?;
-        let (nodes, mut services) = (self.nodes, Vec::new());
+        let mut control = self.control()?;
+        workload::remove_ingress(&mut control).await?;
+        let (nodes, mut services) = (self.nodes, Vec::<Service>::new());
         let tasks = u64::from(nodes * workload::TASKS_PER_NODE);
 
         self.phase("join", async {
-            join(token, nodes, &self.tally, drop).await?;
+            join(token, 0..nodes - 1, &self.tally, drop).await?;
+            self.settle_nodes(nodes - 1, 0).await
+        })
+        .await?;
+        self.phase("ingress", async {
+            workload::create_ingress(&mut control).await?;
+            self.settle_nodes(nodes - 1, 0).await
+        })
+        .await?;
+        self.phase("one_node", async {
+            join(token, nodes - 1..nodes, &self.tally, drop).await?;
             self.settle(0).await
         })
         .await?;
         self.phase("deploy", async {
-            for number in 0..workload::services(nodes) {
-                services.push(workload::create(&mut control, nodes, number).await?);
-            }
+            let created: [Service; CLIENTS] =
+                tokio::try_join!(self.deploy(0), self.deploy(1), self.deploy(2), self.deploy(3))?.into();
+            services.extend(created);
             self.settle(tasks).await?;
             while reads::running_tasks()? < tasks {
                 sleep(POLL).await;
@@ -99,6 +110,20 @@ impl Cluster<'_> {
         let down = self.node.log().matches("node is down").count();
         figure("large_nodes_declared_down", down as f64, "nodes");
         Ok(())
+    }
+
+    fn control(&self) -> Result<Control, Failure> {
+        Control::of(&self.node.dir().join("state")).map_err(|it| it.to_string().into())
+    }
+
+    /// Creates the services of one of the [`CLIENTS`], and returns that with the number `first`.
+    async fn deploy(&self, first: u32) -> Result<Service, Failure> {
+        let mut control = self.control()?;
+        let service = workload::create(&mut control, self.nodes, first).await?;
+        for number in (first..workload::services(self.nodes)).step_by(CLIENTS).skip(1) {
+            workload::create(&mut control, self.nodes, number).await?;
+        }
+        Ok(service)
     }
 
     /// Fails if a node without a task on the service's network gets a message.
@@ -151,11 +176,15 @@ impl Cluster<'_> {
         self.finish("restart", began, self.settle(tasks)).await
     }
 
-    /// Waits until all nodes have a session, so many tasks run, and no more messages come.
     async fn settle(&self, tasks: u64) -> Result<(), Failure> {
+        self.settle_nodes(self.nodes, tasks).await
+    }
+
+    /// Waits until so many nodes have a session, so many tasks run, and no more messages come.
+    async fn settle_nodes(&self, nodes: u32, tasks: u64) -> Result<(), Failure> {
         let tally = &self.tally;
         loop {
-            let is_connected = || tally.connected.load(Relaxed) == u64::from(self.nodes);
+            let is_connected = || tally.connected.load(Relaxed) == u64::from(nodes);
             self.until(|| is_connected() && tally.running.load(Relaxed) == tasks).await;
             let before = (self.bytes(), tally.reports.load(Relaxed));
             sleep(SILENCE).await;

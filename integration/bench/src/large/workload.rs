@@ -35,13 +35,17 @@ pub(super) fn replicas(nodes: u32, number: u32) -> u32 {
     }
 }
 
-/// The default ingress network has addresses for 4,094 nodes and tasks.
-pub(super) async fn widen_ingress(control: &mut Control) -> Result<(), Failure> {
+/// The default ingress network has addresses for only 4,094 nodes and tasks.
+pub(super) async fn remove_ingress(control: &mut Control) -> Result<(), Failure> {
     let listed = control.client.list_networks(v1::ListNetworksRequest::default()).await?;
     for network in listed.into_inner().networks {
         let request = v1::RemoveNetworkRequest { request_id: request_id(control), id: network.id };
         control.client.remove_network(request).await?;
     }
+    Ok(())
+}
+
+pub(super) async fn create_ingress(control: &mut Control) -> Result<(), Failure> {
     let spec = NetworkSpec { ingress: true, ..network_spec("ingress", Some("100.64.0.0/16"))? };
     create_network(control, &spec).await.map(drop)
 }
@@ -100,7 +104,7 @@ fn service_spec(mut spec: ServiceSpec, nodes: u32, number: u32, network: Network
     let target = NetworkTarget::Network(network);
     spec.task.networks = vec![NetworkAttachmentConfig { target, ..Default::default() }];
     spec.update = Some(UpdateConfig {
-        parallelism: (nodes / 10).into(),
+        parallelism: (nodes / 10).max(10).into(),
         monitor: std::time::Duration::from_secs(1),
         ..UpdateConfig::default()
     });
