@@ -14,6 +14,14 @@ pub const MISSED_HEARTBEATS: u32 = 3;
 /// How late a check may be before it counts as a pause.
 const SLACK: Duration = Duration::from_millis(500);
 
+/// What each node adds to [`reconnect_time`]. Its handshake, session and first assignment take less.
+const RECONNECT_PER_NODE: Duration = Duration::from_millis(10);
+
+/// How long a new leader waits before the grace periods start. All nodes may have to connect to it at once.
+pub(super) fn reconnect_time(nodes: usize) -> Duration {
+    RECONNECT_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX)
+}
+
 /// Last heartbeats, and the start of the grace period of each node.
 #[derive(Debug, Default)]
 pub struct Liveness {
@@ -77,10 +85,11 @@ impl Liveness {
         Some(now.saturating_sub(last.at))
     }
 
-    /// Starts the checks of a new leader. Every node gets a full grace period.
-    pub fn begin(&mut self, now: Duration) {
+    /// Starts the checks of a new leader. Every node gets a full grace period after `from`, which may
+    /// be in the future.
+    pub fn begin(&mut self, from: Duration) {
         self.judged.clear();
-        self.last_tick = Some(now);
+        self.last_tick = Some(from);
     }
 
     /// Stops the checks when leadership is lost.
@@ -214,6 +223,17 @@ pub(crate) mod tests {
         assert_eq!(tick(&mut watch, &node, 500, 7_000), []);
         let verdict = Silent { node: node.id, session: Some(session) };
         assert_eq!(tick(&mut watch, &node, 7_500, 7_500), [verdict]);
+    }
+
+    #[test]
+    fn new_leader_of_a_large_cluster_waits_until_all_nodes_can_be_back() {
+        let node = node(&mut IdSource::seeded(1));
+        let mut watch = Liveness::new();
+
+        watch.begin(reconnect_time(5000));
+
+        assert_eq!(tick(&mut watch, &node, 500, 56_000), []);
+        assert_eq!(tick(&mut watch, &node, 56_500, 56_500).len(), 1);
     }
 
     /// Heartbeats through other managers may be late and out of order.

@@ -10,7 +10,7 @@ use swarm_types::{Change, Group, IdSource, NodeId};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::eviction_limiter::{self, Alarm, EvictionLimiter};
-use super::heartbeat_timeout::MISSED_HEARTBEATS;
+use super::heartbeat_timeout::{MISSED_HEARTBEATS, reconnect_time};
 use super::manager_reachability::{ReachabilityChange, UnreachableManagers};
 use super::stopped_nodes;
 use crate::Core;
@@ -44,14 +44,15 @@ pub(crate) async fn run(core: Arc<Core>) {
             core.leader_contact().leads(boot_time());
         }
         if term != Some(now) {
+            began = boot_time() + reconnect_time(core.raft.snapshot().nodes().count());
             let mut liveness = core.sessions.liveness();
             if leads {
-                liveness.begin(boot_time());
+                liveness.begin(began);
                 limiter.begin(&eviction_limiter::lost(&core.raft.snapshot()), boot_time());
             } else {
                 liveness.end()
             }
-            (term, began, unreachable) = (Some(now), boot_time(), UnreachableManagers::default());
+            (term, unreachable) = (Some(now), UnreachableManagers::default());
         }
         if leads {
             listen(&core, &mut unreachable);
@@ -79,7 +80,7 @@ fn listen(core: &Core, unreachable: &mut UnreachableManagers) {
     }
 }
 
-/// The changes that declare nodes down now. `began` is the start of this leadership.
+/// The changes that declare nodes down now. `began` is the start of the first grace period.
 fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(NodeId, Change)> {
     let snapshot = core.raft.snapshot();
     let Some(cluster) = snapshot.cluster() else { return Vec::new() };
