@@ -89,7 +89,8 @@ impl Cluster<'_> {
         .await?;
         self.phase("deploy", async {
             let created: [Service; CLIENTS] =
-                tokio::try_join!(self.deploy(0), self.deploy(1), self.deploy(2), self.deploy(3))?.into();
+                tokio::try_join!(self.deploy(0), self.deploy(1), self.deploy(2), self.deploy(3))?
+                    .into();
             services.extend(created);
             self.settle(tasks).await?;
             while reads::running_tasks()? < tasks {

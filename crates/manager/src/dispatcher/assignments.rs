@@ -25,11 +25,7 @@ use super::sessions::{ChangeQueue, ChangeSet, Session};
 use super::{IN_FLIGHT, closed, volume_jobs};
 use crate::Core;
 
-pub(super) fn stream(
-    core: Arc<Core>,
-    live: Arc<Session>,
-    networks: SentNetworks,
-) -> Messages {
+pub(super) fn stream(core: Arc<Core>, live: Arc<Session>, networks: SentNetworks) -> Messages {
     let (sender, receiver) = mpsc::channel(IN_FLIGHT);
     let queue = live.begin_stream();
     core.tracker.clone().spawn(async move {

@@ -132,7 +132,8 @@ impl ImageSources {
         }
         let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
         let mut holders = self.holders_to_keep(&images).await;
-        let surveyed = images.into_iter().map(|it| holders.remove_entry(&it).unwrap_or((it, vec![])));
+        let surveyed =
+            images.into_iter().map(|it| holders.remove_entry(&it).unwrap_or((it, vec![])));
         keepers.decide(&self.core.raft.snapshot(), surveyed, Instant::now());
         keepers.of(node)
     }
