@@ -241,7 +241,7 @@ pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
 /// Creates the pair of links, and sets up its end in the namespace.
 fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task) -> Vec<Op> {
     let mut ops = Vec::new();
-    let whole = seen.port.is_some() && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));
+    let whole = seen.port.as_ref().is_some_and(|it| !is_retired(it)) && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));
     let fresh = Task::default();
     let seen =
         if whole { seen } else { &Task { bridge: seen.bridge, port: seen.port.clone(), ..fresh } };
@@ -300,7 +300,7 @@ pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task, ending: Ending)
         lease.and_then(Lease::on_bridge).filter(|_| is_locked && ending == Ending::Retire);
     if let Some((address, mac)) = retires {
         ops.extend([Op::Unpin(address), Op::Retire(link_of(id), mac)]);
-    } else if seen.port.is_some() {
+    } else if seen.port.as_ref().is_some_and(|it| !is_retired(it)) {
         ops.push(Op::DeleteLink(link_of(id)));
         ops.extend(lease.and_then(|lease| lease.address).map(Op::Unpin));
     }
@@ -311,9 +311,12 @@ pub(crate) fn gone(id: &str, lease: Option<&Lease>, seen: &Task, ending: Ending)
 /// Steps that remove the links of retired namespaces, except the `held` ones. Such a link stays by
 /// itself if another program holds the namespace.
 pub(crate) fn abandoned(seen: &ObservedHost, held: &BTreeSet<String>) -> Vec<Op> {
-    let retired = seen.ports.iter().filter(|link| link.alias == names::RETIRED);
-    let abandoned = retired.filter(|link| !held.contains(&link.name));
+    let abandoned = seen.ports.iter().filter(|link| is_retired(link) && !held.contains(&link.name));
     abandoned.map(|link| Op::DeleteLink(link.name.clone())).collect()
+}
+
+fn is_retired(port: &Link) -> bool {
+    port.alias == names::RETIRED
 }
 
 /// Whether clients could keep sending to a removed address, as with UDP. TCP connections fail

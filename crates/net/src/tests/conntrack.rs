@@ -129,6 +129,8 @@ fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     let host = node.netns.clone();
     let port = || links(Some(&host)).into_iter().find(|link| link.name == names::link("old"));
 
+    // The agent repeats the call when it removes the task.
+    node.detach("old");
     node.detach("old");
 
     assert!(port().unwrap().up);
