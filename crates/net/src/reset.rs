@@ -75,7 +75,7 @@ fn candidates(
     let mut connections = Vec::new();
     if let Some(flows) = flows.filter(|flows| flows.len() <= MAX_LOOKUPS) {
         for flow in flows {
-            connections.extend(conntrack::lookup(nft, flow)?);
+            connections.extend(conntrack::lookup(nft, TCP, flow)?);
         }
     } else {
         for filter in filters {
@@ -95,7 +95,7 @@ fn candidates(
 pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Result<()> {
     let is_open = |it: &Connection| it.protocol == TCP && !it.closed;
     for reply in ended.iter().filter(|it| is_open(it)).map(|it| it.call.reversed()) {
-        let found = conntrack::lookup(nft, reply)?;
+        let found = conntrack::lookup(nft, TCP, reply)?;
         let Some(client) = found.filter(|it| is_open(it) && it.reply == reply) else { continue };
         // If the entry is gone, the client has opened a new connection from the same port.
         if !conntrack::delete(nft, &client)? {

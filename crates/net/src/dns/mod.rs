@@ -39,6 +39,8 @@ pub(crate) use sockets::no_redirect;
 
 use crate::cluster::ClusterNetwork;
 use crate::error::NetError;
+use crate::netlink::Socket;
+use crate::netlink::conntrack::{self, Flow, UDP};
 use files::Files;
 
 /// Longest wait until the resolver answers in a task's namespace.
@@ -139,15 +141,27 @@ fn with_task_files<T>(change: impl FnOnce() -> T) -> T {
 
 /// Sends queries until there is an answer, each from a new port. The kernel remembers where it sent
 /// the first packet from a port, and sends later packets there too.
+///
+/// No query stays in conntrack, and none is sent before the rule exists. Such an entry would cost a walk
+/// of the table, see decision 45.
 fn await_answer(deadline: Instant) -> io::Result<()> {
     let longest = Duration::from_millis(50);
     let mut pauses = backoff::pauses(Duration::from_millis(1), longest);
+    let mut nft = Socket::open()?;
+    while !sockets::is_redirected(&mut nft)? && Instant::now() < deadline {
+        std::thread::sleep(pauses.next().unwrap_or(longest));
+    }
     loop {
         let pause = pauses.next().unwrap_or(longest);
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.connect((ADDRESS, sockets::PORT))?;
         socket.set_read_timeout(Some(pause))?;
         let answered = socket.send(PROBE).and_then(|_| socket.recv(&mut [0; 512]));
+        let from = socket.local_addr()?;
+        let query = Flow { from: (from.ip(), from.port()), to: (ADDRESS.into(), sockets::PORT) };
+        if let Some(entry) = conntrack::lookup(&mut nft, UDP, query)? {
+            conntrack::delete(&mut nft, &entry)?;
+        }
         match answered {
             Ok(_) => return Ok(()),
             Err(_) if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),

@@ -13,7 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::error::NetError;
 use crate::netlink::conntrack::{Connection, Filter, TCP, UDP};
 use crate::netlink::nft::expr::Expr;
-use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
+use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
 use crate::netlink::{Socket, conntrack};
 use crate::netns::{self, on_thread};
 
@@ -105,6 +105,11 @@ pub(crate) fn no_redirect() -> Table {
     Table { family: Family::Inet, name: TABLE, chains: Vec::new() }
 }
 
+/// Whether the socket's namespace has the rule of [`redirect`].
+pub(super) fn is_redirected(socket: &mut Socket) -> io::Result<bool> {
+    Ok(!nft::own_rules(socket, Family::Inet, TABLE)?.is_empty())
+}
+
 /// Redirects queries in the calling thread's namespace to `port`.
 pub(super) fn redirect(port: u16) -> io::Result<()> {
     let to = |protocol| ((protocol, PORT), (ADDRESS, port));
@@ -113,7 +118,8 @@ pub(super) fn redirect(port: u16) -> io::Result<()> {
     let chain = RuleChain::base("output", "nat", Hook::Output, -100, vec![rule]);
     let mut socket = Socket::open()?;
     let table = Table { family: Family::Inet, name: TABLE, chains: vec![chain] };
-    if table.sync(&mut socket)? && conntrack::count() != Some(0) {
+    let is_used = conntrack::count() != Some(0);
+    if table.sync(&mut socket)? && is_used {
         // Conntrack applies NAT rules only to the first packet of a flow. Without this, later queries from
         // the client port of a query that came before the rule would be refused, too.
         let is_refused = |flow: &Connection| {

@@ -142,8 +142,8 @@ pub(crate) fn count() -> Option<usize> {
     sysctl::read("net/netfilter/nf_conntrack_count")?.parse().ok()
 }
 
-/// The TCP connection that has this flow as one of its directions, unless it is in TIME_WAIT.
-pub(crate) fn lookup(socket: &mut Socket, flow: Flow) -> io::Result<Option<Connection>> {
+/// The connection that has this flow as one of its directions, unless it is in TIME_WAIT.
+pub(crate) fn lookup(socket: &mut Socket, protocol: u8, flow: Flow) -> io::Result<Option<Connection>> {
     let address = |ip: Message, kind: u16, address: IpAddr| match address {
         IpAddr::V4(address) => ip.attr(kind, &address.octets()),
         IpAddr::V6(address) => ip.attr(kind + 2, &address.octets()),
@@ -152,7 +152,7 @@ pub(crate) fn lookup(socket: &mut Socket, flow: Flow) -> io::Result<Option<Conne
     let request = Message::new(GET, 0, &family).nest(TUPLE_ORIG, |tuple| {
         let tuple = tuple.nest(IP, |ip| address(address(ip, 1, flow.from.0), 2, flow.to.0));
         tuple.nest(PROTO, |proto| {
-            let proto = proto.attr(1, &[TCP]).attr(2, &flow.from.1.to_be_bytes());
+            let proto = proto.attr(1, &[protocol]).attr(2, &flow.from.1.to_be_bytes());
             proto.attr(3, &flow.to.1.to_be_bytes())
         })
     });
