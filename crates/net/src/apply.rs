@@ -20,7 +20,7 @@ use crate::netlink::nft::{self, Family};
 use crate::netlink::route::{self, Pair, RouteSocket};
 use crate::netlink::{Message, conntrack};
 use crate::observe::{Inside, Kernel};
-use crate::{mac, netns, ruleset, sysctl};
+use crate::{mac, netns, retired, ruleset, sysctl};
 
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_micros(500);
@@ -53,6 +53,7 @@ fn step(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
     match op {
         Op::MakeNetns => {
             let netns = netns::make(scope.netns)?;
+            sysctl::write(retired::TIME_WAIT.0, retired::TIME_WAIT.1)?;
             kernel.entered(netns)
         }
         Op::RemoveNetns => netns::remove(scope.netns),

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::netlink::conntrack;
+use crate::netlink::{Socket, conntrack};
 use crate::{names, netns};
 
 /// From this number of entries on, a walk takes several milliseconds.
@@ -25,6 +25,9 @@ const MAX_NAMESPACES: usize = 256;
 const BATCH: usize = 192;
 /// A bridge takes 1,023 ports. The rest is for new tasks, while the kernel removes namespaces.
 const MAX_PORTS: usize = 896;
+/// The sysctl for the seconds that a task's namespace tracks a closed TCP connection. The entry only
+/// serves a repeated FIN. With the default of 120, most namespaces of a batch would have entries.
+pub(crate) const TIME_WAIT: (&str, &str) = ("net/netfilter/nf_conntrack_tcp_timeout_time_wait", "10");
 /// Shortest time between two visits of all namespaces.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -65,9 +68,15 @@ impl Retired {
 
     /// Removes namespaces if there are too many, on a host with this number of tasks.
     pub(crate) fn trim(&self, tasks: usize) {
-        let mut all = self.all();
-        let count = surplus(all.len(), tasks);
-        all.drain(..count);
+        let batch: Vec<_> = {
+            let mut all = self.all();
+            let count = surplus(all.len(), tasks);
+            all.drain(..count).collect()
+        };
+        if !batch.is_empty() {
+            // A failure only costs time.
+            let _ = Socket::open().and_then(|mut socket| conntrack::reap(&mut socket));
+        }
     }
 
     /// Removes all namespaces if the host is no longer busy.

@@ -137,6 +137,12 @@ pub(crate) fn connections(socket: &mut Socket, filter: Filter) -> io::Result<Vec
     Ok(all.filter(|connection| filter.matches(connection)).collect())
 }
 
+/// Frees the expired entries of all namespaces, with one walk. The kernel does that during any dump,
+/// and else only within a minute.
+pub(crate) fn reap(socket: &mut Socket) -> io::Result<()> {
+    connections(socket, Filter::CalledBy(Ipv4Addr::BROADCAST)).map(drop)
+}
+
 /// Number of entries in the calling thread's namespace; `None` if the kernel does not tell.
 pub(crate) fn count() -> Option<usize> {
     sysctl::read("net/netfilter/nf_conntrack_count")?.parse().ok()
