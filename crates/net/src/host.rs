@@ -303,7 +303,7 @@ impl HostNetwork {
         let networks = lease.as_ref().map(|lease| lease.networks.clone()).unwrap_or_default();
         let netns = self.namespaces.join(names::netns(id));
         let is_external = lease.as_ref().is_some_and(|lease| lease.external.is_some());
-        let retired = match !is_external && self.retired.is_busy(&self.namespaces) {
+        let retired = match !is_external && self.is_busy() {
             true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))?,
             false => None,
         };
@@ -320,6 +320,11 @@ impl HostNetwork {
         }
         self.sync_ipv6_if_used()?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
+    }
+
+    /// Whether this host tracks so many connections that a walk of the table is expensive.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.retired.is_busy(&self.namespaces)
     }
 
     fn trim_retired(&self) {

@@ -4,7 +4,7 @@
 mod incremental;
 mod overlays;
 pub(crate) mod state;
-mod sweep;
+pub(crate) mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 
 use ipnetwork::Ipv4Network;
 
+use self::sweep::Sweep;
 use crate::cluster::ClusterNetwork;
 use crate::error::{NetError, Outcome};
 use crate::host::HostNetwork;
@@ -39,11 +40,11 @@ impl HostNetwork {
         networks: Named,
     ) -> (Result<(), NetError>, BTreeSet<Ipv4Addr>) {
         let before = self.networks.named().clone().unwrap_or_default();
-        let vacated = without_reused(&before, &networks, &self.networks.stale().ended);
+        let vacated = without_reused(&before, &networks, &self.unswept());
         let Some(vacated) = vacated else { return self.change_networks(networks) };
         // Connections to the earlier task of an address must end before they can reach the new one.
         let (removed, mut leaving) = self.change_networks(vacated);
-        let swept = self.sweep();
+        let swept = self.sweep(Sweep::Complete);
         let (applied, more) = self.change_networks(networks);
         leaving.extend(more);
         (removed.and(swept).and(applied), leaving)

@@ -125,11 +125,6 @@ impl Stale {
         self.is_in(&self.ended, address)
     }
 
-    /// Whether a task on this network may have ended.
-    pub(crate) fn has_ended_on(&self, network: &ClusterNetwork) -> bool {
-        !self.unlisted.is_empty() || self.ended.iter().any(|it| network.subnet.contains(*it))
-    }
-
     /// Filters that find every connection that does not stay, in a namespace with `count` entries.
     pub(crate) fn filters(&self, count: usize, with_ipv6: bool) -> Vec<Filter> {
         /// For each filter the kernel walks its whole table. That costs about as much as reading

@@ -13,7 +13,7 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use swarm_types::text::with_causes;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout_at};
 use tracing::{error, info};
 
 use crate::error::NetError;
@@ -23,6 +23,7 @@ use crate::netlink::message::Answer;
 use crate::netlink::route::{Link, Links};
 use crate::netlink::{Socket, ipsec, neighbour, nft};
 use crate::netns::{THREAD, on_thread};
+use crate::networks::sweep::Sweep;
 use crate::shared::{REPLIES, Shared};
 use crate::{host_checks, overlay};
 
@@ -64,14 +65,18 @@ impl Watch {
 /// Ends connections to removed tasks, soon after each change.
 async fn sweep(shared: Arc<Shared>) {
     loop {
-        shared.stale.notified().await;
+        let changed = shared.stale.notified();
+        match shared.host.postponed_until() {
+            Some(until) => timeout_at(until.into(), changed).await.unwrap_or_default(),
+            None => changed.await,
+        }
         sleep(REPLIES).await;
         let start = Instant::now();
         // A sweep takes no turn, because it would delay the next change of the networks. This node
         // would then send clients to tasks that have stopped.
         let sweeper = Arc::clone(&shared);
         // Errors are logged.
-        let swept = on_thread(move || sweeper.host.sweep()).await;
+        let swept = on_thread(move || sweeper.host.sweep(Sweep::Due)).await;
         if swept.is_err() {
             shared.stale.notify_one();
             sleep(SWEEP_RETRY).await;

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::sweep::Postponed;
 use crate::cluster::{ClusterNetwork, MeshPort, NetworkAttachment};
 use crate::error::NetError;
 use crate::scope::{Named, Stale};
@@ -31,6 +32,8 @@ pub(crate) struct Networks {
     pub(super) mesh: Mutex<Option<mesh::Mesh>>,
     /// Connections to end or redirect in the next sweep.
     pub(super) stale: Mutex<Stale>,
+    /// The search in the ingress namespace that a busy host has postponed.
+    pub(super) postponed: Mutex<Option<Postponed>>,
 }
 
 impl Networks {
@@ -82,6 +85,7 @@ impl Networks {
             named.retain(|_, network| network.is_local());
         }
         *self.stale() = Stale::default();
+        *self.postponed() = None;
     }
 
     /// Whether published ports take clients with IPv6 on this host.
@@ -115,6 +119,10 @@ impl Networks {
 
     pub(super) fn stale(&self) -> MutexGuard<'_, Stale> {
         self.stale.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn postponed(&self) -> MutexGuard<'_, Option<Postponed>> {
+        self.postponed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn mesh(&self) -> MutexGuard<'_, Option<mesh::Mesh>> {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::sync::PoisonError;
+use std::time::{Duration, Instant};
 
 use tracing::info;
 
@@ -13,6 +15,26 @@ use crate::netlink::Socket;
 use crate::netlink::conntrack::Connection;
 use crate::scope::Stale;
 use crate::{mesh, names, netns, reset};
+
+/// The time by which a busy host postpones a search in the ingress namespace. It is random, so that the
+/// nodes do not all walk at the moment at which the next task of an update starts.
+const DELAY: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(8);
+
+/// The extent of a sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sweep {
+    Complete,
+    /// A busy host postpones the ingress namespace if all tasks ended in order. Such tasks close their
+    /// connections, so the walk rarely finds one.
+    Due,
+}
+
+/// A postponed search in the ingress namespace.
+#[derive(Clone, Debug)]
+pub(super) struct Postponed {
+    ended: BTreeSet<Ipv4Addr>,
+    until: Instant,
+}
 
 impl HostNetwork {
     /// Stops datagrams from published ports to tasks that stopped serving.
@@ -29,28 +51,34 @@ impl HostNetwork {
         !self.networks.stale().is_empty()
     }
 
+    /// When the postponed part of a sweep is due.
+    pub(crate) fn postponed_until(&self) -> Option<Instant> {
+        self.networks.postponed().as_ref().map(|it| it.until)
+    }
+
+    /// The addresses of ended tasks that may still have connections.
+    pub(super) fn unswept(&self) -> BTreeSet<Ipv4Addr> {
+        // A sweep moves addresses in the same order.
+        let mut all = self.networks.stale().ended.clone();
+        all.extend(self.networks.postponed().iter().flat_map(|it| &it.ended));
+        all
+    }
+
     /// Ends or redirects stale connections in every namespace that translates addresses. After an
     /// error, the next call repeats all of them. Networks may be applied at the same time.
-    pub(crate) fn sweep(&self) -> Result<(), NetError> {
+    pub(crate) fn sweep(&self, extent: Sweep) -> Result<(), NetError> {
         let _turn = self.networks.sweep_turn.lock().unwrap_or_else(PoisonError::into_inner);
         let mut stale = self.networks.stale().begin_sweep();
-        if stale.is_empty() {
-            return Ok(());
-        }
         let swept = stale.ended.clone();
         let mut outcome = Outcome(Ok(()));
-        for tasks in self.connected().chunks(SOCKETS_AT_ONCE) {
+        let tasks = if stale.is_empty() { Vec::new() } else { self.connected() };
+        for tasks in tasks.chunks(SOCKETS_AT_ONCE) {
             let mut sockets = Vec::new();
             for (id, _) in tasks {
                 outcome.note(self.clear(&names::netns(id), &mut stale, &mut sockets).map(drop));
             }
         }
-        // `move_datagrams` has dealt with the tasks that leave.
-        let ended = match self.networks.all().iter().any(|it| it.ingress && stale.has_ended_on(it))
-        {
-            true => self.clear(&names::ingress(), &mut stale, &mut Vec::new()),
-            false => Ok(Vec::new()),
-        };
+        let ended = self.clear_ingress(&mut stale, extent);
         let reset = |mut ended: Vec<Connection>| {
             ended.extend_from_slice(&stale.ended_by_ipvs);
             let failed = |source| NetError::kernel("reset clients of published ports", source);
@@ -63,6 +91,30 @@ impl HostNetwork {
             pending.extend(stale);
         }
         outcome.0
+    }
+
+    /// Returns the connections that were ended. `move_datagrams` has dealt with the tasks that leave.
+    fn clear_ingress(&self, stale: &mut Stale, extent: Sweep) -> Result<Vec<Connection>, NetError> {
+        let ingress = self.networks.all().into_iter().find(|it| it.ingress);
+        let is_on = |address: &Ipv4Addr| ingress.as_ref().is_some_and(|it| it.subnet.contains(*address));
+        let earlier = self.networks.postponed().clone();
+        let mut search = earlier.unwrap_or_else(|| Postponed {
+            ended: BTreeSet::new(),
+            until: Instant::now() + rand::random_range(DELAY),
+        });
+        search.ended.extend(stale.ended.iter().copied().filter(is_on));
+        if search.ended.is_empty() && stale.unlisted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_orderly = stale.unlisted.is_empty() && !stale.lost.iter().any(is_on);
+        if extent == Sweep::Due && is_orderly && Instant::now() < search.until && self.is_busy() {
+            *self.networks.postponed() = Some(search);
+            return Ok(Vec::new());
+        }
+        stale.ended.extend(search.ended);
+        let ended = self.clear(&names::ingress(), stale, &mut Vec::new())?;
+        *self.networks.postponed() = None;
+        Ok(ended)
     }
 
     /// Returns the connections that were ended. Adds the socket of the namespace to `sockets`.

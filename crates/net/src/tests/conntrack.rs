@@ -3,17 +3,19 @@
 use std::io::{ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
-use super::cluster::{Lan, endpoint, network, service};
+use super::cluster::{Lan, endpoint, network, seen_from, service};
+use super::mesh::{Site, TWO};
 use super::world::{
-    TIMEOUT, ask, ask_briefly, flush_ruleset, links, question, serve, wait_until, within,
+    TIMEOUT, ask, ask_briefly, balancer, flush_ruleset, links, question, serve, wait_until, within,
 };
 use crate::netlink::Socket;
 use crate::netlink::conntrack::{TCP, UDP};
 use crate::peers::{self, Peer};
-use crate::{names, retired};
+use crate::{Balancer, names, retired};
 
 const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const CALLEE: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
@@ -24,6 +26,15 @@ fn peers_of(netns: &Path) -> Option<Vec<Peer>> {
     let mut peers = within(Some(netns), || peers::read(&mut Socket::open().unwrap()).unwrap())?;
     peers.sort_unstable();
     Some(peers)
+}
+
+fn make_busy(netns: &Path) {
+    within(Some(netns), || {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        for port in (1..=u16::MAX).take(retired::BUSY) {
+            socket.send_to(b"", ("127.0.0.2", port)).unwrap();
+        }
+    });
 }
 
 #[test]
@@ -103,6 +114,30 @@ fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
 }
 
 #[test]
+fn a_busy_host_resets_the_clients_of_a_stopped_task_later() {
+    let mut site = Site::new();
+    site.add(TWO, "two", &[8080]);
+    site.apply(&[]);
+    serve(Some(&site.b.attach("two", &[(&site.mesh, TWO)]).netns), Tcp, 80);
+    site.start_serving(&[]);
+    let at_a = SocketAddr::from((site.a.address, 8080));
+    let mut stream = within(Some(&site.client), || TcpStream::connect(at_a).unwrap());
+    question(&mut stream).unwrap();
+    site.mesh.endpoints.get_mut(&TWO).unwrap().serving = false;
+    site.apply(&[]);
+    make_busy(&site.a.netns);
+    site.lan.cut(2);
+    let begun = Instant::now();
+
+    site.mesh.endpoints.remove(&TWO);
+    site.a.apply(&[&seen_from(&site.mesh, &site.a)]).unwrap();
+
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    assert_eq!(stream.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert!(balancer() == Balancer::Ipvs || begun.elapsed() >= Duration::from_secs(2));
+}
+
+#[test]
 fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     let lan = Lan::new();
     let mut node = lan.node(1);
@@ -116,12 +151,7 @@ fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     let old = node.attach("old", &[(&back, CALLER)]);
     let servers = [CALLEE, node.address].map(|ip| SocketAddr::from((ip, 80)));
     assert!(servers.iter().all(|to| ask(Some(&old.netns), Tcp, *to).is_ok()));
-    within(Some(&callee), || {
-        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        for port in (1..=u16::MAX).take(retired::BUSY) {
-            socket.send_to(b"", ("127.0.0.2", port)).unwrap();
-        }
-    });
+    make_busy(&callee);
     // A process may stay in the namespace of a task that has ended.
     let held = std::fs::File::open(&old.netns).unwrap();
     let inside = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&held));
