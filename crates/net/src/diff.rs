@@ -241,7 +241,8 @@ pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
 /// Creates the pair of links, and sets up its end in the namespace.
 fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task) -> Vec<Op> {
     let mut ops = Vec::new();
-    let whole = seen.port.as_ref().is_some_and(|it| !is_retired(it)) && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));
+    let whole = seen.port.as_ref().is_some_and(|it| !is_retired(it))
+        && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));
     let fresh = Task::default();
     let seen =
         if whole { seen } else { &Task { bridge: seen.bridge, port: seen.port.clone(), ..fresh } };

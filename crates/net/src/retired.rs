@@ -27,7 +27,8 @@ const BATCH: usize = 192;
 const MAX_PORTS: usize = 896;
 /// The sysctl for the seconds that a task's namespace tracks a closed TCP connection. The entry only
 /// serves a repeated FIN. With the default of 120, most namespaces of a batch would have entries.
-pub(crate) const TIME_WAIT: (&str, &str) = ("net/netfilter/nf_conntrack_tcp_timeout_time_wait", "10");
+pub(crate) const TIME_WAIT: (&str, &str) =
+    ("net/netfilter/nf_conntrack_tcp_timeout_time_wait", "10");
 /// Shortest time between two visits of all namespaces.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 

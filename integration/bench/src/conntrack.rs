@@ -12,7 +12,7 @@ use std::time::Duration;
 use netns_test::{Cluster, get, http_server, resolve};
 use node_test::{Netns, until};
 
-use crate::figure::{figure, median, note, spread};
+use crate::figure::{figure, median, millis, note, spread};
 use crate::{Effort, Outcome};
 
 const NODE: &str = "m1";
@@ -20,6 +20,8 @@ const PORT: u16 = 8080;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the work that follows the end of a task, in the daemon and in the kernel.
 const AFTERMATH: Duration = Duration::from_millis(500);
+/// Time before each `service ls`, which costs processor time too.
+const POLL: Duration = Duration::from_millis(400);
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -32,9 +34,8 @@ pub(crate) const fn connections(effort: Effort) -> u32 {
 }
 
 pub(crate) fn run(effort: Effort) -> Outcome {
-    // The full size ends more than 256 tasks, so it includes a removal of retired namespaces.
     let (residents, singles, replicas, batches) = match effort {
-        Effort::Full => (10, 11, 50, 5_usize),
+        Effort::Full => (10, 7, 48, 4_usize),
         Effort::Smoke => (1, 1, 2, 1),
     };
     let cluster = Cluster::of(1, 0);
@@ -42,16 +43,28 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     let _ = cluster.swarm(NODE, &["network", "create", "-d", "overlay", "back"]).ok();
     create(&cluster, "resident", residents, &["busybox:test", "sleep", "1000000"]);
     let callers = tasks(&cluster);
-    let measure = |batches: usize| -> Result<(Vec<f64>, f64)> {
-        let single = (0..singles).map(|_| cycle(&cluster, &callers, 1)).collect::<Result<_>>()?;
-        let many = (0..batches).map(|_| cycle(&cluster, &callers, replicas));
-        Ok((single, many.sum::<Result<f64>>()? / batches as f64))
+    let one_by_one =
+        || (0..singles).map(|_| cycle(&cluster, &callers, 1)).collect::<Result<Vec<_>>>();
+    let together = |batches: usize| -> Result<f64> {
+        let before = machine_cpu()?;
+        for _ in 0..batches {
+            cycle(&cluster, &callers, replicas)?;
+        }
+        // Other work keeps the machine busy during a smoke test.
+        if effort == Effort::Full {
+            settle()?;
+        }
+        Ok((machine_cpu()? - before) / (batches * replicas) as f64)
     };
     // The first task of a node also prepares the image.
     cycle(&cluster, &callers, 1)?;
-    let (mut idle, idle_many) = measure(batches.div_ceil(3))?;
+    let (mut idle, idle_many) = (one_by_one()?, together(batches.div_ceil(2))?);
     fill(&cluster.netns(NODE), connections(effort))?;
-    let (mut busy, busy_many) = measure(batches)?;
+    let mut busy = one_by_one()?;
+    // A busy node removes 192 namespaces at once, first after 256 tasks. So the full size skips 60 tasks
+    // and measures the next 192, with exactly one such removal.
+    cycle(&cluster, &callers, replicas * 5 / 4)?;
+    let busy_many = together(batches)?;
 
     note(format_args!("conntrack: n = {singles} single tasks, {batches} times {replicas} tasks"));
     spread("conntrack_task_cpu_idle", &mut idle, "ms");
@@ -82,8 +95,8 @@ pub(crate) fn fill(netns: &Netns, count: u32) -> Outcome {
     Ok(())
 }
 
-/// Starts a service, calls it at its published port and from each caller, and removes it. Returns
-/// milliseconds of processor time for each task.
+/// Starts a service, calls each task at the published port and the service from each caller, and removes
+/// it. Returns milliseconds of processor time.
 fn cycle(cluster: &Cluster, callers: &[Netns], replicas: usize) -> Result<f64> {
     let before = machine_cpu()?;
     let server =
@@ -95,7 +108,10 @@ fn cycle(cluster: &Cluster, callers: &[Netns], replicas: usize) -> Result<f64> {
             from.run(|| get(to, TIMEOUT)).map(drop).map_err(|error| error.to_string())
         });
     };
-    call(&cluster.netns(NODE), Ipv4Addr::LOCALHOST);
+    let node = cluster.netns(NODE);
+    for _ in 0..replicas {
+        call(&node, Ipv4Addr::LOCALHOST);
+    }
     for caller in callers {
         let service = until("the name resolves", || {
             let found = caller.run(|| resolve("web", TIMEOUT));
@@ -109,14 +125,34 @@ fn cycle(cluster: &Cluster, callers: &[Netns], replicas: usize) -> Result<f64> {
         count => Err(format!("{count} namespaces")),
     });
     sleep(AFTERMATH);
-    Ok((machine_cpu()? - before) / replicas as f64)
+    Ok(machine_cpu()? - before)
+}
+
+/// Waits until the kernel has removed its namespaces, for 20 s at most.
+fn settle() -> Outcome {
+    for _ in 0..40 {
+        let before = machine_cpu()?;
+        sleep(AFTERMATH);
+        if machine_cpu()? - before < millis(AFTERMATH) / 2.0 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns when all tasks run.
 fn create(cluster: &Cluster, name: &str, replicas: usize, rest: &[&str]) {
     let replicas = replicas.to_string();
     let line = ["service", "create", "--name", name, "--replicas", &replicas, "--network", "back"];
-    let _ = cluster.swarm(NODE, &[&line[..], &["--stop-signal", "SIGKILL"], rest].concat()).ok();
+    let flags = ["--detach", "--stop-signal", "SIGKILL"];
+    let _ = cluster.swarm(NODE, &[&line[..], &flags, rest].concat()).ok();
+    let wanted = format!("{name} {replicas}/{replicas}");
+    until("all tasks run", || {
+        sleep(POLL);
+        let ran = cluster.swarm(NODE, &["service", "ls", "--format", "{{.Name}} {{.Replicas}}"]);
+        let list = ran.ok();
+        list.lines().any(|line| line == wanted).then_some(()).ok_or_else(|| list.to_owned())
+    });
 }
 
 /// The namespaces of the node's tasks.

@@ -113,7 +113,7 @@ fn between_containers(cluster: &Cluster, ends: &Ends, rounds: usize) -> Outcome 
 
 /// A published port of the node where the container is, against a plain DNAT there.
 pub(crate) fn published(effort: Effort) -> Outcome {
-    let rounds = if effort == Effort::Full { 13 } else { 1 };
+    let rounds = if effort == Effort::Full { 25 } else { 1 };
     let cluster = with_overlay(1);
     let ends = Ends::start(&cluster);
     let plain = Published::new(&cluster, "w1");

@@ -149,7 +149,11 @@ pub(crate) fn count() -> Option<usize> {
 }
 
 /// The connection that has this flow as one of its directions, unless it is in TIME_WAIT.
-pub(crate) fn lookup(socket: &mut Socket, protocol: u8, flow: Flow) -> io::Result<Option<Connection>> {
+pub(crate) fn lookup(
+    socket: &mut Socket,
+    protocol: u8,
+    flow: Flow,
+) -> io::Result<Option<Connection>> {
     let address = |ip: Message, kind: u16, address: IpAddr| match address {
         IpAddr::V4(address) => ip.attr(kind, &address.octets()),
         IpAddr::V6(address) => ip.attr(kind + 2, &address.octets()),

@@ -96,7 +96,8 @@ impl HostNetwork {
     /// Returns the connections that were ended. `move_datagrams` has dealt with the tasks that leave.
     fn clear_ingress(&self, stale: &mut Stale, extent: Sweep) -> Result<Vec<Connection>, NetError> {
         let ingress = self.networks.all().into_iter().find(|it| it.ingress);
-        let is_on = |address: &Ipv4Addr| ingress.as_ref().is_some_and(|it| it.subnet.contains(*address));
+        let is_on =
+            |address: &Ipv4Addr| ingress.as_ref().is_some_and(|it| it.subnet.contains(*address));
         let earlier = self.networks.postponed().clone();
         let mut search = earlier.unwrap_or_else(|| Postponed {
             ended: BTreeSet::new(),
