@@ -43,7 +43,7 @@ use self::held_ports::HeldPorts;
 pub(crate) use self::join::{Member, mac_of};
 pub use self::local::LocalNetworkError;
 use self::local::LocalNetworks;
-use self::model::{ClusterNetworks, merge};
+use self::model::{ClusterNetworks, Urgency, merge};
 use self::names::Names;
 use self::pace::Pace;
 use self::progress::Progress;
@@ -246,11 +246,12 @@ impl Networks {
             return;
         }
         let mut received = self.shared.received();
-        let mut networks = received.networks.clone();
+        // Each receiver is a container that waits for its addresses.
+        let mut is_urgent = extent != Extent::Changes || self.shared.applied.receiver_count() > 0;
         if extent != Extent::Changes {
             // A network that has not changed since the last stream comes without its content.
             let is_named = |id: &[u8]| changes.received.iter().any(|it| it.id == id);
-            networks.retain(|id, _| is_named(id.as_bytes()));
+            received.networks.retain(|id, _| is_named(id.as_bytes()));
             received.digests.retain(|id, _| is_named(id));
             received.keys = Some(Vec::new());
             received.proxy = Some(Arc::default());
@@ -262,7 +263,7 @@ impl Networks {
             received.keys = changes.keys;
         }
         for id in changes.removed {
-            networks.remove(id.as_str());
+            received.networks.remove(id.as_str());
             received.digests.remove(id.as_str().as_bytes());
         }
         for update in changes.received {
@@ -270,18 +271,19 @@ impl Networks {
             let source = received.source.unwrap_or(Ipv4Addr::UNSPECIFIED);
             let (id, digest) = (update.id.clone(), update.digest.clone());
             let is_whole = received.digests.remove(&id).is_some() || update.network.is_some();
-            match merge(&mut networks, update, source) {
-                Ok(()) => received.digests.extend(is_whole.then_some((id, digest))),
+            match merge(&mut received.networks, update, source) {
+                Ok(urgency) => {
+                    received.digests.extend(is_whole.then_some((id, digest)));
+                    is_urgent |= urgency == Urgency::High;
+                }
                 Err(error) => warn!(%error, "skipped an unreadable update of a network"),
             }
         }
-        received.networks = networks;
         received.index = index;
         drop(received);
-        // Each receiver is a container that waits for its addresses.
-        match extent == Extent::Changes && self.shared.applied.receiver_count() == 0 {
-            true => self.shared.changed_elsewhere.notify_one(),
-            false => self.shared.changed.notify_one(),
+        match is_urgent {
+            true => self.shared.changed.notify_one(),
+            false => self.shared.changed_elsewhere.notify_one(),
         }
     }
 
@@ -344,7 +346,7 @@ impl Networks {
 
 impl Shared {
     fn received(&self) -> MutexGuard<'_, Received> {
-        // The value is valid even if another thread panicked: it is always replaced in one step.
+        // After a panic of another thread, the next complete assignment repairs the value.
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -17,46 +17,82 @@ const DEFAULT_MTU: u32 = 1450;
 /// The networks of this node, by id.
 pub(crate) type ClusterNetworks = BTreeMap<String, Arc<ClusterNetwork>>;
 
-/// Applies one update. `source` is the source address of packets to other nodes. A change of an
-/// unknown network is an error: the agent must open a new stream of assignments.
+/// How soon a change must reach the kernel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Urgency {
+    /// It may be batched with later changes.
+    Low,
+    /// A serving task is gone, as after a crash or the loss of its node. Its connections hang.
+    High,
+}
+
+/// Applies one update, or nothing of it after an error. `source` is the source address of packets to
+/// other nodes. A change of an unknown network is an error: the agent must open a new stream of
+/// assignments.
 pub(crate) fn merge(
     networks: &mut ClusterNetworks,
     update: v1::NetworkUpdate,
     source: Ipv4Addr,
-) -> Result<(), DecodeError> {
+) -> Result<Urgency, DecodeError> {
     let id: NetworkId = field::id(&update.id, "network")?;
-    let key = id.to_string();
-    let mut network = match update.network {
-        Some(network) => {
-            let port = u16::try_from(update.data_path_port).ok().filter(|port| *port != 0);
-            let port = port.ok_or_else(|| missing("data_path_port"))?;
-            let data_path = DataPath { addr: source, port };
-            ClusterNetwork { data_path, ..read_network(network.try_into()?)? }
-        }
-        None => {
-            let known = networks.get(&key).ok_or_else(|| missing("network"))?;
-            ClusterNetwork::clone(known)
-        }
-    };
+    let (endpoints, services) = (endpoint_changes(&update)?, service_changes(&update)?);
+    let mut urgency = Urgency::Low;
+    if let Some(network) = update.network {
+        let port = u16::try_from(update.data_path_port).ok().filter(|port| *port != 0);
+        let port = port.ok_or_else(|| missing("data_path_port"))?;
+        let data_path = DataPath { addr: source, port };
+        let network = ClusterNetwork { data_path, ..read_network(network.try_into()?)? };
+        networks.insert(id.to_string(), Arc::new(network));
+        urgency = Urgency::High;
+    }
+    // Only the first update after a pass copies the network.
+    let network = Arc::make_mut(networks.get_mut(id.as_str()).ok_or_else(|| missing("network"))?);
     network.own_address = update.own_address.parse().ok();
+    for (address, new) in endpoints {
+        let old = network.endpoints.remove(&address);
+        if old.is_some_and(|old| old.serving && new.as_ref().is_none_or(|it| it.task != old.task)) {
+            urgency = Urgency::High;
+        }
+        network.endpoints.extend(new.map(|new| (address, new)));
+    }
+    for (id, new) in services {
+        network.services.remove(id.as_str());
+        network.services.extend(new.map(|new| (id.to_string(), new)));
+    }
+    Ok(urgency)
+}
+
+/// Entries by their keys, in the order in which they apply. `None` removes an entry.
+type Changes<K, V> = Vec<(K, Option<V>)>;
+
+fn endpoint_changes(
+    update: &v1::NetworkUpdate,
+) -> Result<Changes<Ipv4Addr, Endpoint>, DecodeError> {
+    let mut changes = Vec::new();
     for address in &update.endpoints_removed {
-        network.endpoints.remove(&ipv4(address, "endpoints_removed")?);
+        changes.push((ipv4(address, "endpoints_removed")?, None));
     }
     for endpoint in &update.endpoints {
         let endpoint: v1::NetworkEndpoint = field::message(endpoint, "endpoints")?;
-        network.endpoints.insert(ipv4(&endpoint.address, "address")?, read_endpoint(endpoint)?);
+        changes.push((ipv4(&endpoint.address, "address")?, Some(read_endpoint(endpoint)?)));
     }
+    Ok(changes)
+}
+
+fn service_changes(
+    update: &v1::NetworkUpdate,
+) -> Result<Changes<ServiceId, NetworkService>, DecodeError> {
+    let mut changes = Vec::new();
     for service in &update.services_removed {
-        let service: ServiceId = field::id(service, "services_removed")?;
-        network.services.remove(service.as_str());
+        let id: ServiceId = field::id(service, "services_removed")?;
+        changes.push((id, None));
     }
     for service in &update.services {
         let service: v1::NetworkService = field::message(service, "services")?;
         let id: ServiceId = field::id(&service.id, "service")?;
-        network.services.insert(id.to_string(), read_service(service));
+        changes.push((id, Some(read_service(service))));
     }
-    networks.insert(key, Arc::new(network));
-    Ok(())
+    Ok(changes)
 }
 
 fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
@@ -194,6 +230,23 @@ mod tests {
         assert_eq!((network.vni, network.mtu), (70_000, 1400));
         assert_eq!(network.data_path, DataPath { addr: SOURCE, port: 7789 });
         assert_eq!(addresses, ["10.0.1.3", "10.0.1.4"]);
+    }
+
+    #[test]
+    fn change_copies_no_network_and_is_urgent_only_if_a_serving_task_is_gone() {
+        let mut networks = ClusterNetworks::new();
+        merge(&mut networks, full(), SOURCE).unwrap();
+        let network = networks.values_mut().next().unwrap();
+        Arc::make_mut(network).endpoints.values_mut().next().unwrap().serving = true;
+        let before = Arc::as_ptr(network);
+        let mut remove = |address: &str| {
+            let (id, endpoints_removed) = (full().id, vec![address.to_owned()]);
+            let update = v1::NetworkUpdate { id, endpoints_removed, ..v1::NetworkUpdate::default() };
+            merge(&mut networks, update, SOURCE).unwrap()
+        };
+
+        assert_eq!([remove("10.0.1.3"), remove("10.0.1.2")], [Urgency::Low, Urgency::High]);
+        assert_eq!(Arc::as_ptr(networks.values().next().unwrap()), before);
     }
 
     #[test]
