@@ -25,6 +25,9 @@ use crate::volumes::standby::needs_early_round;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Number of sources of moves that stay for a week. Older ones would fill the disks of a volume that
+/// moves often.
+const RETAINED_SOURCES: usize = 3;
 /// Minimum time after a failed standby copy, because each attempt may freeze the tasks.
 const STANDBY_RETRY: Duration = Duration::from_secs(30);
 /// Largest difference between the wall clocks of two leaders that repeats no backup.
@@ -123,7 +126,8 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
         Some(last) => last.ended_at.after(24 * HOUR),
         None => volume.meta.created_at.after(WEEK),
     });
-    let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(WEEK));
+    let retention = if activity.moved_from.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
+    let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(retention));
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
     let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
         (Some(at), _) => at.after(interval.max(STANDBY_RETRY)),

@@ -365,6 +365,20 @@ fn cleanup_forgets_only_the_source_that_is_gone() {
 }
 
 #[test]
+fn frequent_moves_leave_the_three_newest_sources() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+
+    for target in [1, 2, 0].repeat(7) {
+        rig.begin(Move, "pg", Some(target));
+        rig.finish();
+    }
+
+    let sources = Vec::from_iter(rig.activity("pg").moved_from.iter().map(|it| it.node));
+    assert_eq!(sources, rig.nodes[..3]);
+    assert_eq!(rig.disks.values().flatten().count(), 4);
+}
+
+#[test]
 fn move_keeps_the_standby_copy_unless_it_is_on_the_target() {
     for (target, is_retained) in [(1, false), (2, true)] {
         let (mut rig, _) = Rig::with_database(&["pg"]);

@@ -26,7 +26,7 @@ pub(super) struct Wait {
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "The services run during the first copy, and stop for the last changes.
-Volumes that a task mounts together move together. The old copy stays for 7 days.
+Volumes that a task mounts together move together. The old copy stays for 7 days, or three more moves.
 
 Examples:
   swarm volume move pg w2
