@@ -6,6 +6,7 @@
 //! still loading. The mount option `favordynmods` of the cgroup file system has the same effect permanently.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -20,6 +21,9 @@ const MAX_MOVES: usize = 12;
 
 /// The lock is global, so the moves for one start serve all others.
 static MOVER: Semaphore = Semaphore::const_new(1);
+/// Whether `/proc/self/cgroup` names the cgroup of this process, which a cgroup namespace can prevent.
+/// It is checked only once, because the kernel sorts all members of the cgroup for that.
+static IS_PATH_VALID: OnceLock<bool> = OnceLock::new();
 
 /// Awaits work in which runc starts a process, and takes the lock ahead of runc.
 pub(crate) async fn ahead_of<T>(call: impl Future<Output = T>) -> T {
@@ -47,9 +51,9 @@ fn move_in_place() -> io::Result<()> {
     let is_unified = root.join("cgroup.controllers").exists();
     let own = own_cgroup(&fs::read_to_string("/proc/self/cgroup")?, is_unified);
     let procs = root.join(own.ok_or(io::ErrorKind::NotFound)?).join("cgroup.procs");
-    // In a cgroup namespace, the path may name another cgroup than that of this process.
     let pid = std::process::id().to_string();
-    if !fs::read_to_string(&procs)?.lines().any(|member| member == pid) {
+    let is_listed = || fs::read_to_string(&procs).is_ok_and(|all| all.lines().any(|it| it == pid));
+    if !*IS_PATH_VALID.get_or_init(is_listed) {
         return Err(io::ErrorKind::NotFound.into());
     }
     fs::write(procs, pid)

@@ -241,7 +241,8 @@ mod tests {
         let before = Arc::as_ptr(network);
         let mut remove = |address: &str| {
             let (id, endpoints_removed) = (full().id, vec![address.to_owned()]);
-            let update = v1::NetworkUpdate { id, endpoints_removed, ..v1::NetworkUpdate::default() };
+            let update =
+                v1::NetworkUpdate { id, endpoints_removed, ..v1::NetworkUpdate::default() };
             merge(&mut networks, update, SOURCE).unwrap()
         };
 

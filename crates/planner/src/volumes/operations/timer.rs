@@ -126,7 +126,8 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
         Some(last) => last.ended_at.after(24 * HOUR),
         None => volume.meta.created_at.after(WEEK),
     });
-    let retention = if activity.moved_from.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
+    let retention =
+        if activity.moved_from.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
     let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(retention));
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
     let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
