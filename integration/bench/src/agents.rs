@@ -3,6 +3,7 @@
 //! A simulated node has its own certificate, connection, session and stream of assignments, and
 //! pretends to run the one task it is given. It says that it lives every two seconds, and reports
 //! the state of its task every second; each report is agreed on before it is answered.
+//! `BENCH_NODES` selects one size.
 
 pub(crate) mod simulated;
 mod tunnels;
@@ -39,7 +40,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (&[500, 1000, 2000, 5000][..], Duration::from_secs(20)),
         Effort::Smoke => (&[100][..], Duration::from_secs(3)),
     };
-    for &count in counts {
+    let chosen = std::env::var("BENCH_NODES").ok().map(|it| it.parse::<u32>()).transpose()?;
+    for &count in if chosen.is_some() { chosen.as_slice() } else { counts } {
         // A fresh cluster each time: nodes of the one before would be missed.
         let node = Node::start_with(&["--metrics-addr", &format!("127.0.0.1:{METRICS}")]);
         let _ = node.swarm(&["init"]).ok();
