@@ -179,13 +179,7 @@ impl Owner {
         if let Err(error) = reaped {
             info!(container = %self.id(), error = error.in_full(), "the shim of a container stays");
         }
-        let at = exit.and_then(|exit| exit.at).unwrap_or_else(Timestamp::now);
-        self.record.finished_at_ns = at.0;
-        self.record.exit_code = exit.map_or(LOST, |exit| exit.code);
-        self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
-        self.note_end(self.record.exit_code, self.record.out_of_memory);
-        self.live.exits += 1;
-        self.live.pid = 0;
+        self.note_exit(exit);
         self.task.networks.clear();
         self.live.endpoints.clear();
         if freed.is_err() {
@@ -206,6 +200,17 @@ impl Owner {
         }
     }
 
+    /// `None` if nobody saw the end of the process.
+    fn note_exit(&mut self, exit: Option<Exit>) {
+        let at = exit.and_then(|exit| exit.at).unwrap_or_else(Timestamp::now);
+        self.record.finished_at_ns = at.0;
+        self.record.exit_code = exit.map_or(LOST, |exit| exit.code);
+        self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
+        self.note_end(self.record.exit_code, self.record.out_of_memory);
+        self.live.exits += 1;
+        self.live.pid = 0;
+    }
+
     pub(super) async fn remove(&mut self) -> Result<(), ContainerError> {
         let runs = self.runs();
         self.record.set_phase(Phase::Removing);
@@ -221,8 +226,8 @@ impl Owner {
         // An earlier daemon may have left a process that this one has not seen.
         if self.live.pid != 0 || self.live.exits == 0 {
             let exit = self.parts.executor.kill_plain(self.id()).await?;
-            if std::mem::take(&mut self.live.pid) != 0 {
-                self.note_end(exit.map_or(LOST, |exit| exit.code), false);
+            if self.live.pid != 0 {
+                self.note_exit(exit);
             }
         }
         self.parts.executor.remove_plain(self.id()).await?;

@@ -86,7 +86,7 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     assert!(docker.run(&["rm", "db"]).refusal().contains("container is running"));
 
     the_bridge_is_one_of_its_networks(&docker, &runs);
-    a_wait_sees_a_restart(&node, &docker);
+    waits_see_the_kill(&node, &docker, &["restart", "-t", "0", "db"]);
 
     // A daemon that is killed loses none.
     node.kill_daemon();
@@ -98,7 +98,7 @@ fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     // `prune` removes the container that has ended.
     let _ = docker.run(&["container", "prune", "--force"]).ok();
     assert_eq!(docker.run(&["ps", "-a", "--format", "{{.Names}}"]).ok(), "db");
-    let _ = docker.run(&["rm", "-f", "db"]).ok();
+    waits_see_the_kill(&node, &docker, &["rm", "-f", "db"]);
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 }
 
@@ -110,7 +110,7 @@ fn leave_half_a_snapshot(node: &Node) {
     fs::create_dir_all(snapshots.join(format!("{}/fs", last + 1))).unwrap();
 }
 
-fn a_wait_sees_a_restart(node: &Node, docker: &Docker) {
+fn waits_see_the_kill(node: &Node, docker: &Docker, command: &[&str]) {
     let waits = ["not-running", "next-exit"].map(|condition| {
         let mut wait = UnixStream::connect(node.dir().join("run/docker.sock")).unwrap();
         wait.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -121,7 +121,7 @@ fn a_wait_sees_a_restart(node: &Node, docker: &Docker) {
         wait.read_line(&mut String::new()).unwrap();
         wait
     });
-    let _ = docker.run(&["restart", "-t", "0", "db"]).ok();
+    let _ = docker.run(command).ok();
     for mut wait in waits {
         let mut answer = String::new();
         wait.read_to_string(&mut answer).unwrap();
