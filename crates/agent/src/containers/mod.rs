@@ -375,11 +375,12 @@ impl Containers {
         all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
     }
 
-    /// As [`Self::list`], only those with this name or hexadecimal id.
+    /// As [`Self::list`], only the one with this hexadecimal id, or else with this name.
     fn named(&self, name: &str) -> Vec<LocalContainer> {
         let all = self.all();
-        let found = all.iter().filter(|(id, entry)| entry.has_name(name) || id.to_hex() == name);
-        found.map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
+        let by_id = all.iter().find(|(id, _)| id.to_hex() == name);
+        let found = by_id.or_else(|| all.iter().find(|(_, entry)| entry.has_name(name)));
+        Vec::from_iter(found.map(|(id, entry)| with_health(*id, &entry.view.borrow())))
     }
 
     /// Returns once the command is carried out: whether it changed something.
