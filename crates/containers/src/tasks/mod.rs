@@ -201,8 +201,7 @@ impl Tasks {
 
     /// Without a manager, a node knows of its own tasks only.
     async fn only_here(&self, id: TaskId, role: NodeRole) -> Result<Option<NodeId>, Status> {
-        let here = self.local.runtime.containers().await.map_err(|error| refused(&error))?;
-        if here.iter().any(|container| container.id == id.as_str()) {
+        if self.local.runtime.has_container(id.as_str()).await.map_err(|error| refused(&error))? {
             return Ok(None);
         }
         let why = match role {

@@ -39,6 +39,20 @@ impl Runtime {
         })
     }
 
+    /// Whether a container with this id exists.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] and the like.
+    pub fn has_container<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            match self.container(id).await {
+                Err(Error::NotFound { .. }) => Ok(false),
+                found => found.map(|_| true),
+            }
+        })
+    }
+
     /// Where one container is in its life.
     ///
     /// # Errors
