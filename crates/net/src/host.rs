@@ -199,6 +199,14 @@ impl HostNetwork {
         self.with(|kernel| firewall::closed(&mut kernel.nft, &self.bridge).map_err(failed))
     }
 
+    pub(crate) fn create_namespace(&self, id: &str) -> Result<(), NetError> {
+        let netns = self.namespaces.join(names::netns(id));
+        if netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))?.is_some() {
+            return Ok(());
+        }
+        self.with(|kernel| apply(kernel, self.scope(id, &netns, ""), &[diff::Op::MakeNetns]))
+    }
+
     pub(crate) fn attach(&self, id: &str, request: &AttachRequest) -> Result<Attached, NetError> {
         let networks = self.networks.resolve(&request.networks)?;
         let netns = self.namespaces.join(names::netns(id));

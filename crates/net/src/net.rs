@@ -74,6 +74,17 @@ impl Net {
         }
     }
 
+    /// Creates a task's namespace without links, unless it exists. A process can then join it
+    /// while [`Net::attach`] works.
+    ///
+    /// # Errors
+    ///
+    /// An error of the kernel. [`Net::detach`] removes partial results.
+    pub async fn create_namespace(&self, id: &str) -> Result<(), NetError> {
+        let id = names::checked(id)?.to_owned();
+        self.shared.work(move |host| host.create_namespace(&id)).await
+    }
+
     /// Registers the network namespace of a container that another program runs. A call of
     /// [`Net::attach`] with the same id then connects it. `interface` is the name of its link to
     /// the cluster network. Returns the number of the namespace, see [`crate::netns::number`].

@@ -1,17 +1,22 @@
 //! Starts, ends and removes a container.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_proto::v1::ContainerRecord;
 use swarm_proto::v1::local_container::Phase;
 use swarm_runtime::{Signal, Status};
 use swarm_types::{StartFailure, Timestamp};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::connect::BRIDGE;
 use super::owner::{Owner, RETRY, Stopping};
 use super::{ContainerError, restart};
 use crate::events;
+use crate::executor::containerd::read;
+use crate::executor::host_options::RUNC;
 use crate::executor::{ExecError, Executor, Exit};
 
 /// Exit code of a container whose end nobody saw, as after a power loss.
@@ -71,7 +76,8 @@ impl Owner {
     /// Writes the record first: the next daemon must know of every address, port and process. That
     /// daemon completes the start in [`Self::adopt_process`].
     async fn try_start(&mut self) -> Result<(), ContainerError> {
-        if !std::mem::take(&mut self.live.is_new) {
+        let is_new = std::mem::take(&mut self.live.is_new);
+        if !is_new {
             self.allow_start().await?;
         }
         self.prepare_peers().await?;
@@ -80,14 +86,49 @@ impl Owner {
         self.record.error.clear();
         self.record.out_of_memory = false;
         self.keep()?;
-        let started = match self.connect_in(Phase::Created).await {
-            Ok(()) => self.start_process().await,
-            Err(error) => Err(error),
+        // After a power loss, an older container may lack its files in `/etc` until it is connected.
+        let started = match is_new && self.may_connect_during_start() {
+            true => self.connect_during_start().await,
+            false => self.connect_then_start().await,
         };
         if started.is_err() {
             self.release().await;
         }
         Ok(started?)
+    }
+
+    async fn connect_then_start(&mut self) -> Result<(), ExecError> {
+        self.connect_in(Phase::Created).await?;
+        self.start_process().await
+    }
+
+    /// Sysctls may name a link, and other runtimes than runc read the links when they create a process.
+    /// Other networks than `bridge` may take long, and would delay other starts.
+    fn may_connect_during_start(&self) -> bool {
+        let options = self.record.request.as_ref().and_then(|it| it.options.as_ref());
+        options.is_none_or(|it| RUNC.contains(&it.runtime.as_str()))
+            && self.task.spec().container().is_some_and(|it| it.sysctls.is_empty())
+            && self.network_of().is_none()
+            && matches!(self.networks().as_slice(), [only] if only.network == BRIDGE)
+    }
+
+    /// Connects the container while runc creates its process. The command runs only after both.
+    async fn connect_during_start(&mut self) -> Result<(), ExecError> {
+        let (parts, id) = (Arc::clone(&self.parts), self.id());
+        parts.networks.create_namespace(id).await?;
+        let (permission, permitted) = oneshot::channel();
+        let connect = async {
+            let connected = self.connect_in(Phase::Created).await;
+            // A start that has failed no longer waits for the permission.
+            connected.map(|()| _ = permission.send(()))
+        };
+        let start = parts.executor.runtime.start_when(id.as_str(), permitted);
+        let (started, connected) = tokio::join!(start, connect);
+        connected?;
+        match started.map_err(|error| read("start", error)) {
+            Err(ExecError::Away(_)) => self.start_process().await,
+            started => started.map(|pid| self.live.pid = pid),
+        }
     }
 
     /// Starts the process unless it runs or has run. Asks again while containerd does not answer,

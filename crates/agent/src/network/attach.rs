@@ -56,6 +56,12 @@ impl Networks {
         Ok(Connected { attached, address, ipv6, has_names: true, links: Vec::new() })
     }
 
+    /// Creates the namespace of a task ahead of [`Self::attach`].
+    pub(crate) async fn create_namespace(&self, task: TaskId) -> Result<(), ExecError> {
+        let created = async { self.net().await?.create_namespace(task.as_str()).await };
+        created.await.map_err(|error| refused("connect", error))
+    }
+
     /// Waits until the kernel has the addresses of a task.
     async fn await_networks(&self, task: TaskId, request: &AttachRequest) -> Result<(), ExecError> {
         // A running `apply` may be removing a network that `applied` still has. It holds this lock.

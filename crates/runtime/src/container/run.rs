@@ -8,6 +8,7 @@ use containerd_client::services::v1::{
 };
 use containerd_client::types::v1::Status as TaskStatus;
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 
 use super::{ENDED, Exit, RecordExtension, STARTED, Status, list, mount_targets, top_layer};
 use crate::error::{Tolerate, plain_cause};
@@ -32,6 +33,24 @@ impl Runtime {
     /// [`Error::NotStarted`] when its command cannot be executed, and [`Error::AlreadyRan`] when it
     /// has ended or lost its process. Trying again does not help in these cases.
     pub fn start<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<u32, Error>> {
+        let (permission, permitted) = oneshot::channel();
+        // The receiver is still here.
+        let _ = permission.send(());
+        self.start_when(id, permitted)
+    }
+
+    /// As [`Self::start`], but the new process executes its command only after a message on
+    /// `permitted`. So the caller can work while runc creates the process. Other starts may wait
+    /// meanwhile: keep that work short.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::NoProcess`] when the sender is dropped. The container can then start later.
+    pub fn start_when<'a>(
+        &'a self,
+        id: &'a str,
+        permitted: oneshot::Receiver<()>,
+    ) -> BoxFuture<'a, Result<u32, Error>> {
         Box::pin(async move {
             let turn = self.lives.lock(id).await;
             let record = self.container(id).await?;
@@ -51,14 +70,14 @@ impl Runtime {
             let (runtime, id) = (self.clone(), id.to_owned());
             let begun = async move {
                 let _held = (turn, permit);
-                runtime.begin(&id, &record, task.is_some()).await
+                runtime.begin(&id, &record, task.is_some(), permitted).await
             };
             to_the_end("start task", begun).await
         })
     }
 
     /// Starts a container that has not run yet, with or without a process that waits to run.
-    async fn begin(&self, id: &str, record: &Container, is_there: bool) -> Result<u32, Error> {
+    async fn begin(&self, id: &str, record: &Container, is_there: bool, permitted: oneshot::Receiver<()>) -> Result<u32, Error> {
         let extension = list::extension(record);
         self.open_sockets(extension.sockets.clone()).await?;
         // A process without this mark is left from an interrupted start. It has not executed the
@@ -71,6 +90,10 @@ impl Runtime {
             }
         }
         self.unmount_subpaths(id, &extension).await?;
+        if permitted.await.is_err() {
+            self.delete_task(id).await?;
+            return Err(Error::NoProcess { id: id.into() });
+        }
         self.mark(id, STARTED, "1".into()).await?;
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
         let started = rpc("start task", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;

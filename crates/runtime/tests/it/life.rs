@@ -278,3 +278,19 @@ async fn containers_are_listed_however_large_all_of_them_are() {
     assert_eq!(found.len(), 5);
     assert!(found.iter().all(|container| container.labels["note"].len() == 4 << 20));
 }
+
+#[tokio::test]
+async fn command_runs_only_with_permission() {
+    let world = World::with_busybox().await;
+    world.shell("one", "echo ran").await;
+
+    let (_, dropped) = tokio::sync::oneshot::channel();
+    let refused = world.runtime.start_when("one", dropped).await;
+
+    assert!(matches!(refused, Err(Error::NoProcess { .. })), "{refused:?}");
+    assert_eq!(world.status("one").await, Some(Status::Created));
+    assert_eq!(world.ctr(&["tasks", "ls", "-q"]), "");
+    world.runtime.start("one").await.unwrap();
+    assert_eq!(world.runtime.wait("one").await.unwrap().code, 0);
+    assert_eq!(world.output_with("one", "ran").await, "ran\n");
+}
