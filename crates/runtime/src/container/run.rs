@@ -77,7 +77,13 @@ impl Runtime {
     }
 
     /// Starts a container that has not run yet, with or without a process that waits to run.
-    async fn begin(&self, id: &str, record: &Container, is_there: bool, permitted: oneshot::Receiver<()>) -> Result<u32, Error> {
+    async fn begin(
+        &self,
+        id: &str,
+        record: &Container,
+        is_there: bool,
+        permitted: oneshot::Receiver<()>,
+    ) -> Result<u32, Error> {
         let extension = list::extension(record);
         self.open_sockets(extension.sockets.clone()).await?;
         // A process without this mark is left from an interrupted start. It has not executed the

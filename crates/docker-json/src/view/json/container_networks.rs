@@ -63,6 +63,12 @@ impl Instance<'_> {
         }
     }
 
+    /// Whether [`Self::endpoints`] needs the names of networks.
+    pub fn has_named_networks(&self) -> bool {
+        !self.local.task.networks.is_empty()
+            || self.settings.networks.iter().any(|it| it.network != BRIDGE)
+    }
+
     /// Its networks by name; by id where the name is not known, as on a worker.
     pub fn endpoints(&self, names: &NetworkNames) -> BTreeMap<String, EndpointSettings> {
         let task = &self.local.task;

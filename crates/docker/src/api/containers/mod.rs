@@ -175,9 +175,11 @@ async fn surroundings(api: &Api, shown: &[Instance<'_>], needs_images: bool) -> 
     let needs_volumes = shown.iter().any(Instance::has_volumes);
     let images = async { if needs_images { api.client.images().await.ok() } else { None } };
     let volumes = async { if needs_volumes { api.client.volumes().await.ok() } else { None } };
-    let (networks, images, volumes) = tokio::join!(super::networks::names(api), images, volumes);
+    let needs_names = shown.iter().any(Instance::has_named_networks);
+    let names = async { if needs_names { Some(super::networks::names(api).await) } else { None } };
+    let (networks, images, volumes) = tokio::join!(names, images, volumes);
     json::Surroundings {
-        networks,
+        networks: networks.unwrap_or_default(),
         images: images.unwrap_or_default(),
         volumes: volumes.unwrap_or_default(),
         host_name: host::name(),
