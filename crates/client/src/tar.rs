@@ -16,7 +16,7 @@ pub(crate) const CHUNK: usize = 60 << 10;
 /// Largest frame of HTTP/2 on a socket of the node. With the default of 16 KiB, a message needs several.
 pub const MAX_FRAME_BYTES: u32 = 64 << 10;
 /// Maximum number of messages that wait for the daemon.
-const IN_FLIGHT: usize = 16;
+const IN_FLIGHT: usize = 8;
 
 /// A tar as it comes. After an error it is incomplete.
 pub type Tar = BoxStream<'static, Result<Vec<u8>, ClientError>>;
