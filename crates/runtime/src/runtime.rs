@@ -35,6 +35,7 @@ pub struct Runtime {
     pub(crate) images: Shared,
     /// Builds share it; the removal of their cache holds it alone.
     pub(crate) builds: Arc<tokio::sync::RwLock<()>>,
+    pub(crate) build_probes: crate::build::Probes,
     pub(crate) clients: Clients,
     /// Volumes that change, or that a container is made with, by name.
     pub(crate) volumes: Arc<Locks<()>>,
@@ -85,6 +86,7 @@ impl Runtime {
                 lives: Arc::default(),
                 images,
                 builds: Arc::default(),
+                build_probes: crate::build::Probes::default(),
                 clients: Clients::default(),
                 volumes: Arc::default(),
                 volume_changes: watch::Sender::default(),

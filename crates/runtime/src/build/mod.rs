@@ -6,6 +6,7 @@
 //! - `options`: checks what the caller asks for, and makes buildah's arguments.
 //! - `context`: unpacks the context and finds the Dockerfile.
 //! - `buildah`: starts the program so that it ends with its caller.
+//! - `probes`: spares buildah its probes of the kernel after the first build.
 //! - `result`: reads the built image from the store.
 //! - `cache`: buildah's store, which is only a cache, and what builds leave behind.
 
@@ -13,6 +14,7 @@ mod buildah;
 mod cache;
 mod context;
 mod options;
+mod probes;
 mod result;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,7 @@ use crate::free_space::FreeSpace;
 use crate::{Auth, Error, Image, Platform, Runtime, archive, reference};
 use buildah::Buildah;
 pub use options::BuildOptions;
+pub(crate) use probes::Probes;
 
 /// How often a build checks the free space of the disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
@@ -150,6 +153,8 @@ impl Build {
     ) -> Result<String, BuildError> {
         let store = self.runtime.build_store();
         let buildah = Buildah::new(&store, self.dir.path())?;
+        let probes = &self.runtime.build_probes;
+        probes.restore(self.dir.path()).map_err(Error::io("make a directory for the build"))?;
         let (mut ids, mut bases) = (BTreeMap::new(), Vec::new());
         for BaseImage { name, .. } in &self.bases {
             let image = self.base(name, output).await?;
@@ -167,6 +172,7 @@ impl Build {
         let with_names =
             |line: String| ids.iter().fold(line, |line, (name, id)| line.replace(id, name));
         buildah.run(self.command(&buildah, netns), with_names, output).await?;
+        probes.save(self.dir.path());
         let id = tokio::fs::read_to_string(self.path("id")).await;
         let id = id.map_err(Error::io("read the id of the built image"))?;
         let config = result::config(&store, id.trim());
