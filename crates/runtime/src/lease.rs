@@ -34,7 +34,21 @@ pub(crate) async fn take(link: &Link, purpose: &str) -> Result<String, Error> {
 
 /// Deletes a lease and waits until what only it held is gone.
 pub(crate) async fn release(link: &Link, lease: &str) -> Result<(), Error> {
-    let request = DeleteRequest { id: lease.into(), sync: true };
+    delete(link, DeleteRequest { id: lease.into(), sync: true }).await
+}
+
+/// Deletes the lease of work that has ended with `outcome`. Only a failure waits for the garbage collection,
+/// which then frees the space of the work. After a success it would only remove other objects.
+pub(crate) async fn finish<T>(
+    link: &Link,
+    lease: &str,
+    outcome: Result<T, Error>,
+) -> Result<T, Error> {
+    let deleted = delete(link, DeleteRequest { id: lease.into(), sync: outcome.is_err() }).await;
+    outcome.and_then(|value| deleted.map(|()| value))
+}
+
+async fn delete(link: &Link, request: DeleteRequest) -> Result<(), Error> {
     let wait = Duration::from_secs(60);
     rpc("delete lease", wait, link.leases().delete(request)).await.or_absent().map(drop)
 }
@@ -57,8 +71,7 @@ pub(crate) async fn adopt(link: &Link, lease: &str, purpose: &str) -> Result<(),
         for resource in held.or_absent()?.map(|held| held.resources).unwrap_or_default() {
             hold(link, lease, &resource.r#type, &resource.id).await?;
         }
-        let request = DeleteRequest { id: earlier.id, sync: false };
-        rpc("delete lease", RPC_TIMEOUT, link.leases().delete(request)).await.or_absent()?;
+        delete(link, DeleteRequest { id: earlier.id, sync: false }).await?;
     }
     Ok(())
 }

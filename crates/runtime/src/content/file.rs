@@ -126,6 +126,8 @@ impl BlobFile {
             let ended = timeout(UNPACK_TIMEOUT, work).await.map_err(late)?;
             let (is_linked, blob) = ended.map_err(|lost| Error::io(WRITE)(lost.into()))?;
             self = blob;
+            // From the start of this write, containerd keeps the file. If its garbage collection has removed
+            // the file before, the write fails.
             if is_linked.map_err(Error::io(WRITE))?
                 && super::write_from(link, upload, size, tokio::io::empty()).await.is_ok()
             {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use futures::future::join;
 use swarm_types::image::NAMELESS;
 use tokio::io::AsyncRead;
 
@@ -58,7 +59,7 @@ impl Runtime {
         if !names.is_empty() {
             let lease = lease::take(&self.link, "build").await?;
             let stored = built.store(&Store::new(self, &lease), &names).await;
-            stored.and(lease::release(&self.link, &lease).await)?;
+            lease::finish(&self.link, &lease, stored).await?;
         }
         if !tags.is_empty() {
             self.note_tag(&built.digest).await?;
@@ -117,19 +118,36 @@ impl<'a> Built<'a> {
 
     async fn store(&self, store: &Store<'_>, names: &[String]) -> Result<(), Error> {
         let Manifest { media_type, config, layers, .. } = &self.manifest;
-        for layer in layers {
-            self.store_layer(store, layer).await?;
-        }
-        store.document(&config.digest, self.config, &store.config_labels(&self.diff_ids)).await?;
-        let blobs: Vec<&str> = layers.iter().map(|layer| layer.digest.as_str()).collect();
-        let labels = manifest_labels(&config.digest, &blobs);
-        store.document(&self.digest, &self.encoded_manifest, &labels).await?;
-        store.unpack(layers, &self.diff_ids).await?;
+        let documents = async {
+            let labels = store.config_labels(&self.diff_ids);
+            store.document(&config.digest, self.config, &labels).await?;
+            let blobs: Vec<&str> = layers.iter().map(|layer| layer.digest.as_str()).collect();
+            let labels = manifest_labels(&config.digest, &blobs);
+            store.document(&self.digest, &self.encoded_manifest, &labels).await
+        };
+        let (unpacked, written) = join(self.store_layers(store), documents).await;
+        unpacked.and(written)?;
         let size = self.encoded_manifest.len() as u64;
         for name in names {
             store.name(Named { name, media_type, digest: &self.digest, size, origin: "" }).await?;
         }
         Ok(())
+    }
+
+    /// containerd unpacks each layer while the next one is copied.
+    async fn store_layers(&self, store: &Store<'_>) -> Result<(), Error> {
+        let layers = &self.manifest.layers;
+        for (index, layer) in layers.iter().enumerate() {
+            let below = store.unpack_from(
+                index.saturating_sub(1),
+                &layers[..index],
+                &self.diff_ids,
+                |_, _| {},
+            );
+            let (unpacked, copied) = join(below, self.store_layer(store, layer)).await;
+            unpacked.and(copied)?;
+        }
+        store.unpack_from(layers.len().saturating_sub(1), layers, &self.diff_ids, |_, _| {}).await
     }
 
     async fn store_layer(&self, store: &Store<'_>, layer: &Descriptor) -> Result<(), Error> {

@@ -49,9 +49,7 @@ impl Runtime {
             };
             let lease = lease::take(&self.link, "commit").await?;
             let made = self.commit_under(&lease, id, name, wanted).await;
-            let released = lease::release(&self.link, &lease).await;
-            let made = made?;
-            released.map(|()| made)
+            lease::finish(&self.link, &lease, made).await
         })
     }
 
