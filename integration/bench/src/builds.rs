@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Instant;
 
 use docker_test::Docker;
 use node_test::{Node, Ran};
 use testbed::Format;
 
 use crate::figure::{note, spread};
+use crate::versus::timed;
 use crate::{Effort, Outcome};
 
 const DOCKERFILE: &str = "\
@@ -72,8 +72,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 }
 
 fn seconds(command: &mut Command) -> std::io::Result<f64> {
-    let start = Instant::now();
-    let output = command.output()?;
-    let _ = Ran::new(format!("{command:?}"), &output).ok();
-    Ok(start.elapsed().as_secs_f64())
+    let mut output = Err(std::io::ErrorKind::NotFound.into());
+    let time = timed(|| output = command.output());
+    let _ = Ran::new(format!("{command:?}"), &output?).ok();
+    Ok(time)
 }

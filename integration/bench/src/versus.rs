@@ -13,6 +13,7 @@ use node_test::Node;
 use testbed::Format;
 
 use self::engine::Engine;
+pub(crate) use self::engine::timed;
 use crate::figure::{note, spread};
 use crate::{Effort, Outcome};
 

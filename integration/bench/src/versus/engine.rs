@@ -106,7 +106,7 @@ impl<'a> Engine<'a> {
 }
 
 /// Seconds that `work` takes, on a machine that has nothing left to write.
-pub(super) fn timed(work: impl FnOnce()) -> f64 {
+pub(crate) fn timed(work: impl FnOnce()) -> f64 {
     finish(&mut Command::new("sync"));
     thread::sleep(SETTLE);
     let start = Instant::now();
