@@ -147,7 +147,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<LocalTask>, ClientError>> {
         Box::pin(async move {
             let answer = self.ask(|| {
-                let mut service = self.container_service();
+                let mut service = ContainersClient::new(self.direct.clone())
+                    .max_decoding_message_size(MAX_ANSWER);
                 let request = v1::ListContainersRequest { name: name.to_owned() };
                 async move { service.list(request).await }
             });

@@ -15,7 +15,7 @@ use crate::{CALL_DEADLINE, Client, ClientError, MAX_ANSWER};
 
 impl Client {
     fn file_service(&self) -> FilesClient<Transport> {
-        FilesClient::new(self.tars.clone()).max_decoding_message_size(MAX_ANSWER)
+        FilesClient::new(self.direct.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 
     /// Looks at a file of a container. A symbolic link is only followed if the path ends with `/` or `/.`.

@@ -101,8 +101,8 @@ impl Client {
         ImagesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
-    fn archive_store(&self) -> ImagesClient<Transport> {
-        ImagesClient::new(self.tars.clone()).max_decoding_message_size(crate::MAX_ANSWER)
+    fn direct_image_store(&self) -> ImagesClient<Transport> {
+        ImagesClient::new(self.direct.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
     /// Loads the images in a tar archive, which has the format docker-archive or OCI layout. If the
@@ -136,7 +136,7 @@ impl Client {
         import: Import,
     ) -> Result<Image, ClientError> {
         let (mut store, header) =
-            (self.archive_store(), Header { import: Some(import), ..header(name) });
+            (self.direct_image_store(), Header { import: Some(import), ..header(name) });
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         let lost = || ClientError::of(&self.target, Status::data_loss("the import made no image"));
         self.send_archive(source, header, load).await?.pop().ok_or_else(lost)
@@ -154,7 +154,7 @@ impl Client {
         name: Option<&str>,
         omitted: Vec<OmittedMember>,
     ) -> Result<Vec<Image>, ClientError> {
-        let (mut store, header) = (self.archive_store(), Header { omitted, ..header(name) });
+        let (mut store, header) = (self.direct_image_store(), Header { omitted, ..header(name) });
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         self.send_archive(source, header, load).await
     }
@@ -312,7 +312,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Tar, ClientError>> {
         Box::pin(async move {
             let request = v1::SaveImagesRequest { references: references.to_vec() };
-            let mut store = self.archive_store();
+            let mut store = self.direct_image_store();
             let stream = self.call_once(store.save(request), CALL_DEADLINE).await?;
             Ok(download(stream, &self.target, |message| message.chunk))
         })
@@ -383,7 +383,7 @@ impl Client {
     }
 
     async fn list_images(&self, request: v1::ListImagesRequest) -> Result<Vec<Image>, ClientError> {
-        let answer = call!(self.image_store().list(request))?;
+        let answer = call!(self.direct_image_store().list(request))?;
         Ok(answer.images.into_iter().map(Image::from).collect())
     }
 }

@@ -146,8 +146,8 @@ pub struct Answer<T> {
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Channel,
-    /// For the calls on the files of containers, and on archives of images.
-    tars: Transport,
+    /// For the calls with tars, and for the short reads of each Docker command.
+    direct: Transport,
     /// Name of the server in errors.
     target: String,
     /// Publish ports even if processes of nodes listen on them.
@@ -184,7 +184,7 @@ impl Client {
             .max_frame_size(MAX_FRAME_BYTES)
             .connect_with_connector_lazy(connector);
         Self {
-            tars: Transport::Connection(channel.clone()),
+            direct: Transport::Connection(channel.clone()),
             channel,
             target,
             allow_port_conflict: false,
@@ -194,11 +194,11 @@ impl Client {
         }
     }
 
-    /// The same client, but its tars go to `handler` instead of through the socket. That saves two copies
-    /// of each byte.
+    /// The same client, but its tars and its most frequent reads go to `handler` instead of through the
+    /// socket. That saves two copies of each byte, and the setup of an HTTP/2 connection.
     #[must_use]
-    pub fn with_tars_by(self, handler: Handler) -> Self {
-        Self { tars: Transport::Direct(handler), ..self }
+    pub fn with_handler(self, handler: Handler) -> Self {
+        Self { direct: Transport::Direct(handler), ..self }
     }
 
     /// A client for a manager, over a channel from `swarm-crypto`.
@@ -206,7 +206,7 @@ impl Client {
     pub fn remote(channel: Channel, address: &str) -> Self {
         let target = format!("the manager at {address}");
         Self {
-            tars: Transport::Connection(channel.clone()),
+            direct: Transport::Connection(channel.clone()),
             channel,
             target,
             allow_port_conflict: false,

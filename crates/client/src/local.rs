@@ -370,7 +370,8 @@ impl Client {
         Box::pin(async move {
             let answer = self
                 .ask(|| {
-                    let mut local = self.local();
+                    let mut local = NodeLocalClient::new(self.direct.clone())
+                        .max_decoding_message_size(MAX_ANSWER);
                     async move { local.info(v1::InfoRequest {}).await }
                 })
                 .await?;

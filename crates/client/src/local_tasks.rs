@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
+use swarm_proto::v1::tasks_client::TasksClient;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{Task, TaskId};
 
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, MAX_ANSWER};
 
 /// A task of the asked node, according to the node itself.
 #[derive(Clone, PartialEq, Debug)]
@@ -41,7 +42,8 @@ impl Client {
     pub fn local_tasks(&self) -> BoxFuture<'_, Result<Vec<LocalTask>, ClientError>> {
         Box::pin(async move {
             let answer = self.ask(|| {
-                let mut service = self.task_service();
+                let mut service =
+                    TasksClient::new(self.direct.clone()).max_decoding_message_size(MAX_ANSWER);
                 async move { service.list(v1::ListLocalTasksRequest {}).await }
             });
             local(answer.await?).map_err(|source| self.unreadable(source))

@@ -1,4 +1,4 @@
-//! How calls with tars reach the node: by the client's connection, or by a function within the daemon.
+//! How a call reaches the node: by the client's connection, or by a function within the daemon.
 
 use std::fmt;
 use std::sync::Arc;

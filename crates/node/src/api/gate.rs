@@ -116,7 +116,7 @@ impl Gate {
             });
             std::future::ready::<io::Result<_>>(pair)
         };
-        Client::over(connect, "this node".to_owned()).with_tars_by(handler)
+        Client::over(connect, "this node".to_owned()).with_handler(handler)
     }
 
     /// Answers a call that has no connection, unless the daemon stops first.
