@@ -84,9 +84,9 @@ impl<'a> Engine<'a> {
         }
         until("no container is left", || {
             let left = self.list("/containers/json?all=1");
-            for id in left.iter().filter_map(|it| it["Id"].as_str()).filter(|_| services.is_empty())
-            {
-                self.run(&format!("rm --force {id}"));
+            let ids: Vec<&str> = left.iter().filter_map(|it| it["Id"].as_str()).collect();
+            if services.is_empty() && !ids.is_empty() {
+                self.run(&format!("rm --force {}", ids.join(" ")));
             }
             if left.is_empty() { Ok(()) } else { Err(format!("{} containers", left.len())) }
         });
