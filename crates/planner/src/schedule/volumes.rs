@@ -69,13 +69,13 @@ fn place_with_data(
     let (view, template, volumes) = (builder.view, &waiting.template, requirements.volumes);
     let avoided = failures.many(template.service, template.spec_version, builder.now);
     let last = volumes.last_node(view, template, waiting.slot).and_then(|id| view.node(&id));
-    let is_vacant = |node: &Node| {
-        !volumes.mounts.is_empty()
-            && volumes.mounts.iter().all(|mount| node.volume(&mount.name).is_some())
+    let is_vacant = |node: &&Node| {
+        volumes.mounts.iter().all(|mount| node.volume(&mount.name).is_some())
             && charges.node_set.info(node.id).of_service(template.service) == 0
     };
-    let vacant: Vec<_> = view.nodes().filter(|node| is_vacant(node)).collect();
-    for node in last.into_iter().chain(vacant).filter(|node| avoided.on(node.id) == 0) {
+    let holders = volumes.mounts.first().into_iter().flat_map(|it| view.nodes_reporting(&it.name));
+    let vacant: Vec<&Node> = holders.filter(is_vacant).collect();
+    for node in last.map(AsRef::as_ref).into_iter().chain(vacant).filter(|node| avoided.on(node.id) == 0) {
         let info = charges.node_set.info(node.id);
         match (first_refusal(requirements, node, info), given(requirements, node, info)) {
             (None, Some(generic)) => {

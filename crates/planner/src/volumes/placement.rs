@@ -13,7 +13,7 @@ use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
-    Change, IdSource, Meta, Node, NodeId, Task, Template, Timestamp, Volume, VolumeId,
+    Change, IdSource, Meta, Node, NodeId, Service, Task, Template, Timestamp, Volume, VolumeId,
 };
 
 use super::locate::{discover, locate, unavailable};
@@ -214,6 +214,14 @@ fn group(
     if let Some(pinned) = pinned(view, &Vec::from_iter(&volumes), suits_all, new)? {
         return Ok(pinned);
     }
+    let is_shared = |member: &Service| {
+        volumes.iter().any(|it| is_shared_by_slots(&Mounter::of_service(member), it.name()))
+    };
+    let count = |member: &Service| concurrency(&member.spec).filter(|_| is_shared(member));
+    // For one task, the other filters give more precise reasons.
+    if members.len() <= 1 && members.iter().all(|it| count(it).unwrap_or(1) <= 1) {
+        return Ok(VolumeRule::Any);
+    }
     let mut group = Group {
         services: members.iter().map(|it| it.spec.annotations.name.clone()).collect(),
         shared,
@@ -223,17 +231,14 @@ fn group(
         held: BTreeMap::new(),
     };
     group.services.sort();
-    let (mut tasks, mut counts) = (0, Vec::new());
+    let mut counts = Vec::new();
     for member in &members {
-        let mounter = Mounter::of_service(member);
-        let is_shared = volumes.iter().any(|it| is_shared_by_slots(&mounter, it.name()));
-        let count = concurrency(&member.spec).filter(|_| is_shared).unwrap_or(1);
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        let is_shared = is_shared(member);
+        let count = i64::try_from(count(member).unwrap_or(1)).unwrap_or(i64::MAX);
         let reserved = &member.spec.task.resources.reservations;
         let add = |sum: &mut i64, each: i64| *sum = sum.saturating_add(each.saturating_mul(count));
         add(&mut group.nano_cpus, reserved.nano_cpus);
         add(&mut group.memory_bytes, reserved.memory_bytes);
-        add(&mut tasks, 1);
         counts.push((&member.spec.task, count));
         let counts = |task: &Task| task.may_run() && (is_shared || task.slot == slot);
         for task in view.tasks_of_service(&member.id).filter(|task| counts(task)) {
@@ -248,8 +253,7 @@ fn group(
     }
     let has_units = |node: &Node| crate::schedule::has_units(&counts, &node.description);
     group.nodes.retain(|id| view.node(id).is_some_and(|node| has_units(node)));
-    // For one task, the other filters give more precise reasons.
-    Ok(if tasks > 1 || members.len() > 1 { VolumeRule::Group(group) } else { VolumeRule::Any })
+    Ok(VolumeRule::Group(group))
 }
 
 /// True if the node satisfies those requirements of a spec that do not depend on other tasks.
