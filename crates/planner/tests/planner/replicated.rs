@@ -271,6 +271,23 @@ fn a_service_of_many_tasks_is_looked_at_once_while_it_is_filled() {
 }
 
 #[test]
+fn a_failed_task_costs_the_same_beside_any_number_of_other_tasks() {
+    let examined = |others: u64| {
+        let mut world = World::new(2);
+        let web = world.service(3);
+        world.service(others);
+        world.run();
+        let task = world.wanted_in(web, 1).id;
+        world.report(task, TaskState::Failed);
+        let plan = world.step();
+        assert_ne!(world.wanted_in(web, 1).id, task);
+        plan.examined
+    };
+
+    assert_eq!(examined(100), examined(1));
+}
+
+#[test]
 fn a_dirty_node_does_not_make_a_service_be_looked_at_while_it_is_filled() {
     let mut world = World::new(2);
     world.dirty.mark(Scope::All);
