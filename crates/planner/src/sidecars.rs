@@ -56,6 +56,13 @@ fn sidecars_of<'v>(view: &'v Snapshot, primary: &ServiceSpec) -> Vec<&'v Service
     view.followers(&primary.annotations.name).filter(is_sidecar).collect()
 }
 
+/// The primary of a service and its direct sidecars, with or without tasks.
+pub(crate) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Service> {
+    let name = &service.spec.annotations.name;
+    let sidecars = view.followers(name).filter(|it| it.spec.task.is_sidecar_of(name));
+    sidecars.chain(primary_of(view, &service.spec)).collect()
+}
+
 /// Whether a service has sidecars that run continuously.
 pub(crate) fn has_sidecars(view: &Snapshot, service: &Service) -> bool {
     sidecars_of(view, &service.spec).iter().any(|it| !it.spec.mode.is_job())

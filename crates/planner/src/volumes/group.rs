@@ -20,24 +20,37 @@ pub(crate) struct VolumeGroup<'v> {
     pub(crate) volumes: Vec<&'v Volume>,
     /// Each service with the number of its slots that mount these volumes.
     pub(crate) services: Vec<(&'v Service, u64)>,
+    /// Number of services that were read to find it.
+    pub(crate) examined: usize,
 }
 
 impl<'v> VolumeGroup<'v> {
-    /// Reads all services.
+    /// Reads only the services that may mount its volumes, with their primaries and sidecars.
     pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
-        let mut slots = slots_with_volumes(view, volume.slot);
         let mut volumes = BTreeMap::from([(volume.name(), volume)]);
         let mut services = BTreeMap::new();
-        let shares = |slot: &Slot<'_>, volumes: &BTreeMap<&str, _>| {
-            slot.volumes.iter().any(|it| volumes.contains_key(it.name()))
-        };
-        while let Some(position) = slots.iter().position(|slot| shares(slot, &volumes)) {
-            let Slot { service, volumes: mounted, has_task } = slots.swap_remove(position);
-            volumes.extend(mounted.into_iter().map(|it| (it.name(), it)));
-            services.entry(service.id).or_insert((service, 0)).1 += u64::from(has_task);
+        let (mut seen, mut slots, mut names) = (BTreeSet::new(), Vec::new(), vec![volume.name()]);
+        while let Some(name) = names.pop() {
+            let mut found = view.possible_users(name);
+            while let Some(service) = found.pop() {
+                if seen.insert(service.id) {
+                    found.extend(sidecars::neighbors(view, service));
+                    slots.extend(slots_with_volumes(view, service, volume.slot));
+                }
+            }
+            let mounts = |slot: &mut Slot<'v>| slot.volumes.iter().any(|it| it.name() == name);
+            for Slot { service, volumes: mounted, has_task } in slots.extract_if(.., mounts) {
+                for other in mounted {
+                    if volumes.insert(other.name(), other).is_none() {
+                        names.push(other.name());
+                    }
+                }
+                services.entry(service.id).or_insert((service, 0)).1 += u64::from(has_task);
+            }
         }
         let volumes = volumes.into_values().filter(|it| it.id == volume.id || it.copy.has_data());
-        Self { volumes: volumes.collect(), services: services.into_values().collect() }
+        let services = services.into_values().collect();
+        Self { volumes: volumes.collect(), services, examined: seen.len() }
     }
 
     /// The names of the volumes, for messages.
@@ -108,24 +121,18 @@ struct Slot<'v> {
     has_task: bool,
 }
 
-fn slots_with_volumes(view: &Snapshot, also: u64) -> Vec<Slot<'_>> {
+/// The first slots of a service and the slot `also`, each with the `single` volumes of its family.
+fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -> Vec<Slot<'v>> {
+    let Some(tasks) = concurrency(&service.spec) else { return Vec::new() };
+    let family = sidecars::family(view, service);
+    let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
     let mut slots = Vec::new();
-    for service in view.services() {
-        let is_alone =
-            service.spec.task.primary().is_none() && !is_primary(view, &service.spec.annotations);
-        let family =
-            if is_alone { vec![service.as_ref()] } else { sidecars::family(view, service) };
-        let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
-        let has_volumes = mounters.iter().any(|it| it.may_have_volumes(view));
-        let tasks = concurrency(&service.spec).filter(|_| has_volumes);
-        let Some(tasks) = tasks else { continue };
-        for slot in BTreeSet::from_iter((1..=tasks.min(MAX_SLOTS)).chain([also])) {
-            let mounts: Vec<_> = mounters.iter().flat_map(|it| it.in_slot(view, slot)).collect();
-            let volumes = mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
-            let volumes = volumes.map(AsRef::as_ref).filter(|it| it.scope == VolumeScope::Single);
-            let has_task = (1..=tasks).contains(&slot);
-            slots.push(Slot { service, volumes: volumes.collect(), has_task });
-        }
+    for slot in BTreeSet::from_iter((1..=tasks.min(MAX_SLOTS)).chain([also])) {
+        let mounts: Vec<_> = mounters.iter().flat_map(|it| it.in_slot(view, slot)).collect();
+        let volumes = mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
+        let volumes = volumes.map(AsRef::as_ref).filter(|it| it.scope == VolumeScope::Single);
+        let has_task = (1..=tasks).contains(&slot);
+        slots.push(Slot { service, volumes: volumes.collect(), has_task });
     }
     slots
 }

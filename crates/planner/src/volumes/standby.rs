@@ -39,17 +39,14 @@ pub(crate) fn needs_early_round(view: &Snapshot, volume: &Volume) -> bool {
 }
 
 /// The volumes whose standby copies may be incomplete after a change of these volumes. It compares
-/// nodes, because finding the groups would read all services for each volume.
+/// nodes, which costs less than finding the groups.
 pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<VolumeId> {
     let has_copy = |it: &Volume| it.activity.standby.iter().any(|copy| is_reported(view, copy));
     let changed = changed.iter().filter_map(|id| view.volume(id)).filter(|it| !has_copy(it));
     let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
-    if nodes.is_empty() {
-        return Vec::new();
-    }
-    let with_standby = view.volumes().filter(|it| it.activity.standby.is_some());
-    let nearby = with_standby.filter(|it| it.node.is_some_and(|node| nodes.contains(&node)));
-    nearby.map(|it| it.id).collect()
+    let on_node = |node| view.volumes_concerning(node).filter(move |it| it.node == Some(node));
+    let nearby = nodes.into_iter().flat_map(on_node);
+    nearby.filter(|it| it.activity.standby.is_some()).map(|it| it.id).collect()
 }
 
 fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {

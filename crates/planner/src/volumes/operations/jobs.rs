@@ -21,7 +21,7 @@ pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
         (volume.node == Some(node) || operation.node == node).then_some(operation.id)
     });
     let operations = BTreeSet::from_iter(operations).into_iter();
-    operations.filter_map(|id| job(view, &Running::find(view, id)?, node)).collect()
+    operations.filter_map(|id| job(view, &Running::find(view, node, id)?, node)).collect()
 }
 
 fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob> {

@@ -81,12 +81,21 @@ struct Running<'v> {
 }
 
 impl<'v> Running<'v> {
-    fn find(view: &'v Snapshot, id: OperationId) -> Option<Self> {
-        let all =
-            view.volumes_with_prefix("").filter_map(|it| Some((it.as_ref(), it.operation()?)));
-        let volumes: Vec<_> = all.filter(|(_, operation)| operation.id == id).collect();
+    /// The operation of a volume; `None` if it has none.
+    fn of(view: &'v Snapshot, volume: &Volume) -> Option<Self> {
+        let Operation { id, node, .. } = *volume.operation()?;
+        let all = view.volumes_concerning(node).filter_map(|it| Some((it.as_ref(), it.operation()?)));
+        let mut volumes: Vec<(&Volume, &Operation)> =
+            all.filter(|(_, operation)| operation.id == id).collect();
+        volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
         let &(first, operation) = volumes.first()?;
         Some(Self { operation, volumes, first })
+    }
+
+    /// The operation with that id; `None` if it has ended, or does not concern the node.
+    fn find(view: &'v Snapshot, node: NodeId, id: OperationId) -> Option<Self> {
+        let mut volumes = view.volumes_concerning(node);
+        Self::of(view, volumes.find(|it| it.operation().is_some_and(|it| it.id == id))?)
     }
 
     /// The node that does the work and reports it.
@@ -174,7 +183,7 @@ pub fn cancel_operation(
     volume: &Volume,
     now: Timestamp,
 ) -> Result<VolumeDecision, String> {
-    let running = volume.operation().and_then(|operation| Running::find(view, operation.id));
+    let running = Running::of(view, volume);
     let idle = || format!("volume {} has no operation in progress", volume.name());
     Ok(running.ok_or_else(idle)?.fail("a user cancelled it", now))
 }
@@ -194,7 +203,7 @@ pub(crate) fn plan(
             continue;
         }
         builder.examined += 1;
-        let step = match volume.operation().and_then(|it| Running::find(view, it.id)) {
+        let step = match Running::of(view, volume) {
             Some(running) => advance::step(builder, &running),
             None => timer::step(builder, volume),
         };

@@ -38,7 +38,7 @@ pub fn report_job(
     ids: &mut IdSource,
     (now, ahead): (Timestamp, Duration),
 ) -> VolumeDecision {
-    let running = Running::find(view, id).filter(|running| running.worker() == Some(node));
+    let running = Running::find(view, node, id).filter(|running| running.worker() == Some(node));
     let Some(running) = running else { return VolumeDecision::default() };
     let phase = running.operation.phase;
     match report {

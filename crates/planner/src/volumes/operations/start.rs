@@ -105,7 +105,7 @@ pub fn start_operation(
     let Checked { volumes, node, warnings } = check(view, volume, request, now)?;
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     for volume in &volumes {
-        let Some(running) = volume.operation().and_then(|it| Running::find(view, it.id)) else {
+        let Some(running) = Running::of(view, volume) else {
             continue;
         };
         if !running.operation.is_scheduled {

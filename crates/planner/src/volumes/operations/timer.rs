@@ -49,6 +49,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     }
     // Without a service the data does not change, and new backups would only expire old ones.
     let group = VolumeGroup::of(view, volume);
+    builder.examined += group.examined;
     let is_mounted = !group.services.is_empty();
     let is_needed = |kind: &OperationKind| is_mounted || *kind == OperationKind::Cleanup;
     let Some(kind) = due.into_iter().map(|(kind, _)| kind).find(is_needed) else { return wait };

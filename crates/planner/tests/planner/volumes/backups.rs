@@ -30,6 +30,23 @@ fn has_fault(rig: &Rig, words: &str) -> bool {
 }
 
 #[test]
+fn scheduled_backup_reads_only_the_services_of_its_group() {
+    let examined = |others: usize| {
+        let (mut rig, _) = scheduled();
+        for number in 0..others {
+            rig.service(&format!("other{number}"), 0, &[format!("v{number}").as_str()], |_| {});
+        }
+        rig.run();
+        rig.world.pass(3 * HOUR);
+        let plan = rig.world.step();
+        assert_eq!(rig.kind("wal"), Some(Backup));
+        plan.examined
+    };
+
+    assert_eq!(examined(20), examined(0));
+}
+
+#[test]
 fn scheduled_backup_saves_the_group_once_at_its_time() {
     let (mut rig, db) = scheduled();
     let task = rig.world.wanted_in(db, 1).id;
