@@ -41,6 +41,8 @@ pub struct Dirty {
     services: BTreeSet<ServiceId>,
     nodes: BTreeSet<NodeId>,
     tasks: BTreeSet<TaskId>,
+    // The part of `Work::loose` that did not fit into the last plan.
+    loose: BTreeSet<TaskId>,
     // Slots of global services.
     slots: BTreeSet<(ServiceId, NodeId)>,
     // Services whose first tasks need several plans, if there is no other reason to plan them.
@@ -81,9 +83,10 @@ pub struct Dirty {
 pub(crate) struct Work {
     /// Services to plan.
     pub(crate) services: BTreeSet<ServiceId>,
-    /// Tasks without a service, or with a removed one. Of a plan that was full, this may also
-    /// contain other tasks, which then stand for their services.
+    /// Tasks without a service, or with a removed one.
     pub(crate) loose: BTreeSet<TaskId>,
+    /// Waiting tasks that did not fit into the plan. They stand for their services.
+    pub(crate) postponed: BTreeSet<TaskId>,
     /// Nodes whose resources may have shrunk.
     pub(crate) nodes: BTreeSet<NodeId>,
     /// Slots of global services to plan. Services in `services` are left out.
@@ -106,6 +109,8 @@ pub(crate) struct Work {
     pub(crate) volumes: BTreeSet<VolumeId>,
     /// Whether to drive the active deployments.
     pub(crate) deployments: bool,
+    /// Number of marked tasks that were read to find this work.
+    pub(crate) examined: usize,
 }
 
 impl Dirty {
@@ -264,6 +269,7 @@ impl Dirty {
             || !self.services.is_empty()
             || !self.nodes.is_empty()
             || !self.tasks.is_empty()
+            || !self.loose.is_empty()
             || !self.slots.is_empty()
             || !self.fills.is_empty()
             || !self.networks.is_empty()
@@ -360,7 +366,8 @@ impl Dirty {
     pub(crate) fn take(&mut self, view: &Snapshot, now: Timestamp) -> Work {
         let mut work = Work {
             services: std::mem::take(&mut self.services),
-            loose: BTreeSet::new(),
+            loose: std::mem::take(&mut self.loose),
+            postponed: BTreeSet::new(),
             nodes: std::mem::take(&mut self.nodes),
             slots: std::mem::take(&mut self.slots),
             fills: std::mem::take(&mut self.fills),
@@ -370,6 +377,7 @@ impl Dirty {
             short: BTreeSet::new(),
             awaited: BTreeMap::new(),
             balance: false,
+            examined: self.tasks.len(),
             volumes: std::mem::take(&mut self.volumes),
             deployments: std::mem::take(&mut self.deployments)
                 || self.all
@@ -437,7 +445,8 @@ impl Dirty {
     /// planned again.
     pub(crate) fn keep(&mut self, rest: Work, wakes: BTreeMap<ServiceId, Timestamp>) {
         self.services.extend(rest.services);
-        self.tasks.extend(rest.loose);
+        self.loose = rest.loose;
+        self.tasks.extend(rest.postponed);
         self.nodes.extend(rest.nodes);
         self.slots.extend(rest.slots);
         self.fills.extend(rest.fills);

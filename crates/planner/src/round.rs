@@ -37,16 +37,19 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     let mut work = dirty.take(view, now);
     let mut builder = PlanBuilder::new(view, ids, now);
     builder.clock_ahead = dirty.clock_ahead;
+    builder.examined = work.examined;
     let mut rest = Work::default();
     allocate_networks(&mut builder, &work, &mut rest);
     let evicting = evict(&mut builder, &mut work);
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));
     let slots = complete(view, &mut work);
-    for task in &work.loose {
-        if !builder.fits(|builder| plan_loose(builder, *task)) {
-            rest.loose.insert(*task);
-        }
+    // A removed service can have tasks for many plans, so a round does not visit the rest.
+    while let Some(task) = work.loose.first().copied()
+        && builder.fits(|builder| plan_loose(builder, task))
+    {
+        work.loose.pop_first();
     }
+    rest.loose = std::mem::take(&mut work.loose);
     for service in &work.services {
         if !builder.fits(|builder| plan_service(builder, *service)) {
             match builder.take_fill(*service) {
@@ -83,7 +86,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timest
     }
     // Last, because the other groups expect the present spec of the proxy.
     proxy::plan(&mut builder);
-    rest.loose.extend(builder.take_left());
+    rest.postponed = builder.take_left();
     rest.short = builder.take_short();
     rest.awaited = builder.take_awaited();
     let (mut plan, wakes) = builder.finish();

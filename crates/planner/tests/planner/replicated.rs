@@ -379,6 +379,23 @@ fn stale_plan_is_refused_and_planned_again() {
 }
 
 #[test]
+fn a_round_does_not_read_the_tasks_that_a_removal_has_yet_to_reach() {
+    let mut world = World::new(2);
+    let web = world.service(9_000);
+    world.settle();
+    world.change(Change::RemoveService(web));
+
+    let first = world.step().groups.len();
+    let second = world.step();
+
+    // The tasks of the first plan are marked and planned again.
+    let most = 2 * first + second.groups.len() + 1;
+    assert!(!second.groups.is_empty() && second.examined <= most, "{} for {most}", second.examined);
+    world.settle();
+    assert!(world.wanted(web).is_empty());
+}
+
+#[test]
 fn cleanup_of_removed_service_visits_each_task_once() {
     let mut world = World::new(2);
     let web = world.service(300);
