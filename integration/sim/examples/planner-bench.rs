@@ -9,6 +9,7 @@
 #![allow(clippy::print_stdout, reason = "figures are its results")]
 #![allow(clippy::unwrap_used, reason = "a broken bench should stop")]
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use sim::Cluster;
@@ -55,7 +56,11 @@ fn main() {
     let is_known = |name: &String| SHAPES.iter().any(|shape| shape.name == name);
     assert!(names.iter().all(is_known), "the shapes are {:?}", SHAPES.map(|shape| shape.name));
     let wanted = |shape: &&Shape| names.is_empty() || names.iter().any(|name| shape.name == name);
-    SHAPES.iter().filter(wanted).for_each(measure);
+    let rates: BTreeMap<&str, f64> =
+        SHAPES.iter().filter(wanted).map(|shape| (shape.name, measure(shape))).collect();
+    if let (Some(small), Some(large)) = (rates.get("10k_on_1k"), rates.get("100k_on_1k")) {
+        println!("planner_100k_over_10k {:.2} x", large / small);
+    }
 }
 
 /// CPU time of this process.
@@ -64,7 +69,8 @@ fn cpu_time() -> Duration {
     Duration::from_nanos(stat.split_whitespace().next().unwrap().parse().unwrap())
 }
 
-fn measure(Shape { name, nodes, tasks }: &Shape) {
+/// Prints the figures of a shape. Returns the tasks that are planned and applied in a second.
+fn measure(Shape { name, nodes, tasks }: &Shape) -> f64 {
     let mut dirty = Dirty::default();
     dirty.mark(Scope::All);
     // Not the seed of the cluster: a request id that was seen is not applied again.
@@ -84,6 +90,7 @@ fn measure(Shape { name, nodes, tasks }: &Shape) {
     bench.change(Change::RemoveService(service));
     let remove = bench.settle();
     rate(&format!("planner_{name}_remove"), *tasks, remove.planning);
+    f64::from(*tasks) / both.as_secs_f64()
 }
 
 fn rate(name: &str, tasks: u32, time: Duration) {

@@ -75,7 +75,9 @@ fn place_with_data(
     };
     let holders = volumes.mounts.first().into_iter().flat_map(|it| view.nodes_reporting(&it.name));
     let vacant: Vec<&Node> = holders.filter(is_vacant).collect();
-    for node in last.map(AsRef::as_ref).into_iter().chain(vacant).filter(|node| avoided.on(node.id) == 0) {
+    for node in
+        last.map(AsRef::as_ref).into_iter().chain(vacant).filter(|node| avoided.on(node.id) == 0)
+    {
         let info = charges.node_set.info(node.id);
         match (first_refusal(requirements, node, info), given(requirements, node, info)) {
             (None, Some(generic)) => {

@@ -84,7 +84,8 @@ impl<'v> Running<'v> {
     /// The operation of a volume; `None` if it has none.
     fn of(view: &'v Snapshot, volume: &Volume) -> Option<Self> {
         let Operation { id, node, .. } = *volume.operation()?;
-        let all = view.volumes_concerning(node).filter_map(|it| Some((it.as_ref(), it.operation()?)));
+        let all =
+            view.volumes_concerning(node).filter_map(|it| Some((it.as_ref(), it.operation()?)));
         let mut volumes: Vec<(&Volume, &Operation)> =
             all.filter(|(_, operation)| operation.id == id).collect();
         volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
