@@ -1,6 +1,6 @@
 //! Starts and stops one node. Every step first looks for the results of an earlier call.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
@@ -16,6 +16,11 @@ use crate::{DevError, cleanup, containerd, underlay, wait};
 
 /// How long containerd or a daemon may take until it answers, even on a busy machine.
 const START: Duration = Duration::from_secs(120);
+/// Up to this number of nodes, each starts as many containers at once as a host of its own would.
+const FEW_NODES: usize = 8;
+/// Containers that the nodes of a larger cluster start at once, in total. They share this machine's
+/// CPUs, and hundreds of starts would all miss their deadlines.
+const CONCURRENT_STARTS: usize = 64;
 
 /// Starts the stopped parts of a node: network, containerd, daemon. The hub must exist.
 pub(crate) fn bring_up(
@@ -37,7 +42,7 @@ pub(crate) fn bring_up(
     // Resume a paused node, because paused processes do not answer.
     cgroups.resume(&paths.cgroup)?;
     underlay::make_node(cluster, record, node)?;
-    write_config(&paths)?;
+    write_config(&paths, record.shape.nodes().len())?;
     for part in [Part::Containerd, Part::Daemon] {
         ensure(part, &paths, [&cluster.name, &name], program)?;
     }
@@ -98,11 +103,17 @@ fn ensure(part: Part, paths: &NodePaths, words: [&str; 2], program: &Path) -> Re
     })
 }
 
-/// Writes the configuration files of both programs. The daemon's file is empty; users can add
-/// settings to it.
-fn write_config(paths: &NodePaths) -> Result<(), DevError> {
+/// Writes the configuration files of both programs. The daemon's file is written only once, so users
+/// can add settings to it.
+fn write_config(paths: &NodePaths, nodes: usize) -> Result<(), DevError> {
     containerd::write_config(paths)?;
     let path = daemon_config(paths);
-    let there = File::options().create(true).append(true).open(&path);
-    there.map(drop).map_err(DevError::io("make", &path))
+    if path.exists() {
+        return Ok(());
+    }
+    let mut text = String::new();
+    if nodes > FEW_NODES {
+        text = format!("max_concurrent_starts = {}\n", (CONCURRENT_STARTS / nodes).max(1));
+    }
+    fs::write(&path, text).map_err(DevError::io("make", &path))
 }

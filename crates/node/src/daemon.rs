@@ -145,6 +145,7 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         socket: options.containerd.clone(),
         namespace: options.containerd_namespace.clone(),
         cgroup_parent: options.cgroup_parent.clone(),
+        max_concurrent_starts: options.max_concurrent_starts,
         cdi_dirs: options.cdi_spec_dirs.clone(),
         spool_dir: options.state_dir.join(SPOOL),
         build_dir: options.state_dir.join(crate::state_dir::BUILD),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use ipnetwork::Ipv4Network;
@@ -43,6 +44,8 @@ pub struct Options {
     pub page_addr: PageAddr,
     /// Parent of the containers' cgroups.
     pub cgroup_parent: String,
+    /// Number of containers that start at the same time; `None` chooses it by the number of CPUs.
+    pub max_concurrent_starts: Option<NonZeroU16>,
     /// Folders with the CDI files that describe GPUs and other devices.
     pub cdi_spec_dirs: Vec<PathBuf>,
     /// Preferred subnet of the gateway bridge. The first start chooses it, or another subnet if a
@@ -70,6 +73,7 @@ impl Default for Options {
             listen_addr: SocketAddr::from(([0, 0, 0, 0], PORT)),
             page_addr: PageAddr::Default,
             cgroup_parent: "/swarm".into(),
+            max_concurrent_starts: None,
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: GATEWAY_SUBNET,
             mesh: None,

@@ -1,6 +1,7 @@
 //! How to reach containerd, and where the runtime keeps its files.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use crate::archive::ArchiveLimits;
@@ -18,6 +19,8 @@ pub struct Options {
     pub snapshotter: String,
     /// Parent of every container's cgroup, absolute within each hierarchy.
     pub cgroup_parent: String,
+    /// Number of containers that start at the same time; `None` means two for each CPU, at least 8.
+    pub max_concurrent_starts: Option<NonZeroU16>,
     /// Root of runc's state; `None` means containerd's default.
     pub runc_root: Option<PathBuf>,
     /// Output of each container is kept in `<log_dir>/<id>`; made on first use.
@@ -67,6 +70,7 @@ impl Default for Options {
             namespace: "swarm".into(),
             snapshotter: "overlayfs".into(),
             cgroup_parent: "/swarm".into(),
+            max_concurrent_starts: None,
             runc_root: None,
             log_dir: "/var/lib/swarm/logs".into(),
             log_writer: "/usr/bin/swarm".into(),

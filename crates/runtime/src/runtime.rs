@@ -76,7 +76,8 @@ impl Runtime {
             let link = Link::new(&options.socket, &options.namespace)?;
             let version = rpc("version", RPC_TIMEOUT, link.version().version(())).await?.version;
             let images = Shared::new(&link, &options).await?;
-            let starts = Arc::new(Semaphore::new(starts_at_once()));
+            let starts = options.max_concurrent_starts.map(|it| usize::from(it.get()));
+            let starts = Arc::new(Semaphore::new(starts.unwrap_or_else(starts_at_once)));
             Ok(Self {
                 link,
                 options: Arc::new(options),

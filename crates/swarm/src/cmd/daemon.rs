@@ -12,6 +12,7 @@ mod notify;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -76,6 +77,9 @@ struct Settings {
     /// Parent cgroup of the containers [default: /swarm]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
+    /// Number of containers that start at the same time [default: two for each CPU, at least 8]
+    #[arg(long, value_name = "NUMBER")]
+    max_concurrent_starts: Option<NonZeroU16>,
     /// Folder with CDI files, which describe GPUs and other devices; may be repeated. In the
     /// configuration file: a list named `cdi_spec_dirs` [default: /etc/cdi and /var/run/cdi]
     #[arg(long = "cdi-spec-dir", value_name = "DIR")]
@@ -261,6 +265,7 @@ impl Settings {
             listen_addr: self.listen_addr.or(other.listen_addr),
             page_addr: self.page_addr.or(other.page_addr),
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
+            max_concurrent_starts: self.max_concurrent_starts.or(other.max_concurrent_starts),
             cdi_spec_dirs: self.cdi_spec_dirs.or(other.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.or(other.gateway_subnet),
             mesh: self.mesh.or(other.mesh),
@@ -302,6 +307,7 @@ impl Settings {
             listen_addr: self.listen_addr.unwrap_or(default.listen_addr),
             page_addr: page_addr(self.page_addr.as_deref())?,
             cgroup_parent: self.cgroup_parent.unwrap_or(default.cgroup_parent),
+            max_concurrent_starts: self.max_concurrent_starts,
             cdi_spec_dirs: self.cdi_spec_dirs.unwrap_or(default.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.unwrap_or(default.gateway_subnet),
             mesh: self.mesh.map(Into::into),

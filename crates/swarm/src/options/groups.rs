@@ -143,6 +143,7 @@ fn heading(id: &str) -> Option<&'static str> {
         "containerd"
         | "containerd_namespace"
         | "cgroup_parent"
+        | "max_concurrent_starts"
         | "cdi_spec_dirs"
         | "state_dir"
         | "run_dir" => "Host",
