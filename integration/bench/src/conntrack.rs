@@ -13,6 +13,7 @@ use netns_test::{Cluster, get, http_server, resolve};
 use node_test::{Netns, until};
 
 use crate::figure::{figure, median, millis, note, spread};
+use crate::process::machine_cpu;
 use crate::{Effort, Outcome};
 
 const NODE: &str = "m1";
@@ -160,15 +161,4 @@ fn tasks(cluster: &Cluster) -> Vec<Netns> {
     let all = cluster.namespaces(NODE).into_iter();
     let tasks = all.filter(|(name, _)| name.starts_with("sw-") && name != "sw-ingress");
     tasks.map(|(_, netns)| netns).collect()
-}
-
-/// Milliseconds that all processors have worked.
-fn machine_cpu() -> Result<f64> {
-    let stat = fs::read_to_string("/proc/stat")?;
-    let words = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
-    let ticks: Vec<f64> = words.filter_map(|word| word.parse().ok()).collect();
-    let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else {
-        return Err("/proc/stat has no times".into());
-    };
-    Ok((user + nice + system + irq + softirq) * 10.0)
 }

@@ -18,6 +18,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::dev_cluster::{Result, cpu, setting, swarm};
 use crate::figure::{figure, note};
+use crate::process::machine_cpu;
 use crate::{Effort, Outcome};
 
 const MANAGERS: usize = 3;
@@ -83,19 +84,22 @@ impl Rig {
 
     /// Prints the time of `work`, and returns its CPU time per task in milliseconds.
     fn phase(&self, phase: &str, tasks: usize, work: impl FnOnce() -> Outcome) -> Result<f64> {
-        let (start, before) = (Instant::now(), cpu(&self.cluster)?);
+        let (start, before, machine) = (Instant::now(), cpu(&self.cluster)?, machine_cpu()?);
         work().map_err(|error| format!("{phase}: {error}"))?;
         figure(&format!("{}_{phase}", self.name), start.elapsed().as_secs_f64(), "s");
         sleep(AFTERMATH);
         let each = (cpu(&self.cluster)? - before).as_secs_f64() * 1e3 / tasks.max(1) as f64;
         figure(&format!("{}_{phase}_cpu_per_task", self.name), each, "ms");
+        // This includes the kernel's threads, which belong to no cgroup of the cluster.
+        let machine = (machine_cpu()? - machine) / tasks.max(1) as f64;
+        figure(&format!("{}_{phase}_machine_cpu_per_task", self.name), machine, "ms");
         Ok(each)
     }
 
     fn deploy(&self, tasks: usize) -> Result<f64> {
         let line = format!(
             "service create --detach --name web --replicas {tasks} --network back --publish {PORT}:80 \
-             --stop-signal SIGKILL --update-parallelism {} busybox:test httpd -f",
+             --stop-signal SIGKILL --update-monitor 1s --update-parallelism {} busybox:test httpd -f",
             (tasks / 10).max(1)
         );
         self.phase("deploy", tasks, || {

@@ -13,6 +13,17 @@ pub(crate) fn cpu(pid: u32) -> std::io::Result<Duration> {
     Ok(Duration::from_millis(ticks * 10))
 }
 
+/// Milliseconds that all processors have worked.
+pub(crate) fn machine_cpu() -> std::io::Result<f64> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    let words = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
+    let ticks: Vec<f64> = words.filter_map(|word| word.parse().ok()).collect();
+    let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else {
+        return Err(std::io::Error::other("/proc/stat has no times"));
+    };
+    Ok((user + nice + system + irq + softirq) * 10.0)
+}
+
 /// Resident memory of a process in bytes.
 pub(crate) fn resident(pid: u32) -> std::io::Result<u64> {
     status_bytes(pid, "VmRSS:")

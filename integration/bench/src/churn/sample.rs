@@ -1,4 +1,4 @@
-//! What the nodes of a cluster hold at one moment, summed over the nodes.
+//! What each node of a cluster holds at one moment.
 
 use std::fs;
 use std::path::Path;
@@ -12,22 +12,18 @@ use crate::process::resident;
 
 /// One measured value.
 pub(super) struct Gauge {
-    pub(super) name: &'static str,
+    /// Begins with the name of the node.
+    pub(super) name: String,
     pub(super) value: f64,
     pub(super) unit: &'static str,
 }
 
 pub(super) fn take(cluster: &Cluster) -> Result<Vec<Gauge>> {
-    let mut sum: Vec<Gauge> = Vec::new();
+    let mut all = Vec::new();
     for node in NODES {
-        for gauge in of_node(cluster, node)? {
-            match sum.iter_mut().find(|known| known.name == gauge.name) {
-                Some(known) => known.value += gauge.value,
-                None => sum.push(gauge),
-            }
-        }
+        all.extend(of_node(cluster, node)?);
     }
-    Ok(sum)
+    Ok(all)
 }
 
 fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
@@ -48,14 +44,18 @@ fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
     }
     let [state, run, images] = ["state", "run", "containerd"].map(|part| usage(&dir.join(part)));
     let [raft, worker] = ["state/raft", "state/worker"].map(|part| usage(&dir.join(part)));
-    let count = |name, count: usize| Gauge { name, value: count as f64, unit: "count" };
-    let bytes = |name, bytes: u64| Gauge { name, value: bytes as f64 / 1e6, unit: "MB" };
+    let gauge = |name: &str, value, unit| Gauge { name: format!("{node}_{name}"), value, unit };
+    let count = |name: &str, count: usize| gauge(name, count as f64, "count");
+    let bytes = |name: &str, bytes: u64| gauge(name, bytes as f64 / 1e6, "MB");
+    // Two lines are headings.
+    let links = fs::read_to_string(format!("/proc/{daemon}/net/dev"))?.lines().skip(2).count();
     Ok(vec![
         bytes("memory", resident(daemon)?),
         count("descriptors", entries(daemon, "fd")?),
         count("threads", entries(daemon, "task")?),
         count("mounts", mounts.lines().filter(|line| line.contains(&below)).count()),
         count("rules", rules),
+        count("links", links),
         count("files", state.files + run.files),
         bytes("raft_store", raft.bytes),
         bytes("worker_store", worker.bytes),
