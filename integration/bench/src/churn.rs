@@ -31,8 +31,6 @@ configs:
 "#;
 /// Growth from the third to the last quarter that counts as noise, as a share of the value.
 const TOLERANCE: f64 = 0.02;
-/// Further noise, in the unit of the value: one segment of a store, or one thread of a pool.
-const SLACK: f64 = 1.0;
 /// With fewer rounds, the histories of tasks are still filling, and nothing is judged.
 const MIN_ROUNDS: usize = 24;
 
@@ -76,7 +74,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         let (third, last) = quarters(&series);
         figure(&format!("churn_{}_third_quarter", gauge.name), third, gauge.unit);
         figure(&format!("churn_{}_last_quarter", gauge.name), last, gauge.unit);
-        if rounds >= MIN_ROUNDS && grows(&series) {
+        if rounds >= MIN_ROUNDS && grows(&series, gauge.step) {
             growing.push(gauge.name.as_str());
         }
     }
@@ -149,9 +147,9 @@ fn quarters(series: &[f64]) -> (f64, f64) {
     (lowest(third), lowest(last))
 }
 
-fn grows(series: &[f64]) -> bool {
+fn grows(series: &[f64], step: f64) -> bool {
     let (third, last) = quarters(series);
-    last > third * (1.0 + TOLERANCE) + SLACK
+    last > third * (1.0 + TOLERANCE) + step
 }
 
 #[cfg(test)]
@@ -161,6 +159,7 @@ mod tests {
     #[test]
     fn leak_grows_and_warm_up_or_compaction_does_not() {
         let series = |value: fn(u32) -> u32| Vec::from_iter((0..240).map(value).map(f64::from));
+        let grows = |series: &[f64]| grows(series, 1.0);
 
         assert!(grows(&series(|round| 200 + round / 10)));
         assert!(!grows(&series(|round| 200 + round.min(100))));

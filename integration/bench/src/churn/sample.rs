@@ -16,6 +16,8 @@ pub(super) struct Gauge {
     pub(super) name: String,
     pub(super) value: f64,
     pub(super) unit: &'static str,
+    /// Growth that is no leak yet: one more thread of a pool, or segment of a store.
+    pub(super) step: f64,
 }
 
 pub(super) fn take(cluster: &Cluster) -> Result<Vec<Gauge>> {
@@ -44,14 +46,16 @@ fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
     }
     let [state, run, images] = ["state", "run", "containerd"].map(|part| usage(&dir.join(part)));
     let [raft, worker] = ["state/raft", "state/worker"].map(|part| usage(&dir.join(part)));
-    let gauge = |name: &str, value, unit| Gauge { name: format!("{node}_{name}"), value, unit };
+    let gauge =
+        |name: &str, value, unit| Gauge { name: format!("{node}_{name}"), value, unit, step: 1.0 };
     let count = |name: &str, count: usize| gauge(name, count as f64, "count");
     let bytes = |name: &str, bytes: u64| gauge(name, bytes as f64 / 1e6, "MB");
     // Two lines are headings.
     let links = fs::read_to_string(format!("/proc/{daemon}/net/dev"))?.lines().skip(2).count();
     Ok(vec![
         bytes("memory", resident(daemon)?),
-        count("descriptors", entries(daemon, "fd")?),
+        // The daemon keeps six descriptors for each namespace that it has changed at the same time.
+        Gauge { step: 6.0, ..count("descriptors", entries(daemon, "fd")?) },
         count("threads", entries(daemon, "task")?),
         count("mounts", mounts.lines().filter(|line| line.contains(&below)).count()),
         count("rules", rules),
