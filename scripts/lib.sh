@@ -8,6 +8,9 @@ TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 say() { printf '\n\033[1m%s\033[0m\n' "$*" >&2; }
 die() { printf '%s\n' "$*" >&2; exit 1; }
 
+# workspace_version: prints the version of Swarm.
+workspace_version() { sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' "$ROOT/Cargo.toml"; }
+
 # need_root: containers, namespaces and mounts need root.
 need_root() { [ "$(id -u)" = 0 ] || die "run this as root: it starts containerd and containers"; }
 
@@ -194,7 +197,8 @@ END
     } || cargo install --quiet --locked cargo-deny
 }
 
-# need_zigbuild: installs cargo-zigbuild and Zig from PyPI. They compile C and link for macOS.
+# need_zigbuild: installs cargo-zigbuild and Zig from PyPI. They compile C and link for other processors,
+# for an older glibc, and for macOS.
 need_zigbuild() {
     export PATH="$TARGET/zigbuild/bin:$PATH"
     [ ! -e "$TARGET/zigbuild/bin/cargo-zigbuild" ] || return 0
@@ -210,17 +214,6 @@ need_mutants() {
     command -v cargo-mutants >/dev/null && return
     say "installing cargo-mutants"
     cargo install --quiet --locked --debug --root "$TARGET/cargo-mutants" cargo-mutants@27.1.0
-}
-
-# need_cargo_deb: builds cargo-deb, which makes Debian packages. Built without its copy of liblzma, it
-# calls xz.
-need_cargo_deb() {
-    need_rust
-    need_packages dpkg-dev binutils xz-utils
-    export PATH="$PATH:$TARGET/cargo-deb/bin"
-    command -v cargo-deb >/dev/null && return
-    say "installing cargo-deb"
-    cargo install --quiet --locked --debug --no-default-features --root "$TARGET/cargo-deb" cargo-deb@3.8.0
 }
 
 # build_programs [--tests]: always of the whole workspace, as the tests are: with other packages

@@ -92,7 +92,7 @@ fn heavy_dependencies_stay_in_their_crates() {
     }
 }
 
-/// `scripts/client` builds the client for macOS, but is no part of the default run.
+/// `scripts/release` builds the client for macOS, but is no part of the default run.
 #[test]
 fn client_depends_on_no_crate_that_needs_linux() {
     let portable =
@@ -138,9 +138,7 @@ fn the_top_level_holds_nothing_unexpected() {
 
     for entry in std::fs::read_dir(root()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        // `scripts/package` puts its result here.
-        let ignored = name.starts_with('.') || name.ends_with(".deb");
-        assert!(ignored || expected.contains(name.as_str()), "{name}");
+        assert!(name.starts_with('.') || expected.contains(name.as_str()), "{name}");
     }
 }
 

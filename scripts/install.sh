@@ -1,0 +1,203 @@
+#!/bin/sh
+# usage: install.sh [--url ADDRESS] [--tarball | --client [--bin-dir DIR]]
+# Installs or upgrades Swarm on this host, and starts the daemon. Containers keep running during an upgrade.
+#
+#   --url ADDRESS   where the files of the release are; also SWARM_INSTALL_URL
+#   --tarball       unpack into /usr/local; the default on hosts without apt
+#   --client        only the client; the default on macOS
+#   --bin-dir DIR   the folder for the client, by default /usr/local/bin
+#
+# The last line calls main, so a script that arrives incomplete through a pipe does nothing.
+set -eu
+
+# scripts/release fills this in.
+RELEASE_URL=''
+
+say() { printf '%s\n' "$*"; }
+die() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
+has() { command -v "$1" >/dev/null; }
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then
+        "$@"
+    else
+        has sudo || die "this needs root, and sudo is missing: run the script as root"
+        sudo "$@"
+    fi
+}
+
+read_options() {
+    url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir=''
+    while [ $# -gt 0 ]; do
+        case $1 in
+            --url) url=${2:?--url needs an address}; shift ;;
+            --bin-dir) bin_dir=${2:?--bin-dir needs a folder}; shift ;;
+            --tarball | --client) kind=${1#--} ;;
+            *) die "no option $1; usage: install.sh [--url ADDRESS] [--tarball | --client [--bin-dir DIR]]" ;;
+        esac
+        shift
+    done
+    url=${url%/}
+    [ -n "$url" ] || die "no address to download from: give --url, the address of the files that scripts/release makes"
+}
+
+# find_host: sets `kind`, and `pattern` for the name of the file that this host needs.
+find_host() {
+    case $(uname -m) in
+        x86_64 | amd64) arch=amd64 ;;
+        aarch64 | arm64) arch=arm64 ;;
+        *) die "unsupported processor $(uname -m): Swarm is built for amd64 and arm64" ;;
+    esac
+    case $(uname -s) in
+        Linux) system=linux; check_glibc ;;
+        Darwin) system=macos kind=client ;;
+        *) die "unsupported system $(uname -s): Swarm runs on Linux, and its client also on macOS" ;;
+    esac
+    [ -n "$kind" ] || if has apt-get && has dpkg; then kind=package; else kind=tarball; fi
+    [ -z "$bin_dir" ] || [ "$kind" = client ] || die "--bin-dir is only for --client"
+    case $kind in
+        package)
+            pattern="swarm-orchestrator_.*_${arch}[.]deb"
+            [ ! -e /usr/local/lib/systemd/system/swarm.service ] ||
+                die "Swarm was installed from the tarball here: upgrade it with --tarball" ;;
+        tarball)
+            pattern="swarm_.*_linux_${arch}[.]tar[.]gz"
+            [ ! -e /usr/lib/systemd/system/swarm.service ] ||
+                die "Swarm was installed from the package here: upgrade it without --tarball"
+            [ -d /run/systemd/system ] || die "systemd does not run here: unpack the tarball by hand, or use --client"
+            systemctl cat containerd.service >/dev/null 2>&1 ||
+                die "containerd is missing: install containerd and runc from your distribution, then run this again" ;;
+        client) pattern="swarm-client_.*_${system}_${arch}[.]tar[.]gz" ;;
+    esac
+}
+
+check_glibc() {
+    glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) || glibc='no glibc'
+    case $glibc in
+        'glibc 2.3'[4-9]* | 'glibc 2.'[4-9][0-9]* | 'glibc '[3-9].*) ;;
+        *) die "Swarm needs glibc 2.34 or newer, and this host has $glibc: use a newer system, or build Swarm from source" ;;
+    esac
+}
+
+# download NAME: into the folder $work. A transfer that stalls for a minute fails.
+download() {
+    if has curl; then
+        curl --fail --silent --show-error --location --retry 2 --connect-timeout 20 --speed-limit 1 --speed-time 60 \
+            --output "$work/$1" "$url/$1"
+    elif has wget; then
+        wget --no-verbose --tries 3 --timeout 60 --output-document "$work/$1" "$url/$1"
+    else
+        die "curl is missing: install curl or wget, then run this again"
+    fi || die "cannot download $url/$1: check the address, or give another with --url"
+}
+
+# download_release: sets `file` to the path of the download, whose checksum is right.
+download_release() {
+    download SHA256SUMS
+    line=$(grep -E "^[0-9a-f]{64}  $pattern\$" "$work/SHA256SUMS" | grep -v / | head -n 1)
+    [ -n "$line" ] || die "the release at $url has no $kind for $system on $arch: see its SHA256SUMS"
+    name=${line#*  }
+    file=$work/$name
+    say "Downloading $url/$name"
+    download "$name"
+    sum=$(if has sha256sum; then sha256sum; else shasum -a 256; fi <"$file")
+    [ "${sum%% *}" = "${line%% *}" ] ||
+        die "wrong checksum of $name: the download is damaged, and nothing was installed; run this again"
+}
+
+# quietly COMMAND...: shows the output only if the command fails.
+quietly() { "$@" >"$work/log" 2>&1 || { cat "$work/log" >&2; return 1; }; }
+
+install_package() {
+    swarm=/usr/bin/swarm
+    say "Installing the package and its dependencies"
+    # One broken source is no reason to stop: the others may have all dependencies.
+    quietly as_root apt-get update || :
+    # A new cloud host holds the lock for its first upgrades.
+    quietly as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove --allow-downgrades \
+        -o DPkg::Lock::Timeout=300 "$file" || die "apt could not install the package: see its output above"
+}
+
+install_tarball() {
+    swarm=/usr/local/bin/swarm
+    say "Installing into /usr/local"
+    mkdir "$work/tree"
+    tar -xzf "$file" -C "$work/tree"
+    # The file `restart` outlives a run that was interrupted after it replaced the program.
+    # shellcheck disable=SC2016 # the shell of root expands these
+    as_root sh -euc '
+        umask 022
+        cd "$1"
+        restart=/run/swarm-install.restart
+        find . -type f | while read -r path; do
+            cmp -s "$path" "/usr/local/$path" && continue
+            touch $restart
+            # By a rename: containerd may start the program at any moment.
+            mkdir -p "/usr/local/${path%/*}"
+            cp "$path" "/usr/local/$path.new"
+            if [ "$path" = ./bin/swarm ]; then mode=755; else mode=644; fi
+            chmod $mode "/usr/local/$path.new"
+            sync "/usr/local/$path.new"
+            mv -f "/usr/local/$path.new" "/usr/local/$path"
+        done
+        getent group swarm >/dev/null || groupadd --system swarm
+        mkdir -p /etc/swarm/registries.d
+        [ -e /etc/swarm/daemon.toml ] || cp share/swarm/daemon.toml /etc/swarm/
+        systemctl daemon-reload
+        systemctl --quiet enable swarm.service swarm-tasks.service
+        [ ! -e $restart ] || systemctl try-restart swarm.service || :
+        rm -f $restart
+        # Never a restart of swarm-tasks.service: its stop ends all tasks.
+        systemctl start swarm.service swarm-tasks.service || :
+    ' sh "$work/tree"
+    for tool in rsync restic bwrap; do
+        has $tool || say "$tool is missing: install it to move and back up volumes"
+    done
+}
+
+install_client() {
+    bin_dir=${bin_dir:-/usr/local/bin}
+    [ "$bin_dir" != /usr/local/bin ] || [ ! -e /etc/swarm/daemon.toml ] ||
+        die "this host has the daemon, whose program is the client too: choose another folder with --bin-dir"
+    tar -xzf "$file" -C "$work" swarm
+    if mkdir -p "$bin_dir" 2>/dev/null && [ -w "$bin_dir" ]; then run='env'; else run=as_root; fi
+    $run mkdir -p "$bin_dir"
+    $run install -m 755 "$work/swarm" "$bin_dir/swarm"
+    version=$("$bin_dir/swarm" --version)
+    say "Installed $version in $bin_dir. Next, on a manager:"
+    say "  swarm user create NAME --role admin    # prints the command for this machine"
+}
+
+print_next_command() {
+    version=$("$swarm" --version)
+    if [ ! -d /run/systemd/system ]; then
+        say "Installed $version. systemd does not run here, so start containerd, and then:"
+        say "  swarm daemon"
+        return
+    fi
+    state=$(as_root "$swarm" info --format '{{.Swarm.LocalNodeState}}') ||
+        die "installed $version, but its daemon does not answer: see \`journalctl --unit swarm\` and \`swarm daemon --check\`"
+    # On RHEL, the PATH of sudo lacks /usr/local/bin.
+    if [ "$(id -u)" = 0 ]; then command=swarm; else command="sudo $swarm"; fi
+    say "Installed $version. Next:"
+    case $state in
+        inactive)
+            say "  $command init    # on the first host; it prints the command for the others" ;;
+        locked) say "  $command unlock" ;;
+        *) say "  swarm node ls    # on a manager; wait until this node is Ready" ;;
+    esac
+}
+
+main() {
+    read_options "$@"
+    find_host
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    trap 'exit 1' HUP INT TERM
+    download_release
+    "install_$kind"
+    [ "$kind" = client ] || print_next_command
+}
+
+# Without stdin, no program can read the rest of a piped script.
+{ main "$@" </dev/null; }
