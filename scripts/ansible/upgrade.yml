@@ -1,4 +1,4 @@
-# Installs another version of the package on one host after the other, without a drain: tasks keep running.
+# Installs `swarm_version` on one host after the other, without a drain: tasks keep running.
 #   ansible-playbook -i inventory.ini scripts/ansible/upgrade.yml
 - name: Find the order
   ansible.builtin.import_playbook: order.yml

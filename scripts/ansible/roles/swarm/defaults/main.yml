@@ -1,3 +1,6 @@
+# Where the files of `swarm_version` are: an address from which the hosts download, or a folder of this machine,
+# relative to the inventory.
+swarm_release: .
 # Address of this host for the other nodes.
 swarm_address: "{{ ansible_facts.default_ipv4.address }}"
 # Labels for constraints on `node.labels`. Labels that are not named here stay.

@@ -1,5 +1,10 @@
 # The package brings containerd, rsync, restic, bubblewrap, the unit, kernel modules and sysctls, and
 # starts the daemon.
+- name: Refuse an inventory without a version
+  ansible.builtin.fail:
+    msg: "set swarm_version in the inventory, as in inventory.example.ini"
+  when: swarm_version is not defined
+
 - name: Read the installed version
   # dpkg also knows the version of a package that was removed.
   ansible.builtin.command: dpkg-query --show --showformat ${db:Status-Status},${Version} swarm-orchestrator
@@ -9,18 +14,35 @@
   check_mode: false
 
 - name: Install another version
-  when: swarm_installed.stdout != 'installed,' ~ (swarm_package | basename | split('_'))[1]
+  when: swarm_installed.stdout != 'installed,' ~ swarm_version | string | replace('-', '~', 1)
+  vars:
+    swarm_file: swarm-orchestrator_{{ swarm_version }}_{{ swarm_architecture.stdout }}.deb
   block:
+    - name: Read the architecture
+      ansible.builtin.command: dpkg --print-architecture
+      register: swarm_architecture
+      changed_when: false
+      check_mode: false
+
+    - name: Download the package
+      ansible.builtin.get_url:
+        url: "{{ swarm_release.rstrip('/') }}/{{ swarm_file }}"
+        checksum: "sha256:{{ swarm_release.rstrip('/') }}/SHA256SUMS"
+        dest: /var/cache/apt/archives/{{ swarm_file }}
+        mode: "0644"
+      when: "'://' in swarm_release"
+
     - name: Copy the package
       ansible.builtin.copy:
         # Ansible itself would look for a relative path beside the playbook.
-        src: "{{ [inventory_dir, swarm_package | expanduser] | path_join }}"
+        src: "{{ [inventory_dir, swarm_release | expanduser, swarm_file] | path_join }}"
         dest: /var/cache/apt/archives/
         mode: "0644"
+      when: "'://' not in swarm_release"
 
     - name: Install the package
       ansible.builtin.apt:
-        deb: /var/cache/apt/archives/{{ swarm_package | basename }}
+        deb: /var/cache/apt/archives/{{ swarm_file }}
         update_cache: true
         cache_valid_time: 3600
       when: not ansible_check_mode
