@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::Error;
 
@@ -32,6 +33,41 @@ pub(crate) async fn read<T: Send + 'static>(
     // Report the error of the source, not that of the short archive that it caused.
     pumped?;
     done
+}
+
+/// As [`read`], but the thread polls the source itself. That saves a copy and a queue. `work` gets the errors
+/// of the source.
+pub(crate) async fn read_directly<S: Send + 'static, T: Send + 'static>(
+    source: S,
+    work: impl FnOnce(Polled<S>) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (caller, _waiting) = oneshot::channel();
+    let polled = Polled { source, caller, handle: Handle::current() };
+    let reader = tokio::task::spawn_blocking(move || work(polled));
+    reader.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))?
+}
+
+/// An asynchronous source whose reads block the thread.
+pub(crate) struct Polled<S> {
+    source: S,
+    /// Closed when the caller stops waiting.
+    caller: oneshot::Sender<()>,
+    handle: Handle,
+}
+
+impl<S: AsyncRead + Unpin> Read for Polled<S> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Self { source, caller, handle } = self;
+        handle.block_on(async {
+            tokio::select! {
+                biased;
+                () = caller.closed() => Err(io::Error::from(io::ErrorKind::ConnectionAborted)),
+                read = tokio::time::timeout(STALL, AsyncReadExt::read(source, into)) => {
+                    read.unwrap_or_else(|late| Err(io::Error::from(late)))
+                }
+            }
+        })
+    }
 }
 
 async fn pump(

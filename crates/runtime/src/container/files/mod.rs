@@ -184,7 +184,7 @@ impl Runtime {
         id: &str,
         path: &str,
         how: Unpacking,
-        tar: impl AsyncRead + Send + Unpin,
+        tar: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<(), Error> {
         const CALL: &str = "write files to a container";
         let (root, copy_path) = (self.root(id).await?, CopyPath::read(path));
@@ -196,7 +196,7 @@ impl Runtime {
             false => None,
         };
         let (missing, disks) = (missing(path), self.reserves());
-        stream::read(tar, move |pieces| {
+        stream::read_directly(tar, move |source| {
             let to = Path::new(&copy_path.path);
             root.top.open(to, OFlags::PATH | OFlags::DIRECTORY).map_err(missing)?;
             let unpacker = Unpacker {
@@ -207,7 +207,7 @@ impl Runtime {
                 disks,
             };
             let unpack = || {
-                let mut tar = decompress::plain(BufReader::new(pieces))?;
+                let mut tar = decompress::plain(BufReader::new(source))?;
                 unpacker.unpack(&mut tar)?;
                 // Read the tar's padding too. Otherwise the sender's last write fails with a broken
                 // connection.
