@@ -144,10 +144,10 @@ impl Bench {
             let wall = start_wall.elapsed();
             spent.planning += cpu_time() - start;
             spent.planning_wall += wall;
+            spent.longest = spent.longest.max(wall);
             if plan.groups.is_empty() {
                 return spent;
             }
-            spent.longest = spent.longest.max(wall);
             let start = cpu_time();
             self.apply_plan(plan.groups);
             drop(view);
