@@ -15,9 +15,9 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, Expect, Expected, Group, IdSource, NewTemplate, Node, NodeId, ObjectId,
-    OperationId, Reason, Service, ServiceId, Task, TaskId, TaskState, Template, Timestamp,
-    VolumeId,
+    AssignTask, Change, Expect, Expected, FreshId, Group, IdSource, NewTemplate, Node, NodeId,
+    ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
+    Template, Timestamp, VolumeId,
 };
 
 use crate::allocate::given::Given;
@@ -26,6 +26,9 @@ use crate::orchestrate::dependencies::UnmetDependency;
 use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
 use crate::volumes::mounts::TrackedMount;
 use crate::{MAX_CHANGES, Plan, Why, sidecars};
+
+/// Number of characters that the request ids of a plan share. The others have 98 random bits.
+const REQUEST_PREFIX: usize = 6;
 
 /// A task without a node.
 pub(crate) struct PendingTask {
@@ -295,9 +298,20 @@ impl<'a> PlanBuilder<'a> {
         });
         let tasks = changes.iter().filter_map(task_of);
         self.touched.extend(tasks.filter(|task| Some(*task) != made));
-        self.groups.push(Group { request: self.ids.draw(), expect, changes });
+        let request = self.request_id();
+        self.groups.push(Group { request, expect, changes });
         self.why.push(Why { about, reason });
         Some(self.groups.len() - 1)
+    }
+
+    /// Draws the id of the next group. It begins like that of the first, so the requests of a plan are
+    /// neighbors in the state's index. An entry then copies a few of its leaves, not one for each group.
+    fn request_id(&mut self) -> RequestId {
+        let mut bytes = *self.ids.draw::<RequestId>().bytes();
+        if let Some(first) = self.groups.first() {
+            bytes[..REQUEST_PREFIX].copy_from_slice(&first.request.bytes()[..REQUEST_PREFIX]);
+        }
+        RequestId::fresh(bytes)
     }
 
     /// Adds a group for one task of the snapshot. It expects that no other decision has changed the
@@ -487,6 +501,20 @@ mod tests {
     use swarm_state::State;
 
     use super::*;
+
+    #[test]
+    fn requests_of_a_plan_differ_but_share_a_prefix() {
+        let (view, mut ids) = (State::new().snapshot(), IdSource::seeded(1));
+        let about = ObjectId::Task(ids.draw());
+        let mut builder = PlanBuilder::new(&view, &mut ids, Timestamp::default());
+        for _ in 0..100 {
+            builder.decide(Reason::ScaledDown, about, Vec::new(), Vec::new());
+        }
+
+        let requests = BTreeSet::from_iter(builder.groups.iter().map(|it| it.request.as_str()));
+        let prefixes = BTreeSet::from_iter(requests.iter().map(|it| &it[..REQUEST_PREFIX]));
+        assert_eq!((requests.len(), prefixes.len()), (100, 1));
+    }
 
     #[test]
     fn oversized_group_gets_its_own_plan() {
