@@ -4,7 +4,7 @@
 //! that a host that changes its pace changes it for both. Each client has a connection of its own
 //! to the leader and writes one thing after the other: a service without tasks here, over mutual
 //! TLS as between managers; a value of the same size there, in clear. A ratio is taken from each
-//! round by itself.
+//! round by itself. `BENCH_ROUNDS` sets the number of rounds.
 
 mod etcd;
 
@@ -16,6 +16,7 @@ use tonic::Code;
 
 use crate::cluster::HostLoad;
 use crate::control::{self, Control};
+use crate::dev_cluster::setting;
 use crate::figure::{note, spread};
 use crate::process::cpu;
 use crate::{Effort, Outcome};
@@ -34,6 +35,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (7, Duration::from_secs(3)),
         Effort::Smoke => (1, Duration::from_secs(1)),
     };
+    let rounds = usize::try_from(setting("BENCH_ROUNDS", rounds)?)?;
     let host = HostLoad::look()?;
     let cluster = Cluster::of(MANAGERS, 0);
     let rig = Rig { etcd: Etcd::up(&cluster, MANAGERS)?, cluster };

@@ -173,8 +173,7 @@ impl Client {
         self.network.peers.forwarded_within(self.to, self.network.heartbeat)
     }
 
-    /// Whether the other members committed the last entries before this one answered, and nobody
-    /// waits for it.
+    /// Whether the last entries were committed without this member, and no caller waits for it.
     fn is_outside_quorum(&self) -> bool {
         self.end.is_some() && self.end <= self.network.log.committed() && !self.has_callers()
     }
