@@ -11,9 +11,12 @@ use std::{fs, io};
 /// The cache, within the directory of a build.
 const DIR: &str = "run/overlay";
 
-/// Names and contents of the files. They are only in memory, because the next boot may have another kernel.
+/// The name and the content of a file.
+type Entry = (OsString, Vec<u8>);
+
+/// The files of the cache. They are only in memory, because the next boot may have another kernel.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Probes(Arc<OnceLock<Vec<(OsString, Vec<u8>)>>>);
+pub(crate) struct Probes(Arc<OnceLock<Vec<Entry>>>);
 
 impl Probes {
     /// Takes the results from the directory of a build that has succeeded. A full disk also fails a probe.
