@@ -159,6 +159,16 @@ need_actionlint() {
     micromamba create -y -q -p "$TARGET/actionlint" -c conda-forge 'actionlint>=1.7.8' shellcheck >/dev/null
 }
 
+# need_buf: compares protobuf schemas. Its makers publish it on PyPI.
+need_buf() {
+    export PATH="$TARGET/buf/bin:$PATH"
+    [ ! -e "$TARGET/buf/bin/buf" ] || return 0
+    need_packages python3-venv
+    say "installing buf"
+    python3 -m venv "$TARGET/buf"
+    "$TARGET/buf/bin/pip" install --quiet --disable-pip-version-check --no-compile buf-bin==1.75.0
+}
+
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
     export PATH="$PATH:$TARGET/prometheus/usr/bin"

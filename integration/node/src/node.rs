@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
@@ -229,6 +229,16 @@ impl Node {
         if let Ok(level) = fs::read_to_string(self.level()) {
             command.env("SWARM_TEST_LEVEL", level);
         }
+        self.use_clock(&mut command);
+        command
+    }
+
+    /// Gives a command the clock of this node, if it was set.
+    ///
+    /// # Panics
+    ///
+    /// When the library of the clock was not built.
+    pub fn use_clock(&self, command: &mut Command) {
         if self.clock().exists() {
             // Beside the program, where the build puts it.
             let library = self.program.with_file_name("libclock.so");
@@ -236,7 +246,6 @@ impl Node {
             command.env("LD_PRELOAD", library);
             command.env("SWARM_TEST_CLOCK", self.clock());
         }
-        command
     }
 
     /// How far the daemon's wall clock is ahead of the host's. One that runs follows at once if it
@@ -247,7 +256,18 @@ impl Node {
     /// When it cannot be told.
     #[track_caller]
     pub fn set_clock(&self, ahead: Duration) {
-        let seconds = i64::try_from(ahead.as_secs()).unwrap_or(i64::MAX);
+        self.shift_clock(seconds(ahead));
+    }
+
+    /// As [`Node::set_clock`], to a time that may be in the past.
+    #[track_caller]
+    pub fn set_clock_to(&self, time: SystemTime) {
+        let ahead = time.duration_since(SystemTime::now());
+        self.shift_clock(ahead.map_or_else(|behind| -seconds(behind.duration()), seconds));
+    }
+
+    #[track_caller]
+    fn shift_clock(&self, seconds: i64) {
         // Written in place: it is mapped.
         let file = File::options().write(true).create(true).truncate(false).open(self.clock());
         let written = file.and_then(|file| file.write_all_at(&seconds.to_ne_bytes(), 0));
@@ -533,4 +553,8 @@ pub fn program() -> PathBuf {
     let program = beside.join("swarm");
     assert!(program.exists(), "{} is missing: cargo build --package swarm", program.display());
     program
+}
+
+fn seconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
 }

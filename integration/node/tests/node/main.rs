@@ -14,6 +14,7 @@ mod damage;
 mod digests;
 mod figures;
 mod floods;
+mod formats;
 mod full;
 mod host;
 mod identity;
