@@ -148,7 +148,7 @@ fn await_answer(deadline: Instant) -> io::Result<()> {
     let longest = Duration::from_millis(50);
     let mut pauses = backoff::pauses(Duration::from_millis(1), longest);
     let mut nft = Socket::open()?;
-    while !sockets::is_redirected(&mut nft)? && Instant::now() < deadline {
+    while sockets::is_redirected(&mut nft).is_ok_and(|is_there| !is_there) && Instant::now() < deadline {
         std::thread::sleep(pauses.next().unwrap_or(longest));
     }
     loop {
@@ -159,8 +159,9 @@ fn await_answer(deadline: Instant) -> io::Result<()> {
         let answered = socket.send(PROBE).and_then(|_| socket.recv(&mut [0; 512]));
         let from = socket.local_addr()?;
         let query = Flow { from: (from.ip(), from.port()), to: (ADDRESS.into(), sockets::PORT) };
-        if let Some(entry) = conntrack::lookup(&mut nft, UDP, query)? {
-            conntrack::delete(&mut nft, &entry)?;
+        // A failure only costs time.
+        if let Ok(Some(entry)) = conntrack::lookup(&mut nft, UDP, query) {
+            let _ = conntrack::delete(&mut nft, &entry);
         }
         match answered {
             Ok(_) => return Ok(()),
