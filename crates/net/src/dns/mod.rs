@@ -148,7 +148,9 @@ fn await_answer(deadline: Instant) -> io::Result<()> {
     let longest = Duration::from_millis(50);
     let mut pauses = backoff::pauses(Duration::from_millis(1), longest);
     let mut nft = Socket::open()?;
-    while sockets::is_redirected(&mut nft).is_ok_and(|is_there| !is_there) && Instant::now() < deadline {
+    while sockets::is_redirected(&mut nft).is_ok_and(|is_there| !is_there)
+        && Instant::now() < deadline
+    {
         std::thread::sleep(pauses.next().unwrap_or(longest));
     }
     loop {
