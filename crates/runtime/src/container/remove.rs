@@ -28,9 +28,10 @@ impl Runtime {
             check_id(id)?;
             // A start that has begun is waited for.
             let _turn = self.lives.lock(id).await;
-            // Each signal starts runc, also for a process that has ended.
+            // Each signal starts runc, also for a process that has ended. Without a process, `end`
+            // waits while containerd cleans up after a dead shim.
             let is_over = |task: Process| task.status() == TaskStatus::Stopped;
-            if !self.process(id).await.is_ok_and(|task| task.is_none_or(is_over)) {
+            if !self.process(id).await.is_ok_and(|task| task.is_some_and(is_over)) {
                 self.end(id).await?;
             }
             self.make_room().await;
