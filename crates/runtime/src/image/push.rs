@@ -76,10 +76,19 @@ impl Runtime {
 
         let to = Destination::open(image, auth, self.options.registries()).await?;
         let (store, mut elsewhere) = (Store::new(self, lease), self.repositories(image).await?);
+        let local: Vec<String> = manifest.layers.iter().map(|it| it.digest.clone()).collect();
         // A digest in the name fixes the manifest.
         if image.digest().is_none() && compress(&store, &to, &mut manifest, &mut elsewhere).await? {
             bytes = with_layers(&bytes, &manifest.layers).ok_or_else(missing)?;
         }
+        // Callers know each layer by its digest on the node, also if it is sent compressed.
+        let local: HashMap<String, String> =
+            manifest.layers.iter().map(|it| it.digest.clone()).zip(local).collect();
+        let renamed = |step: &Progress| {
+            let digest = local.get(&step.digest).unwrap_or(&step.digest).clone();
+            progress(&Progress { digest, ..step.clone() });
+        };
+        let progress: Listener<'_> = &renamed;
         let blobs = manifest.layers.iter().chain([&manifest.config]);
         let blobs: BTreeMap<&str, &Descriptor> =
             blobs.map(|blob| (blob.digest.as_str(), blob)).collect();
