@@ -290,7 +290,8 @@ impl raft_server::Raft for RaftService {
         let end = tokio::time::sleep(MAX_LIFETIME);
         let (service, mut requests) = (self.clone(), request.into_inner());
         // The first request may take longer, as that of a single call may.
-        let first = requests.message().await?.map(Ok::<_, Status>);
+        let first = requests.message().await?;
+        let first = [Ok(first.ok_or_else(|| Status::invalid_argument("the stream is empty"))?)];
         let answers = stream::iter(first).chain(requests.take_until(end)).then(move |request| {
             let service = service.clone();
             async move { service.answer(caller, request?).await }
