@@ -17,14 +17,9 @@ say() { printf '%s\n' "$*"; }
 die() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
 
-as_root() {
-    if [ "$(id -u)" = 0 ]; then
-        "$@"
-    else
-        has sudo || die "this needs root, and sudo is missing: run the script as root"
-        sudo "$@"
-    fi
-}
+is_root() { [ "$(id -u)" = 0 ]; }
+need_root() { is_root || has sudo || die "this needs root, and sudo is missing: run the script as root"; }
+as_root() { if is_root; then "$@"; else sudo "$@"; fi; }
 
 read_options() {
     url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir=''
@@ -123,7 +118,7 @@ install_tarball() {
     say "Installing into /usr/local"
     mkdir "$work/tree"
     tar -xzf "$file" -C "$work/tree"
-    # The file `restart` outlives a run that was interrupted after it replaced the program.
+    # The file $restart tells the next run to restart the daemon, if this one is interrupted.
     # shellcheck disable=SC2016 # the shell of root expands these
     as_root sh -euc '
         umask 022
@@ -160,7 +155,7 @@ install_client() {
     [ "$bin_dir" != /usr/local/bin ] || [ ! -e /etc/swarm/daemon.toml ] ||
         die "this host has the daemon, whose program is the client too: choose another folder with --bin-dir"
     tar -xzf "$file" -C "$work" swarm
-    if mkdir -p "$bin_dir" 2>/dev/null && [ -w "$bin_dir" ]; then run='env'; else run=as_root; fi
+    if mkdir -p "$bin_dir" 2>/dev/null && [ -w "$bin_dir" ]; then run='env'; else need_root; run=as_root; fi
     $run mkdir -p "$bin_dir"
     $run install -m 755 "$work/swarm" "$bin_dir/swarm"
     version=$("$bin_dir/swarm" --version)
@@ -178,7 +173,7 @@ print_next_command() {
     state=$(as_root "$swarm" info --format '{{.Swarm.LocalNodeState}}') ||
         die "installed $version, but its daemon does not answer: see \`journalctl --unit swarm\` and \`swarm daemon --check\`"
     # On RHEL, the PATH of sudo lacks /usr/local/bin.
-    if [ "$(id -u)" = 0 ]; then command=swarm; else command="sudo $swarm"; fi
+    if is_root; then command=swarm; else command="sudo $swarm"; fi
     say "Installed $version. Next:"
     case $state in
         inactive)
@@ -191,6 +186,7 @@ print_next_command() {
 main() {
     read_options "$@"
     find_host
+    [ "$kind" = client ] || need_root
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
