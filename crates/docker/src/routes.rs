@@ -207,7 +207,7 @@ fn network_routes() -> Vec<Route> {
     const OWN: &str = "not for containers of services";
     vec![
         get("/networks", networks::list),
-        post("/networks/create", networks::create).differs("drivers bridge and overlay only"),
+        post("/networks/create", networks::create).differs("bridge, overlay and macvlan only"),
         post("/networks/prune", networks::prune),
         get("/networks/{id}", networks::inspect).differs("without services and `Status`"),
         delete("/networks/{id}", networks::remove),
