@@ -76,12 +76,6 @@ impl Client {
         let stream = self.call_once(control.watch(request), crate::CALL_DEADLINE).await?;
         Ok(Events { stream, target: self.target.clone() })
     }
-
-    /// The kinds that [`Self::events`] supports.
-    #[must_use]
-    pub fn event_kinds() -> Vec<&'static str> {
-        KINDS.iter().map(|(_, word)| *word).collect()
-    }
 }
 
 impl Events {
