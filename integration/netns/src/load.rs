@@ -37,7 +37,6 @@ struct Shared {
 struct Log {
     phase: String,
     failed: Vec<String>,
-    slowest: Duration,
 }
 
 impl Load {
@@ -74,12 +73,6 @@ impl Load {
         assert!(failed.is_empty(), "after {served} requests:\n{}", failed.join("\n"));
         served
     }
-
-    /// The longest time that a request took.
-    #[must_use]
-    pub fn slowest(&self) -> Duration {
-        self.shared.log(|log| log.slowest)
-    }
 }
 
 impl Drop for Load {
@@ -112,7 +105,6 @@ impl Shared {
         let answered = request();
         let took = start.elapsed();
         self.log(|log| {
-            log.slowest = log.slowest.max(took);
             if let Err(error) = &answered
                 && log.failed.len() < MAX_FAILURES
             {
