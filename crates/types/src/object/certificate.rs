@@ -40,12 +40,6 @@ impl Certificate {
     pub fn error(&self) -> Option<&str> {
         self.attempts.as_ref().map(|it| it.error.as_str()).filter(|error| !error.is_empty())
     }
-
-    /// Whether the leader makes no further attempt until a user changes a setting or a secret.
-    #[must_use]
-    pub fn needs_user(&self) -> bool {
-        self.attempts.as_ref().is_some_and(|it| it.retry_at.is_none())
-    }
 }
 
 /// A chain of certificates with the private key of the first.

@@ -69,7 +69,8 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
     let source = |it: &Certificate| it.valid(Timestamp::now()).map(|it| it.source);
     assert_eq!(source(&internal), Some(CertificateSource::Internal));
     assert_eq!(source(&covered), Some(CertificateSource::Secret));
-    assert!(uncovered.needs_user() && uncovered.error().unwrap().contains("not for b.example"));
+    assert!(uncovered.error().unwrap().contains("not for b.example"));
+    assert_eq!(uncovered.attempts.as_ref().unwrap().retry_at, None);
     world.change(Change::RemoveService(wiki)).await;
     until(&world.core, |state| (state.certificates().count() == 2).then_some(())).await;
 
