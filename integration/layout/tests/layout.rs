@@ -65,6 +65,31 @@ fn every_crate_of_the_product_has_a_floor_and_no_other_package_does() {
 }
 
 #[test]
+fn architecture_page_has_every_crate_and_only_real_arrows() {
+    let page = std::fs::read_to_string(root().join("docs/concepts/architecture.md")).unwrap();
+    // The lines of the first picture, as the ids of their boxes.
+    let id = |text: &str| text.split('[').next().unwrap().trim().replace('_', "-");
+    let picture = page.split("```").nth(1).unwrap();
+    let lines: Vec<Vec<String>> =
+        picture.lines().map(|line| line.split(" --> ").map(id).collect()).collect();
+    let metadata = metadata();
+
+    for package in packages(&metadata) {
+        let Some(layer) = floor(name(package)) else { continue };
+        let short = name(package).trim_start_matches("swarm-");
+        let rows = [format!("| {layer} | `{short}` |"), format!("| {layer} | [`/{short}`]")];
+        assert!(rows.iter().any(|row| page.contains(row.as_str())), "no row {}", rows[0]);
+        assert!(lines.iter().flatten().any(|it| it == short), "the picture lacks {short}");
+
+        let dependencies = package["dependencies"].as_array().unwrap();
+        for arrow in lines.iter().filter(|line| line.len() == 2 && line[0] == short) {
+            let lower = format!("swarm-{}", arrow[1]);
+            assert!(dependencies.iter().any(|it| name(it) == lower), "{short} lacks {lower}");
+        }
+    }
+}
+
+#[test]
 fn heavy_dependencies_stay_in_their_crates() {
     let owners = [
         ("openraft", ["swarm-raft"].as_slice()),
