@@ -24,7 +24,10 @@ pub(super) fn check_ports(
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), Status> {
-    check_proxy_ports(snapshot, spec)?;
+    if let Some(conflict) = proxy_conflict(snapshot, spec).filter(|it| it.is_everywhere) {
+        let message = format!("{}; --allow-port-conflict deploys anyway", conflict.message);
+        return Err(Status::invalid_argument(message));
+    }
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
     let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.try_for_each(|port| {
@@ -46,29 +49,34 @@ pub(super) fn check_ports(
 
 /// Warns at the first route about nodes on which the proxy will not get its ports.
 pub(super) fn proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<String> {
+    proxy_conflict(snapshot, spec).map(|conflict| conflict.message)
+}
+
+/// Nodes of the proxy on which one of its ports is in use.
+struct ProxyConflict {
+    message: String,
+    /// No node is left for the proxy.
+    is_everywhere: bool,
+}
+
+/// `None` unless the spec has the first route of the cluster.
+fn proxy_conflict(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<ProxyConflict> {
     if !spec.is_routed() || snapshot.proxy().is_some() {
         return None;
     }
-    PROXY_PORTS.into_iter().find_map(|port| {
-        let holds = |node: &Node| node.description.host.listens(Protocol::Tcp, port);
-        let nodes = names(snapshot, |node| holds(node) && is_for_proxy(snapshot, node))?;
-        Some(format!(
-            "the proxy needs port {port}, which a process or container of {nodes} uses: stop that, \
-             or select other nodes with `swarm update --proxy-constraint`"
-        ))
-    })
-}
-
-/// Rejects the first route if the proxy would get its ports on no node.
-fn check_proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Result<(), Status> {
-    let Some(conflict) = proxy_ports(snapshot, spec) else { return Ok(()) };
-    let is_free = |node: &Node| {
-        !PROXY_PORTS.into_iter().any(|port| node.description.host.listens(Protocol::Tcp, port))
+    let used_port = |node: &Node| {
+        PROXY_PORTS.into_iter().find(|port| node.description.host.listens(Protocol::Tcp, *port))
     };
-    if snapshot.nodes().any(|node| is_free(node) && is_for_proxy(snapshot, node)) {
-        return Ok(());
-    }
-    Err(Status::invalid_argument(format!("{conflict}; --allow-port-conflict deploys anyway")))
+    let candidates = snapshot.nodes().filter(|node| is_for_proxy(snapshot, node));
+    let used: Vec<Option<u16>> = candidates.map(|node| used_port(node)).collect();
+    let port = *used.iter().flatten().min()?;
+    let holds = |node: &Node| used_port(node) == Some(port) && is_for_proxy(snapshot, node);
+    let nodes = names(snapshot, holds)?;
+    let message = format!(
+        "the proxy needs port {port}, which a process or container of {nodes} uses: stop that, \
+         or select other nodes with `swarm update --proxy-constraint`"
+    );
+    Some(ProxyConflict { message, is_everywhere: used.iter().all(Option::is_some) })
 }
 
 fn is_for_proxy(snapshot: &Snapshot, node: &Node) -> bool {
