@@ -19,6 +19,11 @@ use crate::{Error, Runtime, Signal, cgroup_lock};
 /// One round of waiting; a wait is as many rounds as it takes.
 const ROUND: Duration = Duration::from_secs(60);
 
+/// Deadline for the creation of a process. It is long, because a cancelled call can make the
+/// container unusable: containerd gives its clean-up only 5 s. If an overloaded host needs longer,
+/// the bundle directory stays, and containerd refuses every further call for that id.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// How often the end of a container is asked for while its shim or containerd goes away.
 const SHIM_LOOKS: u32 = 20;
 /// Time between two of these.
@@ -302,10 +307,10 @@ impl Runtime {
         loop {
             let request = request.clone();
             let mut tasks = self.link.tasks();
-            let call = rpc("create task", PROCESS_TIMEOUT, tasks.create(request));
+            let call = rpc("create task", CREATE_TIMEOUT, tasks.create(request));
             let created = cgroup_lock::ahead_of(call).await.or_present();
             match created.map_err(|refused| not_started(id, refused)) {
-                Err(Error::NotStarted { why, .. }) if looks > 0 && is_left_behind(&why) => {
+                Err(Error::NotStarted { why, .. }) if looks > 0 && is_left_behind(id, &why) => {
                     looks -= 1;
                 }
                 created => return Ok(created?.is_some()),
@@ -354,8 +359,9 @@ async fn to_the_end<T: Send + 'static>(
 
 /// Whether a call whose caller died is still being cleaned up by containerd: its directory of the
 /// container goes a moment later.
-fn is_left_behind(why: &str) -> bool {
-    why.contains("failed to start shim") && why.contains("file exists")
+fn is_left_behind(id: &str, why: &str) -> bool {
+    // Only containerd 1 begins this message with "failed to start shim".
+    why.contains("mkdir ") && why.contains(&format!("/{id}: file exists"))
 }
 
 /// Errors of the OCI runtime arrive with an unspecific code.
@@ -367,5 +373,19 @@ fn not_started(id: &str, refused: Error) -> Error {
             Error::NotStarted { id: id.into(), why: plain_cause(status.message()) }
         }
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leftover_bundle_is_recognized_in_containerd_1_and_2() {
+        let mkdir = "mkdir /run/containerd/io.containerd.runtime.v2.task/swarm/web: file exists";
+
+        assert!(is_left_behind("web", &format!("failed to start shim: {mkdir}: unknown")));
+        assert!(is_left_behind("web", mkdir));
+        assert!(!is_left_behind("web", "runc create failed: mkdir /rootfs/data: file exists"));
     }
 }
