@@ -138,6 +138,12 @@ impl Downtime {
             copy.carry_out().await.with_context(|| format!("copy volume {volume} of {node}"))?;
             note(format!("volume {volume} of {node}: {}", decimal_size(copy.bytes)));
         }
+        for copy in &self.copies {
+            let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
+            copy.commit()
+                .await
+                .with_context(|| format!("rename the copy of {volume} on {node}"))?;
+        }
         Ok(())
     }
 }

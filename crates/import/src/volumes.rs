@@ -1,11 +1,15 @@
 //! Copies the data of volumes from the nodes of the Docker swarm to the nodes of this cluster.
 //!
 //! A copy is only consistent while no service writes to the volume: see [`super::downtime`].
+//!
+//! The managers take any volume that a node reports for the data of its name. So a copy has another
+//! name until it is complete and synced.
 
 use std::process::Stdio;
 
 use anyhow::Context;
 use swarm_types::Node;
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::NAMESPACE_LABEL;
 use tokio::process::Command;
@@ -18,6 +22,10 @@ use crate::script::{Environment, PROGRAM, quoted};
 const ROOT: &str = "s=; [ \"$(id -u)\" = 0 ] || s='sudo -n'; ";
 /// Options of `tar` that keep all attributes of files.
 const TAR: &str = "$s tar --numeric-owner --xattrs --acls --sparse";
+/// End of the name of a copy that is not complete yet.
+const PARTIAL: &str = ".importing";
+/// Output of [`measure`] for a volume with another driver or with options.
+const EXTERNAL: &str = "external";
 
 /// A host that runs commands.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,9 +37,32 @@ enum CopyHost {
 /// The cluster that gets the volumes.
 pub struct Target {
     pub nodes: Vec<Node>,
+    /// Names of the volumes that the managers track.
+    pub tracked: Vec<String>,
     /// Address of this node.
     pub address: String,
     pub environment: Environment,
+}
+
+impl Target {
+    /// Refuses a name that is in use on any node. Tasks would start on that volume, and not on the copy.
+    fn check_unused(&self, name: &str) -> anyhow::Result<()> {
+        let holder = self.nodes.iter().find(|node| node.volume(name).is_some());
+        let holder = holder.map(|node| node.description.hostname.as_str());
+        refusal(name, holder, &self.tracked).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
+    }
+}
+
+fn refusal(name: &str, holder: Option<&str>, tracked: &[String]) -> Option<String> {
+    let command = match holder {
+        Some(node) => format!("swarm volume rm --node {node} {name}"),
+        None if tracked.iter().any(|it| it == name) => format!("swarm volume rm {name}"),
+        None => return None,
+    };
+    Some(format!(
+        "volume {name} has data here already, so no service was stopped there: if you do not need \
+         that data, run `{command}`"
+    ))
 }
 
 /// A volume to copy, with its source and target hosts.
@@ -48,11 +79,12 @@ pub struct Copy {
     environment: Environment,
 }
 
-/// Finds the hosts of all volumes and measures the data. Leaves out volumes that no task has created yet.
+/// Finds the hosts of all volumes and measures the data. Leaves out volumes that no task has created yet,
+/// and those whose data is not in Docker's directory.
 ///
 /// # Errors
 ///
-/// A host cannot be found or reached.
+/// A host cannot be found or reached, or this cluster has a volume of the same name.
 pub async fn copies(
     docker: &mut Docker,
     volumes: Vec<ImportedVolume>,
@@ -64,7 +96,9 @@ pub async fn copies(
     let mut copies = Vec::new();
     for volume in volumes {
         let (name, node) = (&volume.name, &volume.node);
-        let heir = target.nodes.iter().find(|it| it.description.hostname == node.hostname);
+        // A host that has joined again is listed twice.
+        let heirs = target.nodes.iter().filter(|it| it.description.hostname == node.hostname);
+        let heir = heirs.max_by_key(|it| it.status.state == NodeState::Ready);
         let heir = heir.with_context(|| {
             let host = &node.hostname;
             format!("volume {name} is on {host}, and no node here has that name: pass --node {host}=NODE")
@@ -87,10 +121,19 @@ pub async fn copies(
             _ => "docker".to_owned(),
         };
         let found = run(&from, &measure(&client, name), &target.environment).await?;
+        if found.trim_end() == EXTERNAL {
+            warn(format!(
+                "volume {name} on {} has a driver or options, and is not copied: create it here \
+                 as `docker volume inspect {name}` shows it",
+                node.hostname
+            ));
+            continue;
+        }
         let Some((size, data)) = found.trim_end().split_once('\t') else {
             warn(format!("volume {name} is not on {} yet", node.hostname));
             continue;
         };
+        target.check_unused(name)?;
         let bytes = size.parse::<u64>().unwrap_or_default().saturating_mul(1024);
         let (data, environment) = (data.to_owned(), target.environment.clone());
         copies.push(Copy { volume, bytes, is_per_node: false, data, from, to, environment });
@@ -103,24 +146,36 @@ pub async fn copies(
 }
 
 /// A script that prints a volume's size in KiB and its directory. Its output is empty if the volume
-/// does not exist.
+/// does not exist. The directory of an [`EXTERNAL`] volume is empty as soon as its tasks have stopped.
 fn measure(client: &str, volume: &str) -> String {
     let volume = quoted(volume);
     format!(
         "{ROOT}all=$({client} volume ls --quiet --filter name={volume}) || exit 1; \
          printf '%s\\n' \"$all\" | grep -qxF -e {volume} || exit 0; \
+         kind=$({client} volume inspect --format '{{{{.Driver}}}}{{{{if .Options}}}}+{{{{end}}}}' {volume}) || exit 1; \
+         [ \"$kind\" = local ] || {{ echo {EXTERNAL}; exit 0; }}; \
          dir=$({client} volume inspect --format '{{{{.Mountpoint}}}}' {volume}) && $s du -sk \"$dir\""
     )
 }
 
 impl Copy {
-    /// Creates the empty volume. Fails if the target host is unreachable, or its volume has data.
+    /// Creates the empty volume for the partial copy. It replaces that of an import that failed.
     pub(super) async fn prepare(&self) -> anyhow::Result<()> {
-        run(&self.to, &self.prepared(), &self.environment).await.map(drop)
+        let (swarm, partial) = (swarm_function(), partial_name(&self.volume.name));
+        let script = format!(
+            "{swarm}swarm volume rm --force {partial} && swarm volume create {} {partial}",
+            self.labels()
+        );
+        run(&self.to, &script, &self.environment).await.map(drop)
+    }
+
+    /// Gives the complete copy the name of the volume.
+    pub(super) async fn commit(&self) -> anyhow::Result<()> {
+        run(&self.to, &commit_script(&self.volume.name), &self.environment).await.map(drop)
     }
 
     pub(super) async fn carry_out(&self) -> anyhow::Result<()> {
-        let (data, prepared) = (quoted(&self.data), self.prepared());
+        let (data, prepared) = (quoted(&self.data), find_partial(&self.volume.name));
         if self.from == self.to {
             let script = format!("{prepared}$s cp -a {data}/. \"$dir\"");
             return run(&self.from, &script, &self.environment).await.map(drop);
@@ -140,9 +195,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Creates the volume and makes `$dir` its directory. Refuses one with data.
-    fn prepared(&self) -> String {
-        let name = quoted(&self.volume.name);
+    /// The flags with the labels of the volume.
+    fn labels(&self) -> String {
         let mut label = match self.volume.stack.as_str() {
             "" => String::new(),
             stack => format!("--label {}", quoted(&format!("{NAMESPACE_LABEL}={stack}"))),
@@ -150,17 +204,39 @@ impl Copy {
         if self.is_per_node {
             label += &format!(" --label {SCOPE_LABEL}={}", VolumeScope::PerNode.as_str());
         }
-        let refusal = quoted(&format!(
-            "The volume has data here already. Remove it on this node: swarm volume rm {}",
-            self.volume.name
-        ));
-        format!(
-            "{ROOT}swarm() {{ $s \"${{{PROGRAM}:-swarm}}\" \"$@\"; }}; \
-             swarm volume create {label} {name} >/dev/null || exit 1; \
-             dir=$(swarm volume inspect --format '{{{{.Mountpoint}}}}' {name}) || exit 1; \
-             [ -z \"$($s ls -A \"$dir\")\" ] || {{ echo {refusal} >&2; exit 1; }}; "
-        )
+        label
     }
+}
+
+/// The name of the partial copy of a volume, as a word of a script.
+fn partial_name(volume: &str) -> String {
+    quoted(&format!("{volume}{PARTIAL}"))
+}
+
+/// The start of a script that calls `swarm` as root.
+fn swarm_function() -> String {
+    format!("{ROOT}swarm() {{ $s \"${{{PROGRAM}:-swarm}}\" \"$@\"; }}; ")
+}
+
+/// The start of a script in which `$dir` is the directory of the partial copy.
+fn find_partial(volume: &str) -> String {
+    format!(
+        "{}dir=$(swarm volume inspect --format '{{{{.Mountpoint}}}}' {}) || exit 1; ",
+        swarm_function(),
+        partial_name(volume)
+    )
+}
+
+/// A script that renames the partial copy. A node keeps each volume in a directory of its name, so
+/// that is one atomic step. `volume create` then only makes the node report it.
+fn commit_script(volume: &str) -> String {
+    format!(
+        "{}old=${{dir%/*}}; new=${{old%{PARTIAL}}}; \
+         $s sync -f \"$old\" && $s mv -T \"$old\" \"$new\" && $s sync -f \"$new\" && \
+         swarm volume create {}",
+        find_partial(volume),
+        quoted(volume)
+    )
 }
 
 /// The host with that address. `own` is the address of this one.
@@ -202,6 +278,18 @@ async fn run(host: &CopyHost, script: &str, environment: &Environment) -> anyhow
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn volume_of_the_same_name_is_refused_on_any_node_and_without_one() {
+        let tracked = ["pg".to_owned()];
+
+        let on_node = refusal("pg", Some("w2"), &[]).unwrap();
+        let without_node = refusal("pg", None, &tracked).unwrap();
+
+        assert!(on_node.ends_with("`swarm volume rm --node w2 pg`"), "{on_node}");
+        assert!(without_node.ends_with("`swarm volume rm pg`"), "{without_node}");
+        assert_eq!(refusal("files", None, &tracked), None);
+    }
 
     #[test]
     fn each_host_is_reached_as_the_manager_is() {

@@ -89,7 +89,9 @@ pub(crate) async fn run(
         secrets(&args, docker, &found, client, out).await?;
     }
     if args.volumes || args.apply {
+        let tracked = client.cluster_volumes(Consistency::Linearizable).await?.value;
         let target = Target {
+            tracked: tracked.iter().map(|it| it.volume.name().to_owned()).collect(),
             nodes: client.nodes(Consistency::Linearizable).await?.value,
             address: client.info().await?.host(),
             environment: script::environment(global.socket())?,
