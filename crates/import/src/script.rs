@@ -15,6 +15,11 @@ use crate::read::{Import, StackFile};
 /// Variable with the path of the program; by default `swarm` of PATH.
 pub(super) const PROGRAM: &str = "SWARM_PROGRAM";
 
+/// What is wrong with a volume that would start empty, and what to do. The script has this text in
+/// double quotes.
+pub const MISSING_VOLUME: &str = "is on no node here: copy it with 'swarm import --volumes' while \
+    its service runs there, or see docs/guides/migrate.md to copy it by hand or to start empty";
+
 /// Variables with which a script uses this program and the same daemon.
 pub type Environment = [(&'static str, OsString); 2];
 
@@ -28,7 +33,7 @@ pub fn environment(socket: PathBuf) -> std::io::Result<Environment> {
 }
 
 /// Returns the script. It can run repeatedly, because it keeps existing objects. At its end it lists
-/// the steps that failed.
+/// the steps that failed. It deploys no stack while one of its volumes is on no node.
 pub fn script(import: &Import, files: &[StackFile]) -> String {
     let mut text = format!(
         "#!/bin/sh
@@ -36,6 +41,17 @@ pub fn script(import: &Import, files: &[StackFile]) -> String {
 cd \"$(dirname \"$0\")\" || exit 1
 swarm() {{ command \"${{{PROGRAM}:-swarm}}\" \"$@\"; }}
 has() {{ swarm \"$1\" inspect \"$2\" >/dev/null 2>&1; }}
+# Keeps services from starting on an empty volume.
+has_volumes() {{
+    all=$(for node in $(swarm node ls --quiet); do swarm volume ls --quiet --node \"$node\"; done)
+    missing=
+    for name; do
+        printf '%s\\n' \"$all\" | grep -qxF -e \"$name\" && continue
+        missing=1
+        echo \"volume $name {MISSING_VOLUME}\" >&2
+    done
+    [ -z \"$missing\" ]
+}}
 failed=
 "
     );
@@ -64,7 +80,13 @@ failed=
     for file in files {
         let words =
             ["stack", "deploy", "--with-registry-auth", "-c", &file.file_name(), &file.stack];
-        step("", &words.map(str::to_owned), &file.stack);
+        let volumes: Vec<String> =
+            import.volume_names(&file.stack).iter().map(|name| quoted(name)).collect();
+        let before = match volumes.is_empty() {
+            true => String::new(),
+            false => format!("has_volumes {} && ", volumes.join(" ")),
+        };
+        step(&before, &words.map(str::to_owned), &file.stack);
     }
     text + "[ -z \"$failed\" ] || { echo \"failed:$failed\" >&2; exit 1; }\n"
 }
@@ -185,5 +207,29 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&ran.stdout), expected, "{text}");
         assert_eq!(String::from_utf8_lossy(&ran.stderr), "failed: standalone\n");
         assert_eq!(ran.status.code(), Some(1));
+    }
+
+    #[test]
+    fn script_deploys_no_stack_whose_volume_is_on_no_node() {
+        let service = |stack: &str| {
+            let mounts = json!([{ "Type": "volume", "Source": stack, "Target": "/data" }]);
+            let template = json!({ "ContainerSpec": { "Image": "pg:1", "Mounts": mounts } });
+            let labels = json!({ "com.docker.stack.namespace": stack });
+            let name = format!("{stack}_db");
+            json!({ "Spec": { "Name": name, "Labels": labels, "TaskTemplate": template } })
+        };
+        let services = json!([service("blog"), service("shop")]);
+        let import = Import::read(&Answers { services, ..Answers::default() });
+        // Node w1 has only a partial copy of `blog`.
+        let fake = "case \"$*\" in node*) echo w1 w2;; *w1) echo blog.importing;; \
+                    *w2) echo shop;; *) echo \"$6\";; esac";
+        let program = format!("command \"${{{PROGRAM}:-swarm}}\" \"$@\"");
+        let text = script(&import, &import.files()).replace(&program, fake);
+
+        let ran = Command::new("sh").args(["-c", &text]).output().unwrap();
+
+        assert_eq!(String::from_utf8_lossy(&ran.stdout), "shop\n", "{text}");
+        let expected = format!("volume blog {MISSING_VOLUME}\nfailed: blog\n");
+        assert_eq!(String::from_utf8_lossy(&ran.stderr), expected);
     }
 }

@@ -159,6 +159,12 @@ fn measure(client: &str, volume: &str) -> String {
 }
 
 impl Copy {
+    /// The volume and its node.
+    #[must_use]
+    pub const fn volume(&self) -> &ImportedVolume {
+        &self.volume
+    }
+
     /// Creates the empty volume for the partial copy. It replaces that of an import that failed.
     pub(super) async fn prepare(&self) -> anyhow::Result<()> {
         let (swarm, partial) = (swarm_function(), partial_name(&self.volume.name));

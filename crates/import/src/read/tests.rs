@@ -119,8 +119,7 @@ fn volumes_are_found_on_the_nodes_of_their_tasks() {
     let found = volumes(&answers);
 
     // No task of these has started.
-    let unplaced = unplaced_volumes(&answers.services, &found);
-    assert_eq!(unplaced.iter().collect::<Vec<_>>(), ["keys_data", "outside"]);
+    assert_eq!(Vec::from_iter(import().volume_names("keys")), ["keys_data", "outside"]);
     let found = found.iter().map(|it| {
         (it.name.as_str(), it.node.hostname.as_str(), it.services.len(), it.stack.as_str())
     });

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use swarm_template::Placeholders;
 use swarm_types::spec::NAMESPACE_LABEL;
 
 use super::nodes::{ImportedNode, nodes};
-use super::{Answers, STOPPED_LABEL, rows, text};
+use super::{Answers, Import, rows, text};
+
+/// Maximum number of slots of a service whose volumes are listed.
+const MAX_SLOTS: u64 = 1000;
 
 /// A volume with data on a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,17 +29,19 @@ pub struct ImportedVolume {
 #[must_use]
 pub fn volumes(answers: &Answers) -> Vec<ImportedVolume> {
     let nodes = nodes(answers);
-    let mut volumes = BTreeMap::<(&str, &str), ImportedVolume>::new();
+    let mut volumes = BTreeMap::<(&str, String), ImportedVolume>::new();
     for task in rows(&answers.tasks).filter(|task| task["DesiredState"] == "running") {
         let Some(node) = nodes.iter().find(|node| task["NodeID"] == node.id.as_str()) else {
             continue;
         };
-        // Each task fills in placeholders by itself, and its spec does not show the result.
-        let is_named = |it: &&Value| is_local(it) && !text(&it["Source"]).contains("{{");
-        for mount in rows(&task["Spec"]["ContainerSpec"]["Mounts"]).filter(is_named) {
-            let name = text(&mount["Source"]);
-            let volume = volumes.entry((&node.id, name)).or_insert_with(|| ImportedVolume {
-                name: name.to_owned(),
+        let service = rows(&answers.services).find(|it| it["ID"] == task["ServiceID"]);
+        let spec = service.map_or(&Value::Null, |it| &it["Spec"]);
+        for mount in local_mounts(&task["Spec"]) {
+            let (source, slot) = (text(&mount["Source"]), task["Slot"].as_u64());
+            let Some(name) = filled(source, text(&spec["Name"]), spec, slot) else { continue };
+            let key = (node.id.as_str(), name.clone());
+            let volume = volumes.entry(key).or_insert_with(|| ImportedVolume {
+                name,
                 node: node.clone(),
                 services: BTreeSet::new(),
                 stack: text(&mount["VolumeOptions"]["Labels"][NAMESPACE_LABEL]).to_owned(),
@@ -46,16 +52,61 @@ pub fn volumes(answers: &Answers) -> Vec<ImportedVolume> {
     volumes.into_values().collect()
 }
 
-/// Names of the volumes that services use and `found` lacks: no running task shows which node has their
-/// data. Skips services that `swarm import` has stopped, because their volumes are already copied.
-#[must_use]
-pub fn unplaced_volumes(services: &Value, found: &[ImportedVolume]) -> BTreeSet<String> {
-    let services = rows(services).map(|service| &service["Spec"]);
-    let services = services.filter(|spec| spec["Labels"].get(STOPPED_LABEL).is_none());
-    let mounts = services.flat_map(|it| rows(&it["TaskTemplate"]["ContainerSpec"]["Mounts"]));
-    let names = mounts.filter(|mount| is_local(mount)).map(|mount| text(&mount["Source"]));
-    let unplaced = names.filter(|name| found.iter().all(|volume| volume.name != *name));
-    unplaced.map(str::to_owned).collect()
+impl Import {
+    /// The names that the local volumes of a stack have here. A name that depends on a node or on the
+    /// id of a service keeps its placeholders. Leaves out names that change with each task.
+    #[must_use]
+    pub fn volume_names(&self, stack: &str) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for service in self.objects.services.iter().filter(|it| it.annotations.stack() == stack) {
+            let name = &service.annotations.name;
+            let Some(spec) = self.answered.get(name) else { continue };
+            let slots: Vec<Option<u64>> = match replicas(spec) {
+                Some(replicas) => (1..=replicas.clamp(1, MAX_SLOTS)).map(Some).collect(),
+                None => vec![None],
+            };
+            for mount in local_mounts(&spec["TaskTemplate"]) {
+                let source = text(&mount["Source"]);
+                if !source.contains(".Task.ID") && !source.contains(".Task.Name") {
+                    let each = slots.iter().map(|slot| filled(source, name, spec, *slot));
+                    names.extend(each.map(|it| it.unwrap_or_else(|| source.to_owned())));
+                }
+            }
+        }
+        names
+    }
+}
+
+/// `None` for global services and jobs.
+fn replicas(spec: &Value) -> Option<u64> {
+    spec["Mode"].get("Replicated").map(|mode| mode["Replicas"].as_u64().unwrap_or(1))
+}
+
+/// The name of a volume in a slot of a service. `None` if it depends on ids or on the node.
+fn filled(source: &str, service: &str, spec: &Value, slot: Option<u64>) -> Option<String> {
+    let fill = |sample: &str| {
+        let labels = spec["Labels"].as_object().into_iter().flatten();
+        let labels = labels.map(|(key, value)| (key.clone(), text(value).to_owned()));
+        let values = Placeholders {
+            service_id: sample.to_owned(),
+            service_name: service.to_owned(),
+            service_labels: labels.collect(),
+            node_id: sample.to_owned(),
+            node_hostname: sample.to_owned(),
+            node_os: sample.to_owned(),
+            node_architecture: sample.to_owned(),
+            task_id: sample.to_owned(),
+            task_name: sample.to_owned(),
+            task_slot: slot.map_or_else(|| sample.to_owned(), |slot| slot.to_string()),
+        };
+        values.fill(source).ok()
+    };
+    fill("a").filter(|name| Some(name) == fill("b").as_ref())
+}
+
+/// The mounts of a task's spec whose data is in a named directory of the node.
+fn local_mounts(task: &Value) -> impl Iterator<Item = &Value> {
+    rows(&task["ContainerSpec"]["Mounts"]).filter(|mount| is_local(mount))
 }
 
 /// Whether the data of a mount is in a named directory of the node.
@@ -66,4 +117,54 @@ fn is_local(mount: &Value) -> bool {
         && !text(&mount["Source"]).is_empty()
         && matches!(text(&driver["Name"]), "" | "local")
         && !options
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A swarm whose service `shop_db` mounts `source`. It has a replica on each of these nodes.
+    fn swarm(source: &str, hosts: &[&str]) -> Answers {
+        let mounts = json!([{ "Type": "volume", "Source": source, "Target": "/data" }]);
+        let template = json!({ "ContainerSpec": { "Image": "pg:1", "Mounts": mounts } });
+        let task = |(host, slot): (&&str, u64)| {
+            json!({
+                "ServiceID": "db", "NodeID": host, "Slot": slot, "DesiredState": "running",
+                "Spec": template
+            })
+        };
+        let node = |host: &str| json!({ "ID": host, "Description": { "Hostname": host } });
+        let spec = json!({
+            "Name": "shop_db", "Labels": { NAMESPACE_LABEL: "shop" }, "TaskTemplate": template,
+            "Mode": { "Replicated": { "Replicas": hosts.len() } }
+        });
+        Answers {
+            nodes: json!([node("vm1"), node("vm2"), node("vm3")]),
+            services: json!([{ "ID": "db", "Spec": spec }]),
+            tasks: Value::Array(hosts.iter().zip(1_u64..).map(task).collect()),
+            ..Answers::default()
+        }
+    }
+
+    #[test]
+    fn stack_needs_its_volumes_also_if_they_cannot_be_copied() {
+        let check = |source: &str, hosts: &[&str], copied: &[&str], needed: &[&str]| {
+            let answers = swarm(source, hosts);
+            let place = |it: &ImportedVolume| format!("{} on {}", it.name, it.node.hostname);
+            let found: Vec<String> = volumes(&answers).iter().map(place).collect();
+            assert_eq!(found, copied, "{source}");
+            let names = Vec::from_iter(Import::read(&answers).volume_names("shop"));
+            assert_eq!(names, needed, "{source}");
+        };
+
+        check("pg", &["vm2"], &["pg on vm2"], &["pg"]);
+        check("pg", &[], &[], &["pg"]);
+        let slots = ["pg-2 on vm1", "pg-1 on vm3"];
+        check("pg-{{.Task.Slot}}", &["vm3", "vm1"], &slots, &["pg-1", "pg-2"]);
+        check("{{.Service.Name}}", &["vm1"], &["shop_db on vm1"], &["shop_db"]);
+        check("pg-{{.Node.ID}}", &["vm1"], &[], &["pg-{{.Node.ID}}"]);
+        check("pg-{{.Task.ID}}", &["vm1"], &[], &[]);
+    }
 }

@@ -1,15 +1,24 @@
 //! Finds the reasons for which the script would fail, before a service of the Docker swarm stops.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{Object, Stack};
-use swarm_import::read::{Import, StackFile};
+use swarm_import::read::{Import, ImportedVolume, StackFile};
+use swarm_import::script::MISSING_VOLUME;
 use swarm_types::{Config, Node, Secret};
+use tokio::time::{Instant, sleep};
 
 use crate::cmd::stack;
 use crate::output::Printer;
+
+/// Maximum time until the managers know the copies.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two looks at the reports.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Makes a dry run of each deploy. Reads the files from `dir`, because the user may have edited them.
 pub(super) async fn stacks(
@@ -43,6 +52,45 @@ pub(super) fn labels(found: &Import, nodes: &[Node], out: &mut Printer) {
                 "no node here gets the labels of node {name}: pass --node {name}=NODE"
             ));
         }
+    }
+}
+
+/// Warns of each volume that is neither copied nor on a node here. Returns whether there is one.
+pub(super) fn lacks_volumes(
+    needed: &BTreeSet<String>,
+    copied: &[ImportedVolume],
+    nodes: &[Node],
+    out: &mut Printer,
+) -> bool {
+    let mut lacks = false;
+    for name in needed {
+        let is_here = nodes.iter().any(|node| node.volume(name).is_some());
+        if !is_here && copied.iter().all(|it| it.name != *name) {
+            out.warn(format_args!("volume {name} {MISSING_VOLUME}"));
+            lacks = true;
+        }
+    }
+    lacks
+}
+
+/// Waits until the managers know each copy. Before that, they would place its tasks on any node.
+pub(super) async fn reported(copied: &[ImportedVolume], client: &Client) -> anyhow::Result<()> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let nodes = client.nodes(Consistency::Linearizable).await?.value;
+        let is_reported = |copy: &ImportedVolume| {
+            let mut holders = nodes.iter().filter(|it| it.volume(&copy.name).is_some());
+            holders.any(|it| it.description.hostname == copy.node.hostname)
+        };
+        let Some(late) = copied.iter().find(|copy| !is_reported(copy)) else { return Ok(()) };
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "node {} does not report volume {}, so nothing was deployed: when `swarm node ls` shows \
+             it as ready, run apply.sh",
+            late.node.hostname,
+            late.name
+        );
+        sleep(PAUSE).await;
     }
 }
 

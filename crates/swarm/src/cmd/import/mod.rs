@@ -16,12 +16,10 @@ use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
 use swarm_import::docker::{Address, Docker};
 use swarm_import::downtime::Downtime;
-use swarm_import::read::{
-    Answers, Import as Found, StackFile, unplaced_volumes, volumes as found_volumes,
-};
+use swarm_import::read::{Answers, Import as Found, StackFile, volumes as found_volumes};
 use swarm_import::script;
 use swarm_import::secrets::{self, Wanted};
-use swarm_import::volumes::{self, Copy, Target};
+use swarm_import::volumes::{self, Target};
 use swarm_types::text::grammar;
 use swarm_types::{Node, Secret};
 
@@ -77,8 +75,9 @@ pub(crate) async fn run(
     let found = Found::read(&answers);
     let files = found.files();
     write(&found, &files, &args.dir, out)?;
-    // Without known places, this is every volume that a service names.
-    if !unplaced_volumes(&answers.services, &[]).is_empty() || !found_volumes(&answers).is_empty() {
+    let needed: BTreeSet<String> =
+        files.iter().flat_map(|file| found.volume_names(&file.stack)).collect();
+    if !needed.is_empty() {
         out.note(
             "Unlike in Docker, a task with a `single` volume waits while the node of the volume is \
              down. A volume of a service with one replica is `single`; for a cache, give it the \
@@ -102,8 +101,15 @@ pub(crate) async fn run(
         }
         let mut copies = Vec::new();
         if args.volumes {
-            copies = volumes(&answers, docker, &target, out).await?;
+            let placed = found_volumes(&answers);
+            copies = volumes::copies(docker, placed, &target, &mut |line| out.warn(line)).await?;
         }
+        let copied: Vec<_> = copies.iter().map(|copy| copy.volume().clone()).collect();
+        let lacks_volumes = check::lacks_volumes(&needed, &copied, &target.nodes, out);
+        anyhow::ensure!(
+            !(lacks_volumes && args.apply),
+            "services would start on empty volumes, so no service was stopped there: see above"
+        );
         // On a shared host, only one swarm can publish a port.
         let shares = |it: &Node| found.nodes.iter().any(|there| there.address == it.status.addr);
         let frees_ports = args.apply && target.nodes.iter().any(shares);
@@ -111,6 +117,9 @@ pub(crate) async fn run(
         if !downtime.is_empty() {
             agreed(&args, &downtime.announcement(), out)?;
             downtime.carry_out(docker, &mut |line| out.note(line)).await?;
+        }
+        if args.apply {
+            check::reported(&copied, client).await?;
         }
     }
     let script = args.dir.join(SCRIPT);
@@ -195,23 +204,6 @@ fn agreed(args: &Import, what: &str, out: &mut Printer) -> anyhow::Result<()> {
         .context("this changes the other swarm, and here is no terminal to ask at: pass --force")?;
     anyhow::ensure!(yes, "cancelled; the files are written");
     Ok(())
-}
-
-/// The volumes to copy. Prints a warning for each volume that cannot be copied.
-async fn volumes(
-    answers: &Answers,
-    docker: &mut Docker,
-    target: &Target,
-    out: &mut Printer,
-) -> anyhow::Result<Vec<Copy>> {
-    let found = found_volumes(answers);
-    for name in unplaced_volumes(&answers.services, &found) {
-        out.warn(format_args!(
-            "volume {name} is not copied: no running task shows its node; \
-             see docs/guides/migrate.md"
-        ));
-    }
-    volumes::copies(docker, found, target, &mut |line| out.warn(line)).await
 }
 
 /// Creates the secrets here that are missing.
