@@ -10,7 +10,7 @@ use swarm_compose::{CONFIGS, file_name};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::ConfigSpec;
 
-use crate::read::{Import, StackFile};
+use crate::read::{DATA_LABEL_PREFIX, Import, StackFile};
 
 /// Variable with the path of the program; by default `swarm` of PATH.
 pub(super) const PROGRAM: &str = "SWARM_PROGRAM";
@@ -89,6 +89,20 @@ failed=
         step(&before, &words.map(str::to_owned), &file.stack);
     }
     text + "[ -z \"$failed\" ] || { echo \"failed:$failed\" >&2; exit 1; }\n"
+}
+
+/// Whether a script labels the nodes that have the data of services now. It may be from an earlier
+/// import, and tasks may have moved since.
+#[must_use]
+pub fn labels_data_nodes(import: &Import, script: &str) -> bool {
+    import.nodes.iter().all(|node| {
+        let host = format!(" {} || ", quoted(&node.hostname));
+        let mut labels = node.labels.keys().filter(|key| key.starts_with(DATA_LABEL_PREFIX));
+        labels.all(|key| {
+            let label = format!(" {key}=");
+            script.lines().any(|line| line.contains(&host) && line.contains(&label))
+        })
+    })
 }
 
 /// Networks that services use and no stack creates.

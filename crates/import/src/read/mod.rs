@@ -22,6 +22,7 @@ use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 use swarm_types::{IdSource, NetworkId, SecretId, unsupported, validate};
 
 pub use nodes::ImportedNode;
+pub(crate) use volumes::DATA_LABEL_PREFIX;
 pub use volumes::{ImportedVolume, volumes};
 
 /// Label of a service that `swarm import` has stopped. The import reads such a service from its
@@ -58,7 +59,7 @@ pub struct Import {
     pub objects: Objects,
     /// Its nodes.
     pub nodes: Vec<ImportedNode>,
-    /// What could not be read, by name.
+    /// What could not be read or was changed, by name.
     pub warnings: Vec<String>,
     /// Specs of services as answered, by the name that the service has here.
     answered: BTreeMap<String, Value>,
@@ -150,10 +151,14 @@ impl Import {
         let predefined = predefined(answers);
         let known = self.ids.networks.iter().map(|(name, id)| (*id, name.clone()));
         let known: Vec<_> = known.collect();
+        let holders = volumes::per_node_holders(answers);
         for service in rows(&answers.services) {
             let mut answered = given_spec(service).clone();
             name_predefined(&mut answered, &predefined);
             nodes::localize(&mut answered, &self.nodes);
+            if let Some(holders) = holders.get(text(&service["ID"])) {
+                self.pin(&mut answered, holders);
+            }
             let spec = specs::service(&answered, &known);
             if let Some(spec) = self.known("service", service, spec) {
                 self.answered.insert(spec.annotations.name.clone(), answered);

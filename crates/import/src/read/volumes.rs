@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use swarm_template::Placeholders;
 use swarm_types::spec::NAMESPACE_LABEL;
 
 use super::nodes::{ImportedNode, nodes};
 use super::{Answers, Import, rows, text};
 
+/// Start of the label of the nodes that have the data of a service. Its name follows.
+pub(crate) const DATA_LABEL_PREFIX: &str = "imported.";
 /// Maximum number of slots of a service whose volumes are listed.
 const MAX_SLOTS: u64 = 1000;
 
@@ -75,6 +77,51 @@ impl Import {
         }
         names
     }
+
+    /// Keeps the replicas of a service on the nodes with its data, by a node label and a constraint.
+    /// The managers do that by themselves only for `single` volumes.
+    pub(super) fn pin(&mut self, spec: &mut Value, holders: &BTreeSet<String>) {
+        // A change of a value of another type would panic.
+        let placement = &spec["TaskTemplate"]["Placement"];
+        let has_room = placement.is_object() || placement.is_null();
+        if replicas(spec).is_none() || !spec["TaskTemplate"].is_object() || !has_room {
+            return;
+        }
+        let name = text(&spec["Name"]).to_owned();
+        let label = format!("{DATA_LABEL_PREFIX}{name}");
+        let mut constraints: Vec<Value> = rows(&placement["Constraints"]).cloned().collect();
+        constraints.push(json!(format!("node.labels.{label}==true")));
+        spec["TaskTemplate"]["Placement"]["Constraints"] = Value::Array(constraints);
+        for node in self.nodes.iter_mut().filter(|node| holders.contains(&node.id)) {
+            node.labels.insert(label.clone(), "true".to_owned());
+        }
+        self.warnings.push(format!(
+            "service {name} gets the constraint node.labels.{label}==true, because its volumes would \
+             be empty on other nodes: remove it from the file if they are caches"
+        ));
+    }
+}
+
+/// The ids of the services that will have a `per-node` volume, each with the ids of its nodes.
+pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
+    let all = volumes(answers);
+    let mut holders = BTreeMap::<String, BTreeSet<String>>::new();
+    for volume in &all {
+        let is_shared_by_tasks = |service: &Value| {
+            let spec = &service["Spec"];
+            let mut mounts = local_mounts(&spec["TaskTemplate"]);
+            volume.services.contains(text(&service["ID"]))
+                && replicas(spec).is_none_or(|replicas| replicas > 1)
+                && mounts.any(|mount| !text(&mount["Source"]).contains(".Task.Slot"))
+        };
+        let nodes = all.iter().filter(|it| it.name == volume.name).count();
+        if nodes > 1 || rows(&answers.services).any(is_shared_by_tasks) {
+            for service in &volume.services {
+                holders.entry(service.clone()).or_default().insert(volume.node.id.clone());
+            }
+        }
+    }
+    holders
 }
 
 /// `None` for global services and jobs.
@@ -121,8 +168,6 @@ fn is_local(mount: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// A swarm whose service `shop_db` mounts `source`. It has a replica on each of these nodes.
@@ -166,5 +211,29 @@ mod tests {
         check("{{.Service.Name}}", &["vm1"], &["shop_db on vm1"], &["shop_db"]);
         check("pg-{{.Node.ID}}", &["vm1"], &[], &["pg-{{.Node.ID}}"]);
         check("pg-{{.Task.ID}}", &["vm1"], &[], &[]);
+    }
+
+    #[test]
+    fn replicas_with_per_node_volumes_stay_on_their_nodes() {
+        let check = |source: &str, hosts: &[&str], expected: &[&str]| {
+            let import = Import::read(&swarm(source, hosts));
+            let files = import.files();
+            let labelled = import.nodes.iter().filter(|it| !it.labels.is_empty());
+            let labelled: Vec<&str> = labelled.map(|it| it.hostname.as_str()).collect();
+            assert_eq!(labelled, expected, "{source} {hosts:?}");
+            let is_pinned = files[0].text.contains("node.labels.imported.shop_db==true");
+            assert_eq!(is_pinned, !expected.is_empty(), "{}", files[0].text);
+            // A script from before a task moved to vm2.
+            let script = crate::script::script(&import, &files);
+            assert!(crate::script::labels_data_nodes(&import, &script));
+            let moved = Import::read(&swarm("pg", &["vm1", "vm2"]));
+            assert!(!crate::script::labels_data_nodes(&moved, &script));
+        };
+
+        check("pg", &["vm1", "vm3"], &["vm1", "vm3"]);
+        check("pg", &["vm3", "vm3"], &["vm3"]);
+        // These are `single`.
+        check("pg", &["vm3"], &[]);
+        check("pg-{{.Task.Slot}}", &["vm1", "vm3"], &[]);
     }
 }

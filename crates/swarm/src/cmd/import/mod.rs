@@ -101,6 +101,14 @@ pub(crate) async fn run(
         }
         let mut copies = Vec::new();
         if args.volumes {
+            let path = args.dir.join(SCRIPT);
+            let kept = fs::read_to_string(&path).with_context(|| format!("read {SCRIPT}"))?;
+            anyhow::ensure!(
+                script::labels_data_nodes(&found, &kept),
+                "tasks with volumes run on other nodes than {} says: remove that file, and run this \
+                 command again",
+                path.display()
+            );
             let placed = found_volumes(&answers);
             copies = volumes::copies(docker, placed, &target, &mut |line| out.warn(line)).await?;
         }
