@@ -23,6 +23,17 @@ const SPEED: u64 = 100_000_000;
 /// A constraint that no node satisfies.
 const NOWHERE: &str = "node.id==nowhere";
 
+/// When and where the services start in this cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Deploy {
+    /// Not by this command.
+    Later,
+    /// Now, on hosts that are not in the Docker swarm.
+    OnOtherHosts,
+    /// Now, and a host is in both swarms.
+    OnSharedHosts,
+}
+
 /// The services to stop, and the volumes to copy while they are stopped.
 pub struct Downtime {
     copies: Vec<Copy>,
@@ -31,16 +42,19 @@ pub struct Downtime {
 }
 
 impl Downtime {
-    /// Selects the services that use the volumes. With `frees_ports`, also selects services with
-    /// published ports.
-    pub fn new(services: &Value, copies: Vec<Copy>, frees_ports: bool) -> Self {
+    /// Selects the services that use the volumes. For a deploy, also selects those that write to
+    /// mounts, because two databases on one folder or share corrupt it. On a shared host, only one
+    /// swarm can publish a port.
+    pub fn new(services: &Value, copies: Vec<Copy>, deploy: Deploy) -> Self {
         let users: BTreeSet<&str> =
             copies.iter().flat_map(|copy| &copy.volume.services).map(String::as_str).collect();
         let services = services.as_array().into_iter().flatten().filter_map(|service| {
             let (id, spec) = (service["ID"].as_str()?, &service["Spec"]);
             let ports = spec["EndpointSpec"]["Ports"].as_array();
             let is_published = ports.is_some_and(|ports| !ports.is_empty());
-            let stops = users.contains(id) || (frees_ports && is_published);
+            let stops = users.contains(id)
+                || (deploy != Deploy::Later && writes_to_mounts(spec))
+                || (deploy == Deploy::OnSharedHosts && is_published);
             let name = spec["Name"].as_str().unwrap_or(id);
             (stops && without_tasks(spec).is_some()).then(|| (id.to_owned(), name.to_owned()))
         });
@@ -148,6 +162,13 @@ impl Downtime {
     }
 }
 
+/// Whether tasks can write to a folder of the host or to a named volume.
+fn writes_to_mounts(spec: &Value) -> bool {
+    let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array();
+    let has_source = |mount: &Value| mount["Source"].as_str().is_some_and(|it| !it.is_empty());
+    mounts.into_iter().flatten().any(|mount| has_source(mount) && mount["ReadOnly"] != true)
+}
+
 /// The spec of a service without tasks. `None` for a job, which ends by itself, and for a service that is
 /// stopped: another update would replace the spec to which it can be rolled back.
 fn without_tasks(present: &Value) -> Option<Value> {
@@ -235,9 +256,29 @@ mod tests {
             service("db", "Replicated", Value::Null),
         ]);
 
-        let downtime = Downtime::new(&services, Vec::new(), true);
+        let downtime = Downtime::new(&services, Vec::new(), Deploy::OnSharedHosts);
 
         assert!(downtime.announcement().contains("run here: web.\nTo start"));
-        assert!(Downtime::new(&services, Vec::new(), false).is_empty());
+        assert!(Downtime::new(&services, Vec::new(), Deploy::OnOtherHosts).is_empty());
+    }
+
+    #[test]
+    fn services_that_write_to_mounts_stop_before_a_deploy() {
+        let service = |name: &str, mount: Value| {
+            let template = json!({ "ContainerSpec": { "Mounts": [mount] } });
+            let mode = json!({ "Replicated": {} });
+            json!({ "ID": name, "Spec": { "Name": name, "Mode": mode, "TaskTemplate": template } })
+        };
+        let services = json!([
+            service("bind", json!({ "Type": "bind", "Source": "/srv/pg" })),
+            service("nfs", json!({ "Type": "volume", "Source": "share" })),
+            service("reader", json!({ "Type": "bind", "Source": "/srv", "ReadOnly": true })),
+            service("tmpfs", json!({ "Type": "tmpfs" })),
+        ]);
+
+        for deploy in [Deploy::OnOtherHosts, Deploy::OnSharedHosts] {
+            assert_eq!(Downtime::new(&services, Vec::new(), deploy).names(), "bind, nfs");
+        }
+        assert!(Downtime::new(&services, Vec::new(), Deploy::Later).is_empty());
     }
 }

@@ -15,7 +15,7 @@ use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
 use swarm_import::docker::{Address, Docker};
-use swarm_import::downtime::Downtime;
+use swarm_import::downtime::{Deploy, Downtime};
 use swarm_import::read::{Answers, Import as Found, StackFile, volumes as found_volumes};
 use swarm_import::script;
 use swarm_import::secrets::{self, Wanted};
@@ -47,7 +47,7 @@ pub(crate) struct Import {
     /// Also copy the data of volumes; the services that use them stop there
     #[arg(long)]
     volumes: bool,
-    /// Deploy the files here; on shared hosts, services with published ports stop there
+    /// Deploy the files here; services with writable mounts or conflicting ports stop there
     #[arg(long)]
     apply: bool,
     /// Name of a node there, and of the node here that takes its place; by default the same
@@ -118,10 +118,13 @@ pub(crate) async fn run(
             !(lacks_volumes && args.apply),
             "services would start on empty volumes, so no service was stopped there: see above"
         );
-        // On a shared host, only one swarm can publish a port.
         let shares = |it: &Node| found.nodes.iter().any(|there| there.address == it.status.addr);
-        let frees_ports = args.apply && target.nodes.iter().any(shares);
-        let downtime = Downtime::new(&answers.services, copies, frees_ports);
+        let deploy = match (args.apply, target.nodes.iter().any(shares)) {
+            (false, _) => Deploy::Later,
+            (true, false) => Deploy::OnOtherHosts,
+            (true, true) => Deploy::OnSharedHosts,
+        };
+        let downtime = Downtime::new(&answers.services, copies, deploy);
         if !downtime.is_empty() {
             agreed(&args, &downtime.announcement(), out)?;
             downtime.carry_out(docker, &mut |line| out.note(line)).await?;
