@@ -3,6 +3,7 @@
 //!
 //! No crate depends on this one, so a new commit rebuilds nothing else.
 
+use std::env;
 use std::path::Path;
 use std::process::Command;
 
@@ -19,6 +20,17 @@ fn main() {
     let commit = git(&["rev-parse", "HEAD"]);
     let suffix = commit.map(|commit| format!("+{commit:.COMMIT_DIGITS$}")).unwrap_or_default();
     println!("cargo::rustc-env=SWARM_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
+    // Otherwise relocations take half the CPU time of each start. Optimized programs keep ASLR.
+    if is_debug_build_by_cc() {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
+}
+
+/// True for a debug build for Linux with glibc and the default linker.
+fn is_debug_build_by_cc() -> bool {
+    env::var("PROFILE").is_ok_and(|profile| profile == "debug")
+        && env::var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu"))
+        && env::var_os("RUSTC_LINKER").is_none()
 }
 
 /// Returns the output of a Git command, or `None` if it fails. `--git-dir` keeps Git from finding
