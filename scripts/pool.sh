@@ -62,6 +62,8 @@ run_pool() {
         [[ " ${TARGETS[*]} " == *" ${TARGET_OF[$suite]} "* ]] || TARGETS+=("${TARGET_OF[$suite]}")
     done
     [ ${#TARGETS[@]} -gt 0 ] || return 0
+    # This has all targets with tests. --lib would also build the libraries that have none.
+    ! is_wanted unit || TARGETS=(--tests)
     say "testing"
     nextest --test-threads "$THREADS" --filterset "($filter) - ($SKIPPED)"
     while read -r program name time result; do
