@@ -4,6 +4,8 @@
 MAX_FAILURES=10
 # Most tests wait for daemons about half of the time.
 THREADS=$(($(nproc) * 5 / 2))
+# Tests whose times are printed.
+SLOWEST=40
 
 SUITES=()
 declare -A BUDGET TARGET_OF PROGRAMS TESTS
@@ -27,6 +29,9 @@ suite() {
 
 is_wanted() { [[ " ${wanted[*]} " == *" $1 "* ]]; }
 minutes() { printf '%d min %02d s' $(($1 / 60)) $(($1 % 60)); }
+
+# idle_seconds: since the boot, on average of all processors.
+idle_seconds() { awk '/^cpu / { ticks = $5 + $6 } /^cpu[0-9]/ { n++ } END { print int(ticks / 100 / n) }' /proc/stat; }
 
 # nextest ARGUMENT...: runs tests; those that fail do not end this script.
 nextest() {
@@ -52,7 +57,7 @@ results() {
 
 # run_pool: runs the wanted suites but for scripts; sets SPENT, COUNT and FAILED.
 run_pool() {
-    local suite own others='none()' filter='none()' program name time result
+    local suite own others='none()' filter='none()' idle program name time result
     for suite in "${SUITES[@]}"; do
         own="binary_id(/${PROGRAMS[$suite]}/) & test(/${TESTS[$suite]}/)"
         [ "${TARGET_OF[$suite]}" != --tests ] || own="all() - ($others)"
@@ -65,7 +70,10 @@ run_pool() {
     # This has all targets with tests. --lib would also build the libraries that have none.
     ! is_wanted unit || TARGETS=(--tests)
     say "testing"
+    idle=$(idle_seconds)
     nextest --test-threads "$THREADS" --filterset "($filter) - ($SKIPPED)"
+    say "each processor was idle for $(($(idle_seconds) - idle)) s; the slowest tests:"
+    results | sort -k 3,3nr | awk -v most=$SLOWEST 'NR <= most { printf "%4d s  %s %s\n", $3 / 1000, $1, $2 }'
     while read -r program name time result; do
         [ "$result" = passed ] || FAILED+=("$program $name")
         for suite in "${SUITES[@]}"; do
