@@ -2,11 +2,14 @@
 
 use node_test::{Node, until};
 
+/// `sleep` ignores the stop signal, so each stop takes the whole grace period.
+const SLEEPER: [&str; 5] = ["--stop-grace-period", "1s", "busybox:test", "sleep", "100000"];
+
 #[test]
 fn scaling_down_removes_the_highest_slots_and_scaling_up_fills_them() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--replicas", "5", "--network", "host"];
-    let _ = node.swarm(&[&line[..], &["busybox:test", "sleep", "100000"]].concat()).ok();
+    let _ = node.swarm(&[&line[..], &SLEEPER].concat()).ok();
     let before = node.running("web", 5);
 
     let _ = node.swarm(&["service", "scale", "web=2"]).ok();
@@ -29,7 +32,7 @@ fn several_services_are_scaled_by_one_line() {
     let node = Node::ready();
     for name in ["a", "b"] {
         let line = ["service", "create", "--detach", "--name", name, "--network", "host"];
-        let _ = node.swarm(&[&line[..], &["busybox:test", "sleep", "100000"]].concat()).ok();
+        let _ = node.swarm(&[&line[..], &SLEEPER].concat()).ok();
     }
 
     let scaled = node.swarm(&["service", "scale", "a=2", "b=0"]);

@@ -190,6 +190,8 @@ fn a_failing_update_pauses_or_rolls_back() {
     let _ = update_state(&node, "web", "rollback_completed");
     assert_eq!(node.running("web", 2).len(), 2);
 
+    // The command ends after the monitor period of the spec that it returns to.
+    node.update("web", &["--update-monitor", "100ms"]);
     let line = ["--args", "sh -c 'exit 3'", "--update-failure-action", "rollback"];
     let line = [&line[..], &["--update-monitor", "60s"]].concat();
     let back = node.swarm(&[&["service", "update"], &line[..], &["web"]].concat());
