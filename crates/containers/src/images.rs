@@ -23,8 +23,8 @@ use load::{header, load};
 
 /// How long the next piece of an archive may take to come.
 pub(crate) const PIECE_DEADLINE: Duration = Duration::from_secs(60);
-/// Bytes of an archive per message. From 128 KiB, the allocator maps new pages for each buffer.
-const CHUNK: usize = 60 << 10;
+/// Bytes of an archive per message.
+const CHUNK: usize = 64 << 10;
 /// Steps of a pull or push that wait for a slow reader.
 const PROGRESS: usize = 256;
 

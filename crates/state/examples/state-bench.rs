@@ -21,6 +21,10 @@ use swarm_types::{
     TaskState, Timestamp,
 };
 
+/// As in the daemon.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Changes in an entry, the most that raft puts into one.
 const PER_ENTRY: usize = 4000;
 const SERVICES: usize = 100;

@@ -16,6 +16,10 @@ use sim::Cluster;
 use swarm_planner::{Dirty, Scope, round};
 use swarm_types::{Change, Group, IdSource, ServiceId};
 
+/// As in the daemon.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const SMALL: usize = 100;
 /// Changes in an entry, the most that raft puts into one.
 const PER_ENTRY: usize = 4000;

@@ -13,10 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::Error;
 
-/// Bytes that pass between threads at once. Below the 128 KiB from which the allocator maps new pages for
-/// each buffer, also if a buffer doubles.
-pub(crate) const PIECE: usize = 60 << 10;
-/// Pieces that wait for a slow reader. Together they fit into the free memory that the allocator keeps.
+/// Bytes that pass between threads at once.
+pub(crate) const PIECE: usize = 64 << 10;
+/// Pieces that wait for a slow reader.
 pub(crate) const IN_FLIGHT: usize = 8;
 /// A sender may be silent for so long.
 pub(super) const STALL: Duration = Duration::from_secs(60);

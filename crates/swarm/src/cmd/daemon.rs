@@ -4,7 +4,6 @@
 //! settings (flags, then the file, then defaults), sets up logging, and waits for a signal.
 
 mod host;
-#[cfg(target_env = "gnu")]
 mod memory;
 mod metrics;
 mod notify;
@@ -167,8 +166,6 @@ pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> any
         return host::check(&options, out).await;
     }
     start_logging(log_format.unwrap_or(LogFormat::Text));
-    #[cfg(target_env = "gnu")]
-    memory::return_early();
     #[cfg(debug_assertions)]
     act_as_older();
     if args.purge {
@@ -219,6 +216,7 @@ pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> any
         failure = node.failed() => (Err(failure), StopNotice::Daemon),
         () = supervisor.ping_watchdog() => (Ok(()), StopNotice::Daemon),
         () = metrics::serve(metrics.as_ref()) => (Ok(()), StopNotice::Daemon),
+        never = memory::purge_periodically() => match never {},
     };
     supervisor.notify("STOPPING=1");
     tokio::select! {
