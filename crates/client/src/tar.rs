@@ -1,18 +1,22 @@
 //! Tars that are sent to the node and that come from it, in messages.
 
 use std::io;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::ClientError;
 
-/// Bytes of each message. From 128 KiB, the daemon's allocator maps new pages for each buffer.
-pub(crate) const CHUNK: usize = 60 << 10;
+/// Most bytes of a message.
+pub(crate) const CHUNK: usize = 256 << 10;
+/// How long a message waits for more bytes.
+const LINGER: Duration = Duration::from_millis(10);
 /// Largest frame of HTTP/2 on a socket of the node. With the default of 16 KiB, a message needs several.
 pub const MAX_FRAME_BYTES: u32 = 64 << 10;
 /// Maximum number of messages that wait for the daemon.
@@ -66,11 +70,43 @@ async fn send<M>(
 ) -> io::Result<()> {
     let mut message = first;
     while sender.send(message).await.is_ok() {
-        let mut bytes = Vec::with_capacity(CHUNK);
-        if source.read_buf(&mut bytes).await? == 0 {
+        let bytes = next_chunk(&mut source).await?;
+        if bytes.is_empty() {
             break;
         }
         message = chunk(bytes);
     }
     Ok(())
+}
+
+/// Empty at the end. Joins small reads, because each message wakes a thread of the daemon.
+async fn next_chunk(source: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(CHUNK);
+    if source.read_buf(&mut bytes).await? > 0 {
+        let fill = async {
+            while bytes.len() < CHUNK && source.read_buf(&mut bytes).await? > 0 {}
+            io::Result::Ok(())
+        };
+        timeout(LINGER, fill).await.unwrap_or(Ok(()))?;
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn small_reads_are_joined_and_a_silent_source_holds_nothing_back() {
+        let (mut writer, silent) = tokio::io::duplex(8);
+        let mut source = b"ab".chain(&b"cd"[..]).chain(silent);
+
+        assert_eq!(next_chunk(&mut source).await.unwrap(), b"abcd");
+        writer.write_all(b"e").await.unwrap();
+        drop(writer);
+        assert_eq!(next_chunk(&mut source).await.unwrap(), b"e");
+        assert_eq!(next_chunk(&mut source).await.unwrap(), b"");
+    }
 }

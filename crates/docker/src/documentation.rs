@@ -43,7 +43,7 @@ says how to run these.
 - `docker version` shows the engine version 29.0.0, which belongs to API 1.52, and the version of Swarm beside it.
   A path without a version gets the answer of 1.51.
 - A field of a service that Swarm does not support is refused with status 501 and its name.
-- The URL and the headers of a request may have 120 KiB together; Docker allows 1 MiB.
+- The URL and the headers of a request may have 256 KiB together; Docker allows 1 MiB.
 - If several nodes have the same host name, constraints on `node.hostname` select only the first one.
 
 This table is made from the code: `SWARM_WRITE_DOCS=1 cargo test -p swarm-docker documentation`.

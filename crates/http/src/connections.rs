@@ -23,9 +23,8 @@ use crate::takeover::Takeover;
 const MAX_CONNECTIONS: usize = 1024;
 /// How long a caller may take to send the head of a request.
 const HEAD_DEADLINE: Duration = Duration::from_secs(60);
-/// Size of a connection's buffers, and so the limit for the head of a request. An upload takes a new buffer
-/// for each read, and from 128 KiB the allocator maps new pages for each.
-const MAX_BUFFER_BYTES: usize = 120 << 10;
+/// Size of a connection's buffers, and so the limit for the head of a request.
+const MAX_BUFFER_BYTES: usize = 256 << 10;
 
 /// Serves the connections of one listener concurrently. Each listener has its own limit, so that a busy
 /// listener blocks only its own clients. A connection comes with the function that answers its

@@ -34,7 +34,7 @@ const CHECK_INTERVAL: u64 = 8 << 20;
 /// A file counts with so many bytes more towards the next check.
 const ENTRY_BYTES: u64 = 64 << 10;
 /// Bytes of a file that are written at once.
-const WRITE_BYTES: usize = 64 << 10;
+const WRITE_BYTES: usize = 256 << 10;
 /// In a layer, this begins the name of a file that stands for a removed one.
 pub(super) const WHITEOUT: &[u8] = b".wh.";
 
