@@ -68,6 +68,8 @@ where
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_DEADLINE)
         .half_close(true)
+        // A vectored write takes only 16 chunks, and each line of a log is one.
+        .writev(false)
         .max_buf_size(MAX_BUFFER_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let takeover = tokio::select! {

@@ -7,21 +7,26 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use bytes::Bytes;
+use futures::StreamExt;
 use tokio::sync::mpsc;
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Chunks of an answer that wait for a slow client.
+/// Batches of chunks that wait for a slow client.
 const IN_FLIGHT: usize = 16;
 
 /// Sends the body of an answer whose head was sent. Dropping it ends the answer.
 #[derive(Clone, Debug)]
-pub struct Sender(mpsc::Sender<Bytes>);
+pub struct Sender(mpsc::Sender<Vec<Bytes>>);
 
 impl Sender {
     /// Waits while a slow client has unread chunks; false when the client is gone.
     pub async fn send(&self, data: Bytes) -> bool {
-        self.0.send(data).await.is_ok()
+        self.send_all(vec![data]).await
+    }
+
+    /// As [`Self::send`] for each, but with one wake-up. They stay separate chunks of HTTP.
+    pub async fn send_all(&self, chunks: Vec<Bytes>) -> bool {
+        self.0.send(chunks).await.is_ok()
     }
 
     /// Resolves when the client has disconnected.
@@ -46,7 +51,8 @@ where
             () = gone.closed() => {}
         }
     });
-    let pieces = ReceiverStream::new(receiver).map(Ok::<_, Infallible>);
+    let pieces =
+        ReceiverStream::new(receiver).flat_map(futures::stream::iter).map(Ok::<_, Infallible>);
     let mut response = Response::new(Body::from_stream(pieces));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response

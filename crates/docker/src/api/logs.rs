@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::extract::{Extension, Path};
 use axum::response::Response;
 use bytes::Bytes;
+use futures::FutureExt;
 use swarm_client::{
     Client, ClientError, Consistency, LogPart, LogQuery, MergedLogs, TaskFilter, WholeLines,
 };
@@ -23,6 +24,8 @@ use crate::view::moment::nine_digits;
 
 /// Time between two looks for tasks that started.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of frames from which a batch is sent.
+const BATCH_BYTES: usize = 16 << 10;
 
 /// Source of the lines.
 enum Source {
@@ -152,10 +155,11 @@ impl Reader {
                     look = Instant::now() + POLL_INTERVAL;
                 }
                 part = logs.next(), if !logs.is_empty() => {
-                    let frame = part?.and_then(|part| lines.frame(part, &known));
-                    if let Some(frame) = frame && !sender.send(frame).await {
+                    let (frames, outcome) = lines.batch(part, &mut logs, &known);
+                    if !sender.send_all(frames).await {
                         return Ok(());
                     }
+                    outcome?;
                 }
                 () = lines.whole.until_due(), if query.follow => {}
             }
@@ -223,6 +227,25 @@ struct Lines {
 }
 
 impl Lines {
+    /// The frames of `first` and of the parts that have arrived after it, and the error that follows them.
+    fn batch(
+        &mut self,
+        first: Result<Option<LogPart>, ClientError>,
+        logs: &mut MergedLogs,
+        tasks: &BTreeMap<TaskId, Task>,
+    ) -> (Vec<Bytes>, Result<(), ClientError>) {
+        let (mut frames, mut size, mut next) = (Vec::new(), 0, first);
+        while let Ok(Some(part)) = next {
+            if let Some(frame) = self.frame(part, tasks) {
+                size += frame.len();
+                frames.push(frame);
+            }
+            let ready = if size < BATCH_BYTES { logs.next().now_or_never() } else { None };
+            next = ready.unwrap_or(Ok(None));
+        }
+        (frames, next.map(drop))
+    }
+
     /// The next frame; `None` for a stream that is not wanted and for the beginning of a line that is sent whole.
     fn frame(&mut self, part: LogPart, tasks: &BTreeMap<TaskId, Task>) -> Option<Bytes> {
         match part {

@@ -57,6 +57,11 @@ impl Sender {
         self.0.send(data).await
     }
 
+    /// As [`Self::send`] for each.
+    pub(crate) async fn send_all(&self, chunks: Vec<Bytes>) -> bool {
+        self.0.send_all(chunks).await
+    }
+
     /// One JSON object and a line break.
     pub(crate) async fn send_json(&self, message: &(impl Serialize + Sync)) -> bool {
         self.send(Bytes::from(VisibleJson(&encode(message)).to_string() + "\r\n")).await
