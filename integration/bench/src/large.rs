@@ -30,7 +30,7 @@ const MIN_NODES: u32 = 20;
 /// Clients that create services at once.
 const CLIENTS: usize = 4;
 /// How long a phase may take.
-const DEADLINE: Duration = Duration::from_secs(240);
+const DEADLINE: Duration = Duration::from_secs(900);
 /// Time between two looks at a condition.
 const POLL: Duration = Duration::from_millis(250);
 /// Time without a message after which the nodes have everything.

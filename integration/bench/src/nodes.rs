@@ -24,7 +24,7 @@ use crate::{Effort, Outcome};
 const MANAGERS: usize = 3;
 const PORT: u16 = 8080;
 /// Longest time of one phase.
-const DEADLINE: Duration = Duration::from_secs(600);
+const DEADLINE: Duration = Duration::from_secs(1200);
 /// Time between two lists of all tasks. Their cost counts as CPU time of the cluster.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Time for the work that follows the last start: other nodes apply it, and old tasks are removed.

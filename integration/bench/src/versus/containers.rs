@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row::new("run_port", 15, |_| {}, run_with_port),
     Row::new("rm", 15, |_| {}, remove),
-    Row::new("ps", 31, start_many, list),
+    Row::new("ps", 201, start_many, list),
     Row::new("exec", 31, start_one, |it| it.time("exec one true")),
     Row::new("stats", 5, start_one, |it| it.time("stats --no-stream one")),
     Row::new("logs", 5, write_log, |it| read_lines(it, "logs one")),
