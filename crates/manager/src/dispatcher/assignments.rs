@@ -75,7 +75,9 @@ async fn feed(
             pacer.refund();
         }
         while let Some(next) = message {
-            let encoded = encode(&next).inspect(|bytes| pacer.sent(bytes.len()));
+            let is_task = |it: &&v1::AssignmentUpdate| matches!(it.update, Some(Update::Task(_)));
+            let tasks = next.updates.iter().filter(is_task).count();
+            let encoded = encode(&next).inspect(|bytes| pacer.sent(bytes.len(), tasks));
             if sender.send(encoded).await.is_err() {
                 return;
             }

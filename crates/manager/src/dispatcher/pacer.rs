@@ -13,8 +13,11 @@ use tokio::time::{Instant, sleep};
 pub(super) const NETWORK_GAP: Duration = Duration::from_micros(625);
 /// Time between two messages about a node's own tasks: 800 a second. These also cause reports.
 pub(super) const OWN_GAP: Duration = Duration::from_micros(1250);
-/// A large message counts by its size instead: 500 MB a second.
-const PER_BYTE: Duration = Duration::from_nanos(2);
+/// A large message counts by its size instead: 100 MB a second. Encoding and sending that takes a processor.
+const PER_BYTE: Duration = Duration::from_nanos(10);
+/// It also counts by its tasks, because the node reports each. After a restart of the manager, all nodes get
+/// all of theirs.
+const PER_TASK: Duration = Duration::from_micros(200);
 /// Messages that are sent at once after a pause.
 const BURST: u32 = 250;
 
@@ -43,9 +46,10 @@ impl Pacer {
         self.charge(self.gap);
     }
 
-    /// Charges the size of a message, as far as its turn has not paid for it.
-    pub(super) fn sent(&self, bytes: usize) {
-        let cost = PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+    /// Charges the size and the tasks of a message, as far as its turn has not paid for them.
+    pub(super) fn sent(&self, bytes: usize, tasks: usize) {
+        let [bytes, tasks] = [bytes, tasks].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        let cost = PER_BYTE * bytes + PER_TASK * tasks;
         self.charge(cost.saturating_sub(self.gap));
     }
 
@@ -70,17 +74,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn time_grows_with_messages_and_bytes_beyond_the_burst() {
-        for (turns, bytes, tenths) in
-            [(250, 100, 0), (5000, 100, 29), (5000, 1_000_000, 98), (5000, 0, 0)]
-        {
+    async fn time_grows_with_messages_bytes_and_tasks_beyond_the_burst() {
+        for (turns, bytes, tasks, tenths) in [
+            (250, 100, 1, 0),
+            (5000, 100, 1, 29),
+            (5000, 1_000_000, 0, 498),
+            (5000, 100, 30, 298),
+            (5000, 0, 0, 0),
+        ] {
             let (pacer, began) = (Pacer::new(NETWORK_GAP), Instant::now());
 
             for _ in 0..turns {
                 pacer.turn().await;
                 match bytes {
                     0 => pacer.refund(),
-                    bytes => pacer.sent(bytes),
+                    bytes => pacer.sent(bytes, tasks),
                 }
             }
 
