@@ -53,10 +53,20 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     let measure = || -> Result<(), Failure> {
         // The nodes have a thread of their own, because this one also waits for commands.
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        runtime.on_thread_start(take_priority);
         runtime.worker_threads(1).enable_all().build()?.block_on(cluster.phases(&token, idle))
     };
     node.netns().run(|| measure().map_err(|it| it.to_string()))?;
     Ok(())
+}
+
+/// Real nodes have processors of their own. If the manager could keep their thread waiting, they would miss
+/// deadlines for answers that it has sent in time.
+fn take_priority() {
+    // On Linux, this changes only the calling thread.
+    if let Err(error) = rustix::process::setpriority_process(None, -15) {
+        note(format_args!("large: the nodes get no priority: {error}"));
+    }
 }
 
 struct Cluster<'a> {

@@ -39,6 +39,10 @@ use std::process::ExitCode;
 
 use figure::note;
 
+/// With the allocator of glibc, simulated nodes spend up to a third of their time in it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 /// How much is measured.
