@@ -97,7 +97,7 @@ impl Downtime {
             copied = self.stop_and_copy(docker, note) => copied,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
-        let Err(why) = copied else { return Ok(()) };
+        let Err(why) = copied else { return self.commit().await };
         self.start_again(docker, note).await.with_context(|| {
             format!(
                 "{why:#}; then services could not start there again: run `docker service rollback` there \
@@ -152,11 +152,21 @@ impl Downtime {
             copy.carry_out().await.with_context(|| format!("copy volume {volume} of {node}"))?;
             note(format!("volume {volume} of {node}: {}", decimal_size(copy.bytes)));
         }
+        Ok(())
+    }
+
+    /// Gives the copies their names. After an error, no service starts again: its writes would make the
+    /// copies that have their names out of date.
+    async fn commit(&self) -> anyhow::Result<()> {
         for copy in &self.copies {
             let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
-            copy.commit()
-                .await
-                .with_context(|| format!("rename the copy of {volume} on {node}"))?;
+            copy.commit().await.with_context(|| {
+                format!(
+                    "rename the copy of {volume} on {node}; to try again, remove the copied volumes here, \
+                     run `docker service rollback` there for {}, and import again",
+                    self.names()
+                )
+            })?;
         }
         Ok(())
     }

@@ -134,6 +134,13 @@ pub async fn copies(
             continue;
         };
         target.check_unused(name)?;
+        let is_twin =
+            |it: &Copy| it.volume.name == *name && it.volume.node.hostname == node.hostname;
+        anyhow::ensure!(
+            !copies.iter().any(is_twin),
+            "two nodes with volume {name} would both be copied to {}: give each a node of its own",
+            node.hostname
+        );
         let bytes = size.parse::<u64>().unwrap_or_default().saturating_mul(1024);
         let (data, environment) = (data.to_owned(), target.environment.clone());
         copies.push(Copy { volume, bytes, is_per_node: false, data, from, to, environment });
