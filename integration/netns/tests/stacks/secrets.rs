@@ -63,7 +63,9 @@ fn holds(cluster: &Cluster, node: &str, text: &str) -> bool {
             let length = (CHUNK as u64 + 256).min(to - at);
             let mut bytes = vec![0; usize::try_from(length).unwrap()];
             let read = memory.read_at(&mut bytes, at).unwrap_or(0);
-            bytes[..read].windows(text.len()).any(|part| part == text.as_bytes())
+            // The allocator reserves a GiB that it has not touched. Comparing is faster than searching.
+            bytes[..read] != vec![0_u8; read]
+                && bytes[..read].windows(text.len()).any(|part| part == text.as_bytes())
         })
     })
 }
