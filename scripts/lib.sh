@@ -139,15 +139,22 @@ need_chromium() {
     "$TARGET/playwright/bin/pip" install --quiet --disable-pip-version-check --no-compile playwright==1.66.1
 }
 
+# need_pypi FOLDER PROGRAM PACKAGE...: installs packages from PyPI into a folder of their own, and adds it to PATH.
+need_pypi() {
+    local dir=$TARGET/$1 program=$2
+    shift 2
+    export PATH="$dir/bin:$PATH"
+    [ ! -e "$dir/bin/$program" ] || return 0
+    need_packages python3-venv
+    say "installing $program"
+    python3 -m venv "$dir"
+    "$dir/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+}
+
 # need_mkdocs: MkDocs Material, which builds the web site of the documentation.
 need_mkdocs() {
-    need_packages python3-venv git
-    export PATH="$TARGET/mkdocs/bin:$PATH"
-    [ ! -e "$TARGET/mkdocs/bin/mkdocs" ] || return 0
-    say "installing MkDocs"
-    python3 -m venv "$TARGET/mkdocs"
-    "$TARGET/mkdocs/bin/pip" install --quiet --disable-pip-version-check --no-compile mkdocs==1.6.1 \
-        mkdocs-material==9.8.3 markdown==3.11.5 pymdown-extensions==14.0.1 \
+    need_packages git
+    need_pypi mkdocs mkdocs mkdocs==1.6.1 mkdocs-material==9.8.3 markdown==3.11.5 pymdown-extensions==14.0.1 \
         mdx-breakless-lists==1.0.1 mdx-truly-sane-lists==1.3
 }
 
@@ -160,14 +167,7 @@ need_actionlint() {
 }
 
 # need_buf: compares protobuf schemas. Its makers publish it on PyPI.
-need_buf() {
-    export PATH="$TARGET/buf/bin:$PATH"
-    [ ! -e "$TARGET/buf/bin/buf" ] || return 0
-    need_packages python3-venv
-    say "installing buf"
-    python3 -m venv "$TARGET/buf"
-    "$TARGET/buf/bin/pip" install --quiet --disable-pip-version-check --no-compile buf-bin==1.75.0
-}
+need_buf() { need_pypi buf buf buf-bin==1.75.0; }
 
 # need_prometheus: Prometheus and the tool that tests its rules. Debian's package would also start it.
 need_prometheus() {
@@ -209,14 +209,7 @@ END
 
 # need_zigbuild: installs cargo-zigbuild and Zig from PyPI. They compile C and link for other processors,
 # for an older glibc, and for macOS.
-need_zigbuild() {
-    export PATH="$TARGET/zigbuild/bin:$PATH"
-    [ ! -e "$TARGET/zigbuild/bin/cargo-zigbuild" ] || return 0
-    need_packages python3-venv
-    say "installing cargo-zigbuild"
-    python3 -m venv "$TARGET/zigbuild"
-    "$TARGET/zigbuild/bin/pip" install --quiet --disable-pip-version-check cargo-zigbuild==0.24.1 ziglang==0.17.1
-}
+need_zigbuild() { need_pypi zigbuild cargo-zigbuild cargo-zigbuild==0.24.1 ziglang==0.17.1; }
 
 # need_mutants: builds cargo-mutants, which breaks code to try the tests.
 need_mutants() {
