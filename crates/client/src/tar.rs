@@ -13,7 +13,7 @@ use tonic::{Status, Streaming};
 
 use crate::ClientError;
 
-/// Most bytes of a message.
+/// Maximum size of a message in bytes.
 pub(crate) const CHUNK: usize = 256 << 10;
 /// How long a message waits for more bytes.
 const LINGER: Duration = Duration::from_millis(10);

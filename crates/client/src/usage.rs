@@ -37,8 +37,8 @@ impl UsagePoint {
 }
 
 impl Client {
-    /// Usage of tasks on any node, or of `nodes` if `tasks` is empty, or else of each node. Nodes that do not answer are
-    /// left out. A worker only knows its own.
+    /// Usage of `tasks`, on any node. Without tasks, returns the usage of `nodes`; without both, of all nodes.
+    /// Nodes that do not answer are left out. A worker only knows its own usage.
     ///
     /// # Errors
     ///

@@ -57,7 +57,7 @@ mod tests {
     use crate::tests::create;
 
     #[test]
-    fn an_entry_that_was_taken_is_kept_only_as_bytes() {
+    fn take_frees_the_decoded_entry_and_can_decode_it_again() {
         let group = create("web", b"data");
         let (at, groups) = (Timestamp::now(), vec![group.clone()]);
         let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead: Duration::ZERO };

@@ -50,7 +50,7 @@ impl Raft {
         let (limits, fault) = (options.limits, store.fault.clone());
         let (snapshots, restored) = open_snapshots(store, log.clone(), &manifest).await?;
         let members = restored.as_ref().map(|(meta, _)| meta.last_membership.membership());
-        let has_resigned = log.open_at(&options.addr, manifest.member, members);
+        let led_others = log.open_at(&options.addr, manifest.member, members);
         let state_machine =
             StateMachine::new(restored, snapshots.clone(), limits.watch_backlog, fault.clone());
         let publisher = state_machine.publisher();
@@ -125,7 +125,7 @@ impl Raft {
             let (granted_lease, heartbeat) = (granted_lease.clone(), options.heartbeat);
             let (shortest, longest) = options.election;
             async move {
-                if has_resigned {
+                if led_others {
                     granted_lease.wait_for_leader(shortest + longest).await;
                 }
                 granted_lease.run(heartbeat).await;

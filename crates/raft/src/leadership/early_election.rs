@@ -100,11 +100,11 @@ impl Raft {
         let others = membership.voter_ids().filter(|id| *id != self.0.member);
         let others: Vec<_> =
             others.filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
-        let mut asked = Vec::new();
+        let mut calls = Vec::new();
         for other in &others {
-            asked.push(self.0.peers.call(*other, put_pre_vote(request), self.0.heartbeat));
+            calls.push(self.0.peers.call(*other, put_pre_vote(request), self.0.heartbeat));
         }
-        let answers = join_all(asked).await;
+        let answers = join_all(calls).await;
         let (mut granted, mut is_gone) = (BTreeSet::from([self.0.member]), false);
         for ((id, _), answer) in others.into_iter().zip(answers) {
             match answer {

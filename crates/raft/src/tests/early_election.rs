@@ -90,7 +90,7 @@ async fn one_follower_whose_connections_are_reset_does_not_raise_its_term() {
     let (cluster, leader, [refused, other]) = without_timers(83).await;
     write_to_all(&cluster, leader).await;
     let term = cluster.raft(leader).info().term;
-    // The other follower hears the leader, but a busy machine could delay that beyond a lease.
+    // Renew the lease of the second follower by hand: on a busy machine, heartbeats may arrive too late.
     let renew = || {
         let lease = cluster.raft(other).granted_lease();
         lease.grant(tokio::time::Instant::now(), Duration::from_secs(60));

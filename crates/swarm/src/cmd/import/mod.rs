@@ -102,9 +102,9 @@ pub(crate) async fn run(
         let mut copies = Vec::new();
         if args.volumes {
             let path = args.dir.join(SCRIPT);
-            let kept = fs::read_to_string(&path).with_context(|| format!("read {SCRIPT}"))?;
+            let on_disk = fs::read_to_string(&path).with_context(|| format!("read {SCRIPT}"))?;
             anyhow::ensure!(
-                script::labels_data_nodes(&found, &kept),
+                script::labels_data_nodes(&found, &on_disk),
                 "tasks with volumes run on other nodes than {} says: remove that file, and run this \
                  command again",
                 path.display()
