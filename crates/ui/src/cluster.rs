@@ -41,8 +41,8 @@ pub(crate) struct Cluster {
     pub(crate) routes: Vec<RouteStatus>,
     /// Why each node can or cannot run the page's task, while the task has no node.
     pub(crate) verdicts: Vec<NodeVerdict>,
-    /// The place of each node in `nodes`.
-    pub(crate) node_places: HashMap<NodeId, usize>,
+    /// The index of each node in `nodes`.
+    pub(crate) node_indexes: HashMap<NodeId, usize>,
 }
 
 impl Cluster {
@@ -65,9 +65,9 @@ impl Cluster {
             by_stack.then(natural_cmp(stack(a), stack(b))).then(natural_cmp(name(a), name(b)))
         });
         nodes.sort_by(|a, b| natural_cmp(host(a), host(b)).then(a.id.cmp(&b.id)));
-        let node_places = nodes.iter().enumerate().map(|(place, it)| (it.id, place)).collect();
+        let node_indexes = nodes.iter().enumerate().map(|(index, it)| (it.id, index)).collect();
         let mut cluster =
-            Self { services, nodes, managers, problems, node_places, ..Self::default() };
+            Self { services, nodes, managers, problems, node_indexes, ..Self::default() };
         if let Some(filter) = cluster.task_filter(client, address, earlier).await {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
@@ -210,7 +210,7 @@ impl Cluster {
     }
 
     pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {
-        self.nodes.get(*self.node_places.get(&id)?)
+        self.nodes.get(*self.node_indexes.get(&id)?)
     }
 
     pub(crate) fn task(&self, id: TaskId) -> Option<&Task> {

@@ -104,8 +104,8 @@ impl NetworkTables {
     /// Adds the entries that a change of the task can affect.
     fn follow(&mut self, view: &Snapshot, task: &Task, keys: &mut Keys) {
         keys.extend(task_keys(task));
-        for reserve in self.health.follow(view, task) {
-            keys.extend(view.task(&reserve).into_iter().flat_map(|task| task_keys(task)));
+        for fallback in self.health.follow(view, task) {
+            keys.extend(view.task(&fallback).into_iter().flat_map(|task| task_keys(task)));
         }
     }
 

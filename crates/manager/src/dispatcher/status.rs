@@ -47,8 +47,8 @@ impl Dispatcher {
             ));
         }
         // A new session reports all of its tasks again.
-        let news = reports.into_iter().filter(|report| !is_committed(snapshot, report));
-        let outcomes = join_all(news.map(|report| self.observe(report))).await;
+        let uncommitted = reports.into_iter().filter(|report| !is_committed(snapshot, report));
+        let outcomes = join_all(uncommitted.map(|report| self.observe(report))).await;
         outcomes.into_iter().collect::<Result<(), Status>>()?;
         Ok(v1::UpdateTaskStatusResponse {})
     }

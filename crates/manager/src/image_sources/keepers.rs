@@ -19,7 +19,7 @@ pub(super) struct Keepers {
     images: BTreeMap<String, (Instant, Vec<Holder>)>,
     surveyed_at: Option<Instant>,
     decided_at: Option<Instant>,
-    kept: BTreeMap<NodeId, Vec<String>>,
+    images_by_node: BTreeMap<NodeId, Vec<String>>,
 }
 
 impl Keepers {
@@ -29,7 +29,7 @@ impl Keepers {
     }
 
     pub(super) fn of(&self, node: NodeId) -> Vec<String> {
-        self.kept.get(&node).cloned().unwrap_or_default()
+        self.images_by_node.get(&node).cloned().unwrap_or_default()
     }
 
     /// The images to ask the nodes about now. Forgets those that no spec names.
@@ -57,10 +57,10 @@ impl Keepers {
             self.images.insert(image, (due, if is_loaded { holders } else { Vec::new() }));
             self.surveyed_at = Some(now);
         }
-        self.kept.clear();
+        self.images_by_node.clear();
         for (image, (_, holders)) in &self.images {
             for node in decide::must_keep(snapshot, image, holders) {
-                self.kept.entry(node).or_default().push(image.clone());
+                self.images_by_node.entry(node).or_default().push(image.clone());
             }
         }
         self.decided_at = Some(now);

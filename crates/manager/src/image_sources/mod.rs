@@ -127,8 +127,8 @@ impl ImageSources {
 
     pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
         let mut keepers = self.keepers.lock().await;
-        if let Some(kept) = keepers.recent(node, Instant::now()) {
-            return kept;
+        if let Some(images) = keepers.recent(node, Instant::now()) {
+            return images;
         }
         let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
         let mut holders = self.holders_to_keep(&images).await;

@@ -11,15 +11,15 @@ type TasksByService = BTreeMap<ServiceId, BTreeSet<TaskId>>;
 /// The running tasks of each service.
 #[derive(Debug, Default)]
 pub(super) struct ServiceHealth {
-    /// Healthy and wanted, on a node that stays.
+    /// Healthy and wanted, on a node that may run tasks and is not shutting down.
     healthy: TasksByService,
     /// Unhealthy, or with an order to stop.
-    reserves: TasksByService,
+    fallbacks: TasksByService,
 }
 
 impl ServiceHealth {
-    /// Files a task by its version in `view`, which may lack it. Returns the reserves of its service if
-    /// that has got its first healthy task or lost its last one.
+    /// Classifies a task by its version in `view`, which may lack it. If the service has got its first
+    /// healthy task or lost its last one, returns its unhealthy and stopping tasks.
     pub(super) fn follow(&mut self, view: &Snapshot, task: &Task) -> Vec<TaskId> {
         let Some(service) = task.service() else { return Vec::new() };
         let present = view.task(&task.id).filter(|it| it.status.state == TaskState::Running);
@@ -28,14 +28,14 @@ impl ServiceHealth {
             let stays = node.is_some_and(|node| node.may_run_tasks() && !node.status.host_stops);
             stays && task.wanted() && task.status.is_healthy()
         });
-        let is_reserve = present.is_some_and(|task| !task.wanted() || task.status.unhealthy);
+        let is_fallback = present.is_some_and(|task| !task.wanted() || task.status.unhealthy);
         let had_healthy = self.healthy.contains_key(&service);
-        file(&mut self.healthy, service, task.id, is_healthy);
-        file(&mut self.reserves, service, task.id, is_reserve);
+        set_member(&mut self.healthy, service, task.id, is_healthy);
+        set_member(&mut self.fallbacks, service, task.id, is_fallback);
         if had_healthy == self.healthy.contains_key(&service) {
             return Vec::new();
         }
-        self.reserves.get(&service).into_iter().flatten().copied().collect()
+        self.fallbacks.get(&service).into_iter().flatten().copied().collect()
     }
 
     /// Whether the service of a stopping or unhealthy task has no healthy task.
@@ -45,7 +45,7 @@ impl ServiceHealth {
 }
 
 /// Adds or removes a task. A service without tasks has no entry.
-fn file(tasks: &mut TasksByService, service: ServiceId, task: TaskId, belongs: bool) {
+fn set_member(tasks: &mut TasksByService, service: ServiceId, task: TaskId, belongs: bool) {
     if belongs {
         tasks.entry(service).or_default().insert(task);
     } else if let Some(of_service) = tasks.get_mut(&service)
