@@ -35,8 +35,8 @@ use crate::ca::{MANAGER_NAME, NodeKey};
 const MAX_CONCURRENT_HANDSHAKES: usize = 256;
 /// Pause after the listener failed, such as for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Age from which a handshake gives way to a new connection. If all nodes of a large cluster connect at
-/// once, they would otherwise abort each other's handshakes.
+/// Minimum age of a handshake before a new connection may abort it. If all nodes of a large cluster
+/// connect at once, they would otherwise abort each other's handshakes.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(250);
 /// That grace holds only for this long after a handshake has succeeded, so that a flood of silent
 /// connections does not slow down the listener.

@@ -52,7 +52,7 @@ pub(super) fn proxy_ports(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<Str
     proxy_conflict(snapshot, spec).map(|conflict| conflict.message)
 }
 
-/// Nodes of the proxy on which one of its ports is in use.
+/// A port of the proxy is in use on nodes that would run the proxy.
 struct ProxyConflict {
     message: String,
     /// No node is left for the proxy.

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 pub(super) const NETWORK_GAP: Duration = Duration::from_micros(625);
 /// Time between two messages about a node's own tasks: 800 a second. These also cause reports.
 pub(super) const OWN_GAP: Duration = Duration::from_micros(1250);
-/// A large message counts by its size instead: 100 MB a second. Encoding and sending that takes a processor.
+/// A large message counts by its size instead: 100 MB a second. Encoding and sending at that rate uses one core.
 const PER_BYTE: Duration = Duration::from_nanos(10);
 /// It also counts by its tasks, because the node reports each. After a restart of the manager, all nodes get
 /// all of theirs.
@@ -53,7 +53,7 @@ impl Pacer {
         self.charge(cost.saturating_sub(self.gap));
     }
 
-    /// Returns a turn in which there was nothing to send.
+    /// Refunds the cost of a turn in which the stream had nothing to send.
     pub(super) fn refund(&self) {
         let mut full_at = self.full_at();
         *full_at = full_at.checked_sub(self.gap).unwrap_or(*full_at);

@@ -550,7 +550,7 @@ impl SessionRegistry {
     }
 }
 
-/// What the assignment of a node depends on. Most reports change none of it.
+/// The fields of a task that its node's assignments depend on. Most reports change none of them.
 fn assigned_part(task: &Task) -> (u64, Option<NodeId>, bool, bool) {
     (task.meta.decided_version, task.node, task.may_run(), task.status.state.is_terminal())
 }

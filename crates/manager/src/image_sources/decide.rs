@@ -15,7 +15,7 @@ use super::{Holder, Survey};
 const COPIES: usize = 2;
 /// Holders in one answer. Each holder that fails costs the caller time.
 const MAX_HOLDERS: usize = 3;
-/// Nodes that run an image, and nodes that wait for it, which are asked before all others.
+/// The first survey of an image asks this many nodes that run it, and as many that wait for it.
 const SAMPLE: usize = 32;
 /// Pauses grow with each further group of so many nodes, so that surveys cost a bounded number of calls a second.
 const NODES_PER_PAUSE: usize = 500;
@@ -162,8 +162,8 @@ pub(super) fn is_small(snapshot: &Snapshot) -> bool {
     snapshot.nodes().nth(2 * SAMPLE).is_none()
 }
 
-/// Those of the pinned `images` that a node has loaded, and these nodes. `loaded` lists the loaded images of
-/// each node.
+/// Returns the pinned `images` that are loaded on some node, and the nodes that have them. `loaded` lists
+/// the loaded images of each node.
 pub(super) fn loaded_among(
     images: &[String],
     loaded: &BTreeMap<NodeId, Vec<v1::HeldImage>>,

@@ -1,7 +1,7 @@
 //! One network in the form that nodes receive, with its last changes. Pure.
 //!
-//! Each entry is encoded once, and all updates share its bytes. Versions are log indexes, and count
-//! only on this manager. The digest depends only on the content, so it also counts on other managers
+//! Each entry is encoded once, and all updates share its bytes. Versions are log indexes, and are valid
+//! only on this manager. The digest depends only on the content, so it is also valid on other managers
 //! and after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
