@@ -5,7 +5,7 @@
 //! again, because the last manager may have acknowledged a status that its cluster lost.
 //!
 //! Each report is a write on all managers, and a message to every node on the task's networks. So the
-//! recoveries of a task whose health flaps are delayed. That a task has become unhealthy never is.
+//! recoveries of a task whose health flaps are delayed. A change to unhealthy is never delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -375,7 +375,7 @@ impl Containers {
         all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()
     }
 
-    /// As [`Self::list`], only the one with this hexadecimal id, or else with this name.
+    /// Lists the container with this hexadecimal id or name. An id takes precedence over a name.
     fn named(&self, name: &str) -> Vec<LocalContainer> {
         let all = self.all();
         let by_id = all.iter().find(|(id, _)| id.to_hex() == name);

@@ -102,8 +102,9 @@ impl Owner {
         self.start_process().await
     }
 
-    /// Sysctls may name a link, and other runtimes than runc read the links when they create a process.
-    /// Other networks than `bridge` may take long, and would delay other starts.
+    /// Whether the process can be created before its links exist. Sysctls may name a link, and only
+    /// runc ignores the links at that time. A network other than `bridge` may take long to connect,
+    /// and would delay other starts.
     fn may_connect_during_start(&self) -> bool {
         let options = self.record.request.as_ref().and_then(|it| it.options.as_ref());
         options.is_none_or(|it| RUNC.contains(&it.runtime.as_str()))
@@ -241,7 +242,7 @@ impl Owner {
         }
     }
 
-    /// `None` if nobody saw the end of the process.
+    /// Records the exit of the process. `exit` is `None` if its status is lost, as after a power loss.
     fn note_exit(&mut self, exit: Option<Exit>) {
         let at = exit.and_then(|exit| exit.at).unwrap_or_else(Timestamp::now);
         self.record.finished_at_ns = at.0;
@@ -262,7 +263,7 @@ impl Owner {
         self.complete_removal().await
     }
 
-    /// Removes a container whose record says so. It keeps its ports until its process has ended.
+    /// Removes a container in phase `Removing`. Its ports are released after its process has ended.
     pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
         // An earlier daemon may have left a process that this one has not seen.
         if self.live.pid != 0 || self.live.exits == 0 {

@@ -125,8 +125,8 @@ impl Containerd {
         }
     }
 
-    /// Removes a container whose process has ended. The kernel takes two RCU grace periods to remove a
-    /// link, so containerd works meanwhile.
+    /// Removes a container whose process has ended. Releases its network concurrently, because
+    /// deleting a link blocks for two RCU grace periods.
     pub(crate) async fn remove_plain(&self, task: TaskId) -> Result<(), ExecError> {
         let (removed, freed) = tokio::join!(self.runtime.remove(task.as_str()), self.free(task));
         removed.map_err(|error| read("remove", error))?;

@@ -250,9 +250,9 @@ impl Networks {
         let mut is_urgent = extent != Extent::Changes || self.shared.applied.receiver_count() > 0;
         if extent != Extent::Changes {
             // A network that has not changed since the last stream comes without its content.
-            let is_named = |id: &[u8]| changes.received.iter().any(|it| it.id == id);
-            received.networks.retain(|id, _| is_named(id.as_bytes()));
-            received.digests.retain(|id, _| is_named(id));
+            let is_assigned = |id: &[u8]| changes.received.iter().any(|it| it.id == id);
+            received.networks.retain(|id, _| is_assigned(id.as_bytes()));
+            received.digests.retain(|id, _| is_assigned(id));
             received.keys = Some(Vec::new());
             received.proxy = Some(Arc::default());
         }
@@ -270,10 +270,10 @@ impl Networks {
             // The manager sends a complete assignment again later, which repairs this.
             let source = received.source.unwrap_or(Ipv4Addr::UNSPECIFIED);
             let (id, digest) = (update.id.clone(), update.digest.clone());
-            let is_whole = received.digests.remove(&id).is_some() || update.network.is_some();
+            let is_in_sync = received.digests.remove(&id).is_some() || update.network.is_some();
             match merge(&mut received.networks, update, source) {
                 Ok(urgency) => {
-                    received.digests.extend(is_whole.then_some((id, digest)));
+                    received.digests.extend(is_in_sync.then_some((id, digest)));
                     is_urgent |= urgency == Urgency::High;
                 }
                 Err(error) => warn!(%error, "skipped an unreadable update of a network"),

@@ -26,9 +26,9 @@ pub(crate) enum Urgency {
     High,
 }
 
-/// Applies one update, or nothing of it after an error. `source` is the source address of packets to
-/// other nodes. A change of an unknown network is an error: the agent must open a new stream of
-/// assignments.
+/// Applies one update. `source` is the source address of packets to other nodes.
+///
+/// Fails if the update is malformed or changes an unknown network. `networks` is unchanged then.
 pub(crate) fn merge(
     networks: &mut ClusterNetworks,
     update: v1::NetworkUpdate,
