@@ -42,9 +42,11 @@ pub struct Downtime {
 }
 
 impl Downtime {
-    /// Selects the services that use the volumes. For a deploy, also selects those that write to
-    /// mounts, because two databases on one folder or share corrupt it. On a shared host, only one
-    /// swarm can publish a port.
+    /// Selects the services to stop in the Docker swarm:
+    ///
+    /// - Services that use a copied volume.
+    /// - Before a deploy, services with a writable mount. Two databases would corrupt a shared folder.
+    /// - Before a deploy on shared hosts, services with published ports. Only one swarm can bind a port.
     pub fn new(services: &Value, copies: Vec<Copy>, deploy: Deploy) -> Self {
         let users: BTreeSet<&str> =
             copies.iter().flat_map(|copy| &copy.volume.services).map(String::as_str).collect();
@@ -155,8 +157,8 @@ impl Downtime {
         Ok(())
     }
 
-    /// Gives the copies their names. After an error, no service starts again: its writes would make the
-    /// copies that have their names out of date.
+    /// Renames the partial copies to their volumes. After an error the services stay stopped, because
+    /// their writes would be missing from the copies that are already renamed.
     async fn commit(&self) -> anyhow::Result<()> {
         for copy in &self.copies {
             let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);

@@ -15,8 +15,8 @@ use crate::read::{DATA_LABEL_PREFIX, Import, StackFile};
 /// Variable with the path of the program; by default `swarm` of PATH.
 pub(super) const PROGRAM: &str = "SWARM_PROGRAM";
 
-/// What is wrong with a volume that would start empty, and what to do. The script has this text in
-/// double quotes.
+/// The error for a volume that no node has; it follows the volume's name. The script prints it in
+/// double quotes, so it must not contain `"`, `$`, a backslash or a backtick.
 pub const MISSING_VOLUME: &str = "is on no node here: copy it with 'swarm import --volumes' while \
     its service runs there, or see docs/guides/migrate.md to copy it by hand or to start empty";
 
@@ -33,7 +33,7 @@ pub fn environment(socket: PathBuf) -> std::io::Result<Environment> {
 }
 
 /// Returns the script. It can run repeatedly, because it keeps existing objects. At its end it lists
-/// the steps that failed. It deploys no stack while one of its volumes is on no node.
+/// the steps that failed. It skips a stack if a volume of that stack is missing from the cluster.
 pub fn script(import: &Import, files: &[StackFile]) -> String {
     let mut text = format!(
         "#!/bin/sh

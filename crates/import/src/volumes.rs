@@ -188,9 +188,9 @@ impl Copy {
     }
 
     pub(super) async fn carry_out(&self) -> anyhow::Result<()> {
-        let (data, prepared) = (quoted(&self.data), find_partial(&self.volume.name));
+        let (data, find_dir) = (quoted(&self.data), find_partial(&self.volume.name));
         if self.from == self.to {
-            let script = format!("{prepared}$s cp -a {data}/. \"$dir\"");
+            let script = format!("{find_dir}$s cp -a {data}/. \"$dir\"");
             return run(&self.from, &script, &self.environment).await.map(drop);
         }
         let script = format!("{ROOT}{TAR} -C {data} -cf - .");
@@ -198,7 +198,7 @@ impl Copy {
         let sender = sender.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut sender = sender.spawn()?;
         let data: Stdio = sender.stdout.take().context("tar has no output")?.try_into()?;
-        let script = format!("{prepared}{TAR} -C \"$dir\" -xpf -");
+        let script = format!("{find_dir}{TAR} -C \"$dir\" -xpf -");
         let mut receiver = command(&self.to, &script, &self.environment);
         let received = receiver.stdin(data).kill_on_drop(true).status().await?;
         // Otherwise the sender would wait for a reader.

@@ -59,7 +59,7 @@ pub struct Import {
     pub objects: Objects,
     /// Its nodes.
     pub nodes: Vec<ImportedNode>,
-    /// What could not be read or was changed, by name.
+    /// Warnings about objects that the import could not read or has changed. Each names its object.
     pub warnings: Vec<String>,
     /// Specs of services as answered, by the name that the service has here.
     answered: BTreeMap<String, Value>,

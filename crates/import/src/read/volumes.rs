@@ -9,7 +9,7 @@ use swarm_types::spec::NAMESPACE_LABEL;
 use super::nodes::{ImportedNode, nodes};
 use super::{Answers, Import, rows, text};
 
-/// Start of the label of the nodes that have the data of a service. Its name follows.
+/// Prefix of the label on nodes that have the data of a service. The service's name follows.
 pub(crate) const DATA_LABEL_PREFIX: &str = "imported.";
 /// Maximum number of slots of a service whose volumes are listed.
 const MAX_SLOTS: u64 = 1000;
@@ -81,10 +81,10 @@ impl Import {
     /// Keeps the replicas of a service on the nodes with its data, by a node label and a constraint.
     /// The managers do that by themselves only for `single` volumes.
     pub(super) fn pin(&mut self, spec: &mut Value, holders: &BTreeSet<String>) {
-        // A change of a value of another type would panic.
+        // Assigning to a key panics unless the JSON value is an object or null.
         let placement = &spec["TaskTemplate"]["Placement"];
-        let has_room = placement.is_object() || placement.is_null();
-        if replicas(spec).is_none() || !spec["TaskTemplate"].is_object() || !has_room {
+        let is_editable = placement.is_object() || placement.is_null();
+        if replicas(spec).is_none() || !spec["TaskTemplate"].is_object() || !is_editable {
             return;
         }
         let name = text(&spec["Name"]).to_owned();
