@@ -4,7 +4,7 @@
 //! these sets, the end of a task costs no search in the namespaces that never talked to it.
 //!
 //! The rules are in `nat` chains, so only the first packet of a connection passes them. An element
-//! goes when its task has ended. A surplus element costs a search at most.
+//! is removed when its task has ended. A surplus element costs a search at most.
 
 use std::io;
 use std::net::IpAddr;

@@ -106,7 +106,7 @@ impl Socket {
         if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// The same for every change of IPsec.
+    /// Opens a non-blocking socket that receives every change of IPsec.
     pub(crate) fn listen_to_ipsec() -> io::Result<Self> {
         Self::listen_to(NETLINK_XFRM, &[ASSOCIATIONS, POLICIES])
     }

@@ -22,12 +22,12 @@ pub(super) const SOCKETS_AT_ONCE: usize = 64;
 impl HostNetwork {
     /// Whether only endpoints and services of cluster networks have changed.
     pub(super) fn can_update(&self, before: &Named, scope: &Scope) -> bool {
-        let is_kept = |id: &String| scope.named[id].has_settings_of(&before[id]);
+        let has_same_settings = |id: &String| scope.named[id].has_settings_of(&before[id]);
         // The MTU of the underlay is found by way of the endpoints, and rules depend on it.
         self.underlay_mtu.load(Ordering::Relaxed) != 0
             && !scope.has_local_changes
             && before.keys().eq(scope.named.keys())
-            && scope.changed.iter().all(is_kept)
+            && scope.changed.iter().all(has_same_settings)
     }
 
     /// Changes the kernel from `before` to the networks of `scope`, see [`HostNetwork::can_update`].
