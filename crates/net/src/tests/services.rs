@@ -5,28 +5,34 @@ use std::time::{Duration, Instant};
 
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
-use super::cluster::{Lan, endpoint, network, service};
+use super::cluster::{Lan, Node, endpoint, network, service};
 use super::world::{TIMEOUT, ask, connecting, question, serve, wait_until, within};
 use crate::netlink::route::RouteSocket;
 use crate::netlink::{Socket, conntrack, neighbour, nft};
-use crate::{Endpoint, names};
+use crate::{Attached, ClusterNetwork, Endpoint, names};
 
 const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
 const C: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 13);
 const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 2);
 
+/// Attaches a caller on node `one`. Its network has one task of `web`, on node `two`.
+fn caller_with_remote_task(one: &Node, two: &Node) -> (ClusterNetwork, Attached) {
+    let mut back = network(1);
+    back.endpoints.insert(CALLER, endpoint(one, "caller", "x"));
+    back.endpoints.insert(B, endpoint(two, "b", "web"));
+    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
+    one.apply(&[&back]).unwrap();
+    let caller = one.attach("caller", &[(&back, CALLER)]);
+    (back, caller)
+}
+
 /// Without help, the kernel would try to reach the task for two minutes.
 #[test]
 fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
     let lan = Lan::new();
     let (one, two) = (lan.node(1), lan.node(2));
-    let mut back = network(1);
-    back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
-    back.endpoints.insert(B, endpoint(&two, "b", "web"));
-    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
-    one.apply(&[&back]).unwrap();
-    let caller = one.attach("caller", &[(&back, CALLER)]);
+    let (mut back, caller) = caller_with_remote_task(&one, &two);
     lan.cut(2);
     let begun = Instant::now();
     let callers = [VIRTUAL, B].map(|to| {
@@ -122,12 +128,7 @@ fn a_virtual_address_leads_to_all_that_serve() {
 fn changes_of_endpoints_leave_what_a_full_comparison_leaves() {
     let lan = Lan::new();
     let (mut one, two, three) = (lan.node(1), lan.node(2), lan.node(3));
-    let mut back = network(1);
-    back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
-    back.endpoints.insert(B, endpoint(&two, "b", "web"));
-    back.services.insert("web".to_owned(), service("web", Some(VIRTUAL)));
-    one.apply(&[&back]).unwrap();
-    let caller = one.attach("caller", &[(&back, CALLER)]);
+    let (mut back, caller) = caller_with_remote_task(&one, &two);
     let overlay = one.options.run_dir.join("netns").join(names::overlay(back.vni));
     let kernel = || {
         let entries = within(Some(&overlay), || {
