@@ -3,7 +3,7 @@
 //! The figures stay on the node that measured them. They survive a change of the leader, and managers
 //! read them only when a user asks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -88,15 +88,16 @@ pub(super) async fn of_tasks(local: &LocalNode, places: TasksByNode) -> Vec<v1::
     usage
 }
 
-/// The total usage of each node. Nodes that do not answer are left out.
+/// The total usage of this node and of the nodes in `only`, or of all nodes if `only` is empty. Nodes
+/// that do not answer are left out.
 pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
-    let only: std::collections::BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
-    let is_asked = |id: NodeId| only.is_empty() || only.contains(id.as_str().as_bytes());
+    let only: BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
+    let is_selected = |id: NodeId| only.is_empty() || only.contains(id.as_str().as_bytes());
     let others: Vec<(NodeId, Vec<TaskId>)> = raft
         .snapshot()
         .nodes()
-        .filter(|it| it.is_up() && is_asked(it.id))
+        .filter(|it| it.is_up() && is_selected(it.id))
         .map(|it| (it.id, Vec::new()))
         .collect();
     let others = others.into_iter().filter(|(node, _)| node != own);
