@@ -26,9 +26,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval at which that update looks at the sidecars.
 const START_POLL: Duration = Duration::from_secs(1);
 
+/// The direct sidecars of the service with this name, with or without tasks.
+fn all_sidecars<'v>(view: &'v Snapshot, name: &str) -> impl Iterator<Item = &'v Service> {
+    view.followers(name).filter(move |it| it.spec.task.is_sidecar_of(name))
+}
+
 /// Whether the service with this name has sidecars, with or without tasks.
 pub(crate) fn is_primary(view: &Snapshot, service: &Annotations) -> bool {
-    view.followers(&service.name).any(|it| it.spec.task.is_sidecar_of(&service.name))
+    all_sidecars(view, &service.name).next().is_some()
 }
 
 /// The primaries that tasks of the service may have: those of its present and its previous spec.
@@ -49,17 +54,13 @@ pub(crate) fn chain<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Vec<&'v Servi
 
 /// The direct sidecars of a service that want tasks.
 fn sidecars_of<'v>(view: &'v Snapshot, primary: &ServiceSpec) -> Vec<&'v Service> {
-    let is_sidecar = |it: &&Service| {
-        it.spec.task.is_sidecar_of(&primary.annotations.name)
-            && it.spec.mode != ServiceMode::Replicated { replicas: 0 }
-    };
-    view.followers(&primary.annotations.name).filter(is_sidecar).collect()
+    let wants_tasks = |it: &&Service| it.spec.mode != ServiceMode::Replicated { replicas: 0 };
+    all_sidecars(view, &primary.annotations.name).filter(wants_tasks).collect()
 }
 
 /// The primary of a service and its direct sidecars, with or without tasks.
 pub(crate) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Service> {
-    let name = &service.spec.annotations.name;
-    let sidecars = view.followers(name).filter(|it| it.spec.task.is_sidecar_of(name));
+    let sidecars = all_sidecars(view, &service.spec.annotations.name);
     sidecars.chain(primary_of(view, &service.spec)).collect()
 }
 
