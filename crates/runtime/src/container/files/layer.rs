@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::super::top_layer;
 use super::PIECE;
-use super::pack::{Packer, names};
+use super::pack::{Packer, check_depth, names};
 use super::root::{Top, proc};
 use super::unpack::{Unpacker, WHITEOUT};
 use crate::content::{BlobFile, BlobWriter};
@@ -26,8 +26,6 @@ use crate::rootfs::Layers;
 use crate::rpc::UNPACK_TIMEOUT;
 use crate::{Error, Runtime};
 
-/// Directories within each other: each costs three descriptors.
-const MAX_DEPTH: usize = 1024;
 /// Attribute of a directory that was renamed. Its files are still under the old name in the image.
 const REDIRECT: &str = "trusted.overlay.redirect";
 
@@ -149,10 +147,7 @@ pub(super) fn pack(packer: &mut Packer<impl Write>, top: Level) -> io::Result<()
             let below = level.below(&name, file)?.begin(packer, path)?;
             levels.push(below);
         }
-        if levels.len() > MAX_DEPTH {
-            let why = format!("more than {MAX_DEPTH} directories within each other");
-            return Err(io::Error::other(why));
-        }
+        check_depth(levels.len())?;
     }
     Ok(())
 }

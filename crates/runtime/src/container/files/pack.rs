@@ -19,8 +19,8 @@ use tar::{Builder, EntryType, Header};
 use super::PIECE;
 use super::root::proc;
 
-/// Directories within each other: each costs a descriptor.
-const DEPTH: usize = 1024;
+/// Maximum number of nested directories. Each keeps a descriptor open, or three for a layer.
+const MAX_DEPTH: usize = 1024;
 /// Most bytes of names that are remembered for hard links. Further files are written in full under each name.
 const LINKED: usize = 64 << 20;
 /// Bytes of memory for each such file, not counting its name.
@@ -77,10 +77,7 @@ impl<W: Write> Packer<W> {
                 found => found?,
             };
             levels.extend(self.enter(found, path)?);
-            if levels.len() > DEPTH {
-                let why = format!("more than {DEPTH} directories within each other");
-                return Err(io::Error::other(why));
-            }
+            check_depth(levels.len())?;
         }
         Ok(())
     }
@@ -197,6 +194,15 @@ impl<W: Write> Packer<W> {
         header.set_cksum();
         self.tar.append(&header, name.chain(&[0][..]))
     }
+}
+
+/// Fails if too many nested directories are open.
+pub(super) fn check_depth(depth: usize) -> io::Result<()> {
+    if depth > MAX_DEPTH {
+        let why = format!("more than {MAX_DEPTH} directories within each other");
+        return Err(io::Error::other(why));
+    }
+    Ok(())
 }
 
 fn blank_header() -> Header {
