@@ -12,6 +12,7 @@
 //! - `image`, `content` and `lease`: store images in containerd, completely or not at all.
 //! - `build`: builds images with `buildah`.
 //! - `container`: creates, starts, stops and removes containers.
+//! - `cgroup_lock`: shortens the wait of runc for the kernel's cgroup lock.
 //! - `cdi`: finds GPUs and other devices, and adds them to containers.
 //! - [`apparmor`]: loads the default profile of containers.
 //! - `rootfs`: mounts the root file systems of containers.

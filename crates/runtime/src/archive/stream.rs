@@ -1,7 +1,7 @@
 //! Reads an asynchronous stream on a thread for blocking calls.
 //!
-//! The thread gets the data through a short queue, so memory use does not depend on the size of the
-//! stream. Each wait has a deadline.
+//! The thread gets the data through a short queue or polls the source itself, so memory use does not
+//! depend on the size of the stream. Each wait has a deadline.
 
 use std::io::{self, Read};
 use std::time::Duration;

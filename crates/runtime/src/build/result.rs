@@ -1,8 +1,9 @@
 //! Reads a built image from buildah's store.
 //!
-//! `buildah push` would copy all layers, also those that containerd has. The store keeps each layer as files,
-//! and beside them the headers of its tar in the format of tar-split (github.com/vbatts/tar-split). Both
-//! together give the tar again, byte for byte. Its digest is checked when it is stored.
+//! `buildah push` would also copy the layers that containerd already has, so this module reads the store.
+//! The store has the unpacked files of each layer, and its tar headers in the tar-split format
+//! (github.com/vbatts/tar-split). This module rebuilds the original tar from both.
+//! `BlobWriter::store` verifies the digest of that tar.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

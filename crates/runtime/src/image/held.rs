@@ -38,6 +38,7 @@ pub(super) fn index_label(digest: &str) -> String {
 impl Runtime {
     /// For each reference, the image of this node; `None` if there is none, or the reference is malformed.
     /// [`HeldImage::is_public`] costs a call for each image, so it is set only for a single reference.
+    /// Likewise, only a single reference gives `None` for a digest whose documents only the registry has.
     ///
     /// # Errors
     ///

@@ -12,7 +12,7 @@
 //!   attempt.
 //! - `held`: finds images for other nodes and reads their blobs. `pull::peer` copies an image from a node.
 //! - `omitted`: completes an archive with layers that the node has.
-//! - `push`: uploads an image to a registry.
+//! - `push`: uploads an image to a registry. `compress` compresses its plain layers first.
 //! - `built`: stores the result of a build.
 //! - `commit`: makes an image of a container.
 //! - `digest`: looks up a tag in its registry.

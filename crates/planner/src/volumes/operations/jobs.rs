@@ -84,7 +84,7 @@ pub fn adopted_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
 }
 
 /// The volumes that have moved away from the node, while their old copy there still has their name. A
-/// container could otherwise write to a copy that is deleted after 7 days.
+/// container could otherwise write to a copy that the next cleanup deletes.
 #[must_use]
 pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let has_name = |volume: &Volume| {
