@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use docker_test::Docker;
 use netns_test::Cluster;
 
-use crate::dev_cluster::{Result, cpu, setting, swarm};
+use crate::dev_cluster::{cpu, swarm};
 use crate::figure::{figure, note};
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, Result, setting};
 
 const NODES: [&str; 3] = ["m1", "w1", "w2"];
 const STACK: &str = r#"

@@ -3,7 +3,6 @@
 //! Processor time is that of the whole machine, because the kernel walks its conntrack table on
 //! threads of its own.
 
-use std::error::Error;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread::sleep;
@@ -14,7 +13,7 @@ use node_test::{Netns, until};
 
 use crate::figure::{figure, median, millis, note, spread};
 use crate::process::machine_cpu;
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, Result};
 
 const NODE: &str = "m1";
 const PORT: u16 = 8080;
@@ -23,8 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const AFTERMATH: Duration = Duration::from_millis(500);
 /// Time before each `service ls`, which costs processor time too.
 const POLL: Duration = Duration::from_millis(400);
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Number of tracked connections.
 pub(crate) const fn connections(effort: Effort) -> u32 {

@@ -1,20 +1,11 @@
 //! What the benchmarks `nodes` and `churn` read from a cluster of `swarm dev`.
 
-use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
 use netns_test::Cluster;
 
-use crate::cgroup;
-
-pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
-
-/// The number in an environment variable, or `default` if it is not set.
-pub(crate) fn setting(name: &str, default: u32) -> Result<u32> {
-    let Ok(text) = std::env::var(name) else { return Ok(default) };
-    Ok(text.parse().map_err(|_| format!("{name} must be a number, and is {text}"))?)
-}
+use crate::{Result, cgroup};
 
 /// Runs `swarm LINE` in a node, and returns its output. Spaces separate the arguments.
 pub(crate) fn swarm(cluster: &Cluster, node: &str, line: &str) -> Result<String> {

@@ -23,7 +23,7 @@ use crate::agents::{METRICS, join};
 use crate::control::Control;
 use crate::figure::{figure, note};
 use crate::process::{cpu, peak_resident, resident};
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, setting};
 
 /// The smallest cluster that has all kinds of services.
 const MIN_NODES: u32 = 20;
@@ -41,8 +41,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (5000, Duration::from_secs(10)),
         Effort::Smoke => (MIN_NODES, POLL),
     };
-    let nodes =
-        std::env::var("BENCH_NODES").map_or(Ok(nodes), |it| it.parse::<u32>())?.max(MIN_NODES);
+    let nodes = setting("BENCH_NODES", nodes)?.max(MIN_NODES);
     let period = std::env::var("BENCH_HEARTBEAT").unwrap_or_else(|_| "5s".to_owned());
     let node = Node::start_with(&["--metrics-addr", &format!("127.0.0.1:{METRICS}")]);
     let _ =

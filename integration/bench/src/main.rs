@@ -43,7 +43,8 @@ use figure::note;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+type Outcome = Result<()>;
 
 /// How much is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,6 +92,12 @@ const BENCHES: [Bench; 29] = [
     Bench { name: "remote", run: remote::run },
     Bench { name: "sim", run: library::sim },
 ];
+
+/// The number in an environment variable, or `default` if it is not set.
+fn setting(name: &str, default: u32) -> Result<u32> {
+    let Ok(text) = std::env::var(name) else { return Ok(default) };
+    Ok(text.parse().map_err(|_| format!("{name} must be a number, and is {text}"))?)
+}
 
 fn main() -> ExitCode {
     let (flags, names): (Vec<String>, Vec<String>) =

@@ -7,7 +7,6 @@ mod by_hand;
 mod ready;
 mod traffic;
 
-use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use node_test::{Netns, until};
 use crate::cluster::HostLoad;
 use crate::figure::{figure, note, spread};
 use crate::process::resident;
-use crate::{Effort, Outcome, conntrack};
+use crate::{Effort, Outcome, Result, conntrack};
 use by_hand::{Published, Tunnel};
 use traffic::{Requests, requests, throughput};
 
@@ -157,8 +156,6 @@ fn memory(cluster: &Cluster) -> Outcome {
     }
     Ok(())
 }
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// An address outside of all that the cluster uses.
 const fn spare(last: u8) -> Ipv4Addr {

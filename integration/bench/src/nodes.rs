@@ -16,10 +16,10 @@ use swarm_types::object::node::NodeState;
 use swarm_types::{NodeId, Task, TaskId, TaskState};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::dev_cluster::{Result, cpu, setting, swarm};
+use crate::dev_cluster::{cpu, swarm};
 use crate::figure::{figure, note};
 use crate::process::machine_cpu;
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, Result, setting};
 
 const MANAGERS: usize = 3;
 const PORT: u16 = 8080;

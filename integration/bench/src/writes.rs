@@ -16,10 +16,9 @@ use tonic::Code;
 
 use crate::cluster::HostLoad;
 use crate::control::{self, Control};
-use crate::dev_cluster::setting;
 use crate::figure::{note, spread};
 use crate::process::cpu;
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, setting};
 use etcd::{Etcd, Keys};
 
 const MANAGERS: u8 = 3;

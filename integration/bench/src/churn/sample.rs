@@ -7,7 +7,7 @@ use std::process::Command;
 use netns_test::Cluster;
 
 use super::NODES;
-use crate::dev_cluster::Result;
+use crate::Result;
 use crate::process::resident;
 
 /// One measured value.

@@ -3,9 +3,9 @@
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use super::rig::{Result, Rig, signal};
+use super::rig::{Rig, signal};
 use crate::figure::{figure, note};
-use crate::{Effort, Outcome};
+use crate::{Effort, Outcome, Result};
 
 /// Threads that compete with the managers for each processor.
 const THREADS_PER_CPU: usize = 16;

@@ -1,6 +1,5 @@
 //! A cluster of `swarm dev` that loses nodes and gets them back.
 
-use std::error::Error;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
@@ -13,6 +12,8 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Node, ServiceId, TaskState};
 use testbed::{Format, Layers};
 
+use crate::Result;
+
 /// Managers of the cluster.
 pub(crate) const MANAGERS: usize = 3;
 /// How long anything may take.
@@ -20,8 +21,6 @@ const DEADLINE: Duration = Duration::from_secs(90);
 /// Time between two looks.
 const PAUSE: Duration = Duration::from_millis(10);
 const SERVICE: &str = "moving";
-
-pub(super) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// How a leader goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
