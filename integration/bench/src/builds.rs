@@ -4,9 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use docker_test::Docker;
-use node_test::{Node, Ran};
+use node_test::Node;
 use testbed::Format;
 
+use crate::containers::finish;
 use crate::figure::{note, spread};
 use crate::versus::timed;
 use crate::{Effort, Outcome};
@@ -36,9 +37,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     // Plain buildah needs a base image with a history. The test image has none, and a build of it has one.
     fs::write(context.join("Dockerfile"), "FROM busybox:test\n")?;
     let mut base = docker.command(&["build", "--tag=base:1", "."]);
-    seconds(base.env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
+    seconds(base.env("DOCKER_BUILDKIT", "0").current_dir(&context));
     let archive = dir.path().join("base.tar").display().to_string();
-    seconds(&mut docker.command(&["save", "--output", &archive, "base:1"]))?;
+    seconds(&mut docker.command(&["save", "--output", &archive, "base:1"]));
     fs::write(context.join("Dockerfile"), DOCKERFILE)?;
     let buildah = |words: &[&str]| {
         let mut command = Command::new("unshare");
@@ -47,7 +48,7 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         command.arg("--runroot").arg(dir.path().join("run")).args(words);
         command
     };
-    seconds(&mut buildah(&["pull", &format!("docker-archive:{archive}")]))?;
+    seconds(&mut buildah(&["pull", &format!("docker-archive:{archive}")]));
 
     note(format_args!("builds: n = {rounds} rounds, a layer of {mebibytes} MiB"));
     let argument = format!("--build-arg=MIB={mebibytes}");
@@ -59,9 +60,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         for _ in 0..rounds {
             let mut plain = buildah(&words);
             let least =
-                seconds(plain.args(["--layers", "--pull=never", "."]).current_dir(&context))?;
+                seconds(plain.args(["--layers", "--pull=never", "."]).current_dir(&context));
             let mut ours = docker.command(&words);
-            let time = seconds(ours.arg(".").env("DOCKER_BUILDKIT", "0").current_dir(&context))?;
+            let time = seconds(ours.arg(".").env("DOCKER_BUILDKIT", "0").current_dir(&context));
             times.push(time);
             ratios.push(time / least);
         }
@@ -71,9 +72,6 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     Ok(())
 }
 
-fn seconds(command: &mut Command) -> std::io::Result<f64> {
-    let mut output = Err(std::io::ErrorKind::NotFound.into());
-    let time = timed(|| output = command.output());
-    let _ = Ran::new(format!("{command:?}"), &output?).ok();
-    Ok(time)
+fn seconds(command: &mut Command) -> f64 {
+    timed(|| finish(command))
 }
