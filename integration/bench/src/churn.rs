@@ -1,4 +1,4 @@
-//! An hour of changes on three nodes. Whatever the nodes hold must be flat in the second half.
+//! An hour of changes on three nodes. Their use of resources must not grow in the second half.
 //!
 //! Each round deploys, updates and removes services, runs containers and commands, moves a volume, and
 //! kills followers of logs. It ends in the state in which it began, and then a sample is taken.

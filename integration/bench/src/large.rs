@@ -147,11 +147,12 @@ impl Cluster<'_> {
         let mode = ServiceMode::Replicated { replicas: replicas.into() };
         workload::update(control, service, |spec| spec.mode = mode).await?;
         self.settle(tasks + 1).await?;
-        let told = self.bytes_since(&before).len();
-        if told > replicas as usize {
-            return Err(
-                format!("{told} nodes got a message, for a service of {replicas} tasks").into()
-            );
+        let recipients = self.bytes_since(&before).len();
+        if recipients > replicas as usize {
+            return Err(format!(
+                "{recipients} nodes got a message, for a service of {replicas} tasks"
+            )
+            .into());
         }
         Ok(())
     }
@@ -249,7 +250,7 @@ impl Cluster<'_> {
         print("cpu", (cpu(pid)? - began.cpu).as_secs_f64(), "s");
         print("rss", resident(pid)? as f64 / 1e6, "MB");
         print("peak_rss", peak_resident(pid)? as f64 / 1e6, "MB");
-        print("nodes_told", bytes.len() as f64, "nodes");
+        print("recipients", bytes.len() as f64, "nodes");
         print(
             "bytes_per_node",
             bytes.get(bytes.len() / 2).copied().unwrap_or_default() as f64,

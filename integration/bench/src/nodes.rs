@@ -1,8 +1,8 @@
 //! Many real nodes with one service on an overlay network and a published port.
 //!
-//! `BENCH_NODES` sets their number, and `BENCH_HEARTBEAT` the heartbeat period. The reference for CPU
-//! time is the same service on a single node. It has only 30 tasks, because a task costs more beside
-//! hundreds of others.
+//! `BENCH_NODES` sets the number of nodes, and `BENCH_HEARTBEAT` the heartbeat period. The baseline
+//! for CPU time is the same service on a single node. That node runs only 30 tasks, because a task
+//! costs more on a node with hundreds of tasks.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};
@@ -28,6 +28,7 @@ const DEADLINE: Duration = Duration::from_secs(1200);
 /// Time between two lists of all tasks. Their cost counts as CPU time of the cluster.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Time for the work that follows the last start: other nodes apply it, and old tasks are removed.
+/// The same window follows each phase, and is also the length of the idle measurement.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(effort: Effort) -> Outcome {

@@ -1,10 +1,10 @@
-//! Creates a second in a cluster of three managers, beside etcd with three members.
+//! Write throughput of three managers, compared with three members of etcd.
 //!
-//! Both run at once on the same disk and in the same namespaces, and are written to in turns, so
-//! that a host that changes its pace changes it for both. Each client has a connection of its own
-//! to the leader and writes one thing after the other: a service without tasks here, over mutual
-//! TLS as between managers; a value of the same size there, in clear. A ratio is taken from each
-//! round by itself. `BENCH_ROUNDS` sets the number of rounds.
+//! Both clusters run on the same disk and in the same namespaces. The clients alternate between
+//! them, so a slow period of the host affects both. Each client has its own connection to the
+//! leader, with one write in flight. Swarm gets a service without tasks over mutual TLS. etcd gets a
+//! value of the same size without TLS. Each round gives one ratio. `BENCH_ROUNDS` sets the number
+//! of rounds.
 
 mod etcd;
 

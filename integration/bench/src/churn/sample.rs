@@ -1,4 +1,4 @@
-//! What each node of a cluster holds at one moment.
+//! The resources that each node uses at one moment: memory, descriptors, files and rules.
 
 use std::fs;
 use std::path::Path;

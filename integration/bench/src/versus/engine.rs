@@ -1,4 +1,4 @@
-//! One of the two daemons. The rows cannot tell which.
+//! A daemon under test: Swarm or dockerd. The rows measure both with the same code.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
