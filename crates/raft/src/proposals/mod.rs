@@ -108,10 +108,11 @@ impl Raft {
         deadline: Instant,
         led: Option<Leadership>,
     ) -> Result<Accepted, ProposeError> {
+        // A stop raises the fault and then ends the leadership, so read them in the opposite order.
+        let leadership = *self.0.leadership.borrow();
         if let Some(reason) = self.0.fault.reason() {
             return Err(reason.into());
         }
-        let leadership = *self.0.leadership.borrow();
         let transfers = *self.0.transfer.borrow() != TransferState::None;
         if !leadership.is_leader() || transfers || led.is_some_and(|led| led != leadership) {
             return Err(ProposeError::NotLeader { leader: leadership.other_leader() });

@@ -45,6 +45,10 @@ impl Proposer {
                 _ = self.fault.raised() => return,
             };
             let leader = *leadership.borrow_and_update();
+            // A stop ends the leadership too. The callers must get the fault, not `NotLeader`.
+            if self.fault.reason().is_some() {
+                return;
+            }
             if !leader.is_leader() {
                 let error = ProposeError::NotLeader { leader: leader.other_leader() };
                 pending.into_iter().for_each(|proposal| answer(proposal, Err(error.clone())));
@@ -119,4 +123,41 @@ impl Proposer {
 fn answer(proposal: PendingProposal, result: Result<swarm_state::Accepted, ProposeError>) {
     // The caller may have given up.
     let _ = proposal.answer.send(result);
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::tests::{create, found, options};
+    use crate::{Lane, Limits};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn stopped_proposer_does_not_answer_not_leader() {
+        let dir = tempfile::tempdir().unwrap();
+        let raft = found(options(dir.path())).await;
+        raft.shutdown().await;
+        let proposer = Proposer {
+            raft: raft.0.raft.clone(),
+            log: raft.0.log.clone(),
+            publisher: raft.0.publisher.clone(),
+            fault: raft.0.fault.clone(),
+        };
+        let (_publish, leadership) = watch::channel(Leadership::NoQuorum);
+
+        // `select!` chooses between the queue and the fault at random.
+        for _ in 0..32 {
+            let queue = Arc::new(ProposalQueue::new(Limits::default()));
+            let (answer, answered) = oneshot::channel();
+            let (group, since) = (create("queued", b""), Instant::now());
+            let proposal = PendingProposal { group, size: 1, since, led: None, answer };
+            queue.push(Lane::Control, proposal).unwrap();
+
+            proposer.clone().run(queue, leadership.clone()).await;
+
+            let outcome = answered.await;
+            assert!(outcome.is_err(), "{outcome:?}");
+        }
+    }
 }
