@@ -137,8 +137,11 @@ pub(super) fn pack(packer: &mut Packer<impl Write>, top: Level) -> io::Result<()
         if is_ours || name.to_bytes().starts_with(WHITEOUT) {
             continue;
         }
-        if kind == FileType::Socket {
-            // A tar has no sockets, but this one may have replaced a file of the image.
+        // A tar has no sockets, but this one may have replaced a file of the image.
+        if kind == FileType::Socket
+            && let Some(before) = &level.before
+            && open(before, &name, OFlags::empty())?.is_some()
+        {
             packer.empty_file(&[&level.path[..], WHITEOUT, name.to_bytes()].concat())?;
         }
         packer.file(&file, &stat, &path)?;

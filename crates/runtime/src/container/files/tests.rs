@@ -1,5 +1,6 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
+use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 
 use super::*;
@@ -239,13 +240,18 @@ fn names_of_hard_links_take_limited_memory() {
 fn layer_has_only_the_changes_and_unpacks_to_whiteouts() {
     let world = World::new();
     for (dir, files) in [
-        ("before", &["etc/same", "etc/gone", "usr/untouched", "was/file"][..]),
+        ("before", &["etc/same", "etc/gone", "etc/old.sock", "usr/untouched", "was/file"][..]),
         ("written", &["etc/new", "etc/hosts", "was", "new/.wh.odd"]),
         ("after", &["etc/same", "etc/new", "etc/hosts", "usr/other", "was", "new/.wh.odd"]),
     ] {
         for path in files.iter().map(|file| world.path(dir).join(file)) {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, "").unwrap();
+        }
+    }
+    for dir in ["written", "after"] {
+        for socket in ["etc/old.sock", "etc/new.sock", "new/new.sock"] {
+            UnixListener::bind(world.path(dir).join(socket)).unwrap();
         }
     }
     let open = |dir: &str| OwnedFd::from(fs::File::open(world.path(dir)).unwrap());
@@ -257,7 +263,7 @@ fn layer_has_only_the_changes_and_unpacks_to_whiteouts() {
     packer.finish().unwrap();
 
     // `usr` differs, but is never read: the container has not written to it.
-    assert_eq!(names(&tar), ["etc/", "etc/.wh.gone", "etc/new", "new/", "was"]);
+    assert_eq!(names(&tar), ["etc/", "etc/.wh.gone", "etc/new", "etc/.wh.old.sock", "new/", "was"]);
     let (top, disks) = (&world.top(), Vec::new());
     let unpacker = Unpacker { top, to: "/new".into(), owner: None, keep_kinds: false, disks };
     unpacker.unpack_layer(tar.as_slice()).unwrap();
