@@ -145,7 +145,7 @@ impl Runtime {
             self.unpack_layer(file, Layers::of(&mounts).ok_or_else(lost)?).await
         };
         let unpacked = store.snapshot(&name, &parent, fill);
-        let (stored, unpacked) = join(tar.store(&store.link, &labels), unpacked).await;
+        let (stored, unpacked) = join(store.blob_file(tar, &labels), unpacked).await;
         stored.and(unpacked)
     }
 }

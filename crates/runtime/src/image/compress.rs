@@ -54,7 +54,7 @@ impl Store<'_> {
         });
         let blob = written.await?.finish();
         let (digest, size) = (blob.digest.clone(), blob.size);
-        blob.store(&self.link, &Labels::new()).await?;
+        self.blob_file(blob, &Labels::new()).await?;
         content::set_label(&self.link, plain, GZIP, format!("{digest} {size}")).await?;
         Ok((digest, size))
     }

@@ -114,7 +114,13 @@ impl<'a> Store<'a> {
     async fn blob(&self, blob: &Blob, labels: &Labels) -> Result<(), Error> {
         let file = File::open(&blob.file).map_err(Error::io("open a blob"))?;
         let file = BlobFile { file, digest: blob.digest.clone(), size: blob.size };
-        self.shared.disk.guard(&blob.digest, file.store(&self.link, labels)).await
+        self.blob_file(file, labels).await
+    }
+
+    /// Stores a blob that is in a file, unless less than the reserve of the disk is left.
+    pub(super) async fn blob_file(&self, file: BlobFile, labels: &Labels) -> Result<(), Error> {
+        let digest = file.digest.clone();
+        self.shared.disk.guard(&digest, file.store(&self.link, labels)).await
     }
 
     pub(super) async fn blob_writer(&self) -> Result<BlobWriter, Error> {

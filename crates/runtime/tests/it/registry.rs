@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use swarm_runtime::{Auth, Error, Phase, RegistryError, Spare};
+use swarm_runtime::{Auth, Error, Options, Phase, RegistryError, Runtime, Spare};
 use testbed::{Config, Front, Image, Layers, Registry, busybox};
 
 use crate::world::World;
@@ -197,4 +197,24 @@ async fn removing_takes_the_content_with_the_last_name_but_not_from_a_container(
     assert_eq!(last.deleted[0], digest);
     assert!(matches!(again, Err(Error::ImageMissing { .. })), "{again:?}");
     assert_eq!(world.holdings(), before);
+}
+
+/// A registry, and a name in it for the world's image, whose layer is a plain tar.
+async fn tag_for_push(world: &World) -> (Registry, String) {
+    let registry = Registry::start(world.dir(), &Front::default());
+    let name = format!("{}/web:1", registry.host());
+    world.runtime.tag_image("busybox:test", &name).await.unwrap();
+    (registry, name)
+}
+
+#[tokio::test]
+async fn push_stores_no_compressed_layer_in_the_reserve() {
+    let world = World::with_busybox().await;
+    let (_registry, name) = tag_for_push(&world).await;
+    let options = Options { disk_reserve: 1 << 60, ..world.options.clone() };
+    let runtime = Runtime::connect(options).await.unwrap();
+
+    let refused = runtime.push(&name, &Auth::default(), |_| {}).await.err();
+
+    assert!(matches!(refused, Some(Error::DiskFull(_))), "{refused:?}");
 }
