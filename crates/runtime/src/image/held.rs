@@ -38,7 +38,7 @@ pub(super) fn index_label(digest: &str) -> String {
 impl Runtime {
     /// For each reference, the image of this node; `None` if there is none, or the reference is malformed.
     /// [`HeldImage::is_public`] costs a call for each image, so it is set only for a single reference.
-    /// Likewise, only a single reference gives `None` for a digest whose documents only the registry has.
+    /// A pushed image gives `None` too if only the registry has the documents of its digest.
     ///
     /// # Errors
     ///
@@ -63,7 +63,7 @@ impl Runtime {
                     && content::label(&self.link, manifest, PUBLIC).await?.is_some();
                 let digest = image.digest().or(origin.map(String::as_str)).unwrap_or(manifest);
                 // After a push that compressed layers, only the registry has the documents of that digest.
-                if references.len() == 1
+                if !is_loaded
                     && digest != manifest
                     && content::label(&self.link, manifest, &index_label(digest)).await?.is_none()
                 {

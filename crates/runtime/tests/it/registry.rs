@@ -218,3 +218,17 @@ async fn push_stores_no_compressed_layer_in_the_reserve() {
 
     assert!(matches!(refused, Some(Error::DiskFull(_))), "{refused:?}");
 }
+
+#[tokio::test]
+async fn recompressed_image_is_not_held_in_a_list_of_any_length() {
+    let world = World::with_busybox().await;
+    let (_registry, name) = tag_for_push(&world).await;
+    world.runtime.push(&name, &Auth::default(), |_| {}).await.unwrap();
+    let references = [name, "busybox:test".to_owned()];
+
+    let one = world.runtime.held_images(&references[..1]).await.unwrap();
+    let both = world.runtime.held_images(&references).await.unwrap();
+
+    assert_eq!(one, [None]);
+    assert!(matches!(both[..], [None, Some(_)]), "{both:?}");
+}
