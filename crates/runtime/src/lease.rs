@@ -32,7 +32,8 @@ pub(crate) async fn take(link: &Link, purpose: &str) -> Result<String, Error> {
     Ok(id)
 }
 
-/// Deletes a lease and waits until what only it held is gone.
+/// Deletes a lease and waits until what only it held is gone. It is for work that frees space also when it
+/// succeeds: a removal, or a push with its compressed layers.
 pub(crate) async fn release(link: &Link, lease: &str) -> Result<(), Error> {
     delete(link, DeleteRequest { id: lease.into(), sync: true }).await
 }

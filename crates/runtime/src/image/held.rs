@@ -118,8 +118,7 @@ impl Runtime {
                 Store::new(self, &lease).name(named).await.map(|_| true)
             };
             let pinned: Result<bool, Error> = pinned.await;
-            lease::release(&self.link, &lease).await?;
-            pinned
+            lease::finish(&self.link, &lease, pinned).await
         })
     }
 

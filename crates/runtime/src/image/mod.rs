@@ -189,12 +189,10 @@ impl Runtime {
         let present = self.records().await?;
         let lease = lease::take(&self.link, "load").await?;
         let loaded = Store::new(self, &lease).bundles(bundles, &present).await;
-        let released = lease::release(&self.link, &lease).await;
         let mut images = Vec::new();
-        for record in loaded? {
+        for record in lease::finish(&self.link, &lease, loaded).await? {
             images.extend(self.describe(record).await?);
         }
-        released?;
         Ok(images)
     }
 

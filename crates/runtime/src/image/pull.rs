@@ -148,20 +148,13 @@ impl Runtime {
         // Else the lease would end below a slow one. The next one has a new lease and goes on.
         let late = Error::TimedOut { call: "pull", waited: lease::LEASE_EXPIRY / 2 };
         let stored = tokio::time::timeout(lease::LEASE_EXPIRY / 2, stored).await;
-        match stored.unwrap_or(Err(late)) {
-            Ok(record) => {
-                lease::release(&self.link, &lease).await?;
-                let missing = || Error::ImageMissing { reference: name.into() };
-                self.describe(record).await?.ok_or_else(missing)
-            }
-            Err(failure) => {
-                let failure = named(name, failure);
-                if !may_go_away(&failure) {
-                    let _ = lease::release(&self.link, &lease).await;
-                }
-                Err(failure)
-            }
-        }
+        let record = match stored.unwrap_or(Err(late)).map_err(|failure| named(name, failure)) {
+            // The lease stays, and the next try adopts its layers.
+            Err(failure) if may_go_away(&failure) => return Err(failure),
+            outcome => lease::finish(&self.link, &lease, outcome).await?,
+        };
+        let missing = || Error::ImageMissing { reference: name.into() };
+        self.describe(record).await?.ok_or_else(missing)
     }
 }
 

@@ -65,8 +65,7 @@ impl Runtime {
                 origin: "",
             };
             let tagged = Store::new(self, &lease).name(named).await;
-            lease::release(&self.link, &lease).await?;
-            tagged?;
+            lease::finish(&self.link, &lease, tagged).await?;
             self.note_tag(&target.digest).await?;
             self.events.image(
                 "tag",

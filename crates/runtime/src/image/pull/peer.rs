@@ -52,12 +52,11 @@ impl Runtime {
             lease::adopt(&self.link, &lease, &name).await?;
             let store = Store::new(self, &lease);
             let copied = store.copied(&name, &found, held, source);
-            let copied = self.images.disk.admit(&found.document.digest, copied).await;
-            // After a broken connection the lease stays, and the next source adopts its layers.
-            if !matches!(copied, Err(Error::Io { .. } | Error::TimedOut { .. })) {
-                lease::release(&self.link, &lease).await?;
-            }
-            copied?;
+            match self.images.disk.admit(&found.document.digest, copied).await {
+                // After a broken connection the lease stays, and the next source adopts its layers.
+                Err(failure @ (Error::Io { .. } | Error::TimedOut { .. })) => return Err(failure),
+                outcome => lease::finish(&self.link, &lease, outcome).await?,
+            };
             self.events.transfer("pull", &name, &found.config.config.labels);
             Ok(())
         })
