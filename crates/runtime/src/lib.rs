@@ -30,6 +30,7 @@
 pub mod apparmor;
 mod archive;
 mod attach;
+mod blocking;
 mod build;
 mod cdi;
 mod cgroup_lock;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use crate::Error;
+use crate::blocking::{self, Caller};
 
 /// Bytes that pass between threads at once.
 pub(crate) const PIECE: usize = 64 << 10;
@@ -40,17 +41,14 @@ pub(crate) async fn read_directly<S: Send + 'static, T: Send + 'static>(
     source: S,
     work: impl FnOnce(Polled<S>) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let (caller, _waiting) = oneshot::channel();
-    let polled = Polled { source, caller, handle: Handle::current() };
-    let reader = tokio::task::spawn_blocking(move || work(polled));
-    reader.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))?
+    let handle = Handle::current();
+    blocking::run("read the archive", move |caller| work(Polled { source, caller, handle })).await
 }
 
 /// An asynchronous source whose reads block the thread.
 pub(crate) struct Polled<S> {
     source: S,
-    /// Closed when the caller stops waiting.
-    caller: oneshot::Sender<()>,
+    caller: Caller,
     handle: Handle,
 }
 
@@ -60,7 +58,7 @@ impl<S: AsyncRead + Unpin> Read for Polled<S> {
         handle.block_on(async {
             tokio::select! {
                 biased;
-                () = caller.closed() => Err(io::Error::from(io::ErrorKind::ConnectionAborted)),
+                aborted = caller.left() => Err(aborted),
                 read = tokio::time::timeout(STALL, AsyncReadExt::read(source, into)) => {
                     read.unwrap_or_else(|late| Err(io::Error::from(late)))
                 }

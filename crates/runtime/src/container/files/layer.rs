@@ -13,7 +13,6 @@ use std::vec;
 
 use rustix::fs::{FileType, Mode, OFlags, fstat, getxattr_query, openat};
 use rustix::io::Errno;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::super::top_layer;
@@ -21,6 +20,7 @@ use super::PIECE;
 use super::pack::{Packer, check_depth, names};
 use super::root::{Top, proc};
 use super::unpack::{Unpacker, WHITEOUT};
+use crate::blocking::{self, Caller};
 use crate::content::{BlobFile, BlobWriter};
 use crate::rootfs::Layers;
 use crate::rpc::UNPACK_TIMEOUT;
@@ -37,7 +37,7 @@ impl Runtime {
         let before = self.own_files(layers.clone().image()).await?;
         let after = self.own_files(layers.read_only()).await?;
         let blob = BlobWriter::new(&self.link, &self.options).await?;
-        blocking("write the layer of a container", move |caller| {
+        on_thread("write the layer of a container", move |caller| {
             let (before, after, mut blob) = (before, after, blob);
             let tar = caller.watch(&mut blob);
             let mut packer = Packer::new(BufWriter::with_capacity(PIECE, tar));
@@ -55,7 +55,7 @@ impl Runtime {
     /// on the directories and files below them.
     pub(crate) async fn unpack_layer(&self, tar: File, snapshot: Layers) -> Result<(), Error> {
         let (upper, disks) = (upper_directory(&snapshot)?, self.reserves());
-        blocking("unpack the layer of a container", move |caller| {
+        on_thread("unpack the layer of a container", move |caller| {
             let top = Top(File::open(upper)?.into());
             let unpacker =
                 Unpacker { top: &top, to: "/".into(), owner: None, keep_kinds: false, disks };
@@ -164,51 +164,12 @@ fn open(dir: &OwnedFd, name: &CStr, flags: OFlags) -> io::Result<Option<OwnedFd>
     }
 }
 
-/// Tells a thread whether its result is still awaited.
-struct Caller(oneshot::Sender<()>);
-
-impl Caller {
-    fn watch<T>(self, inner: T) -> Watched<T> {
-        Watched { inner, caller: self }
-    }
-
-    fn check(&self) -> io::Result<()> {
-        if self.0.is_closed() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
-    }
-}
-
-/// Reads and writes fail once the caller has left.
-struct Watched<T> {
-    inner: T,
-    caller: Caller,
-}
-
-impl<T: io::Read> io::Read for Watched<T> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.caller.check()?;
-        self.inner.read(into)
-    }
-}
-
-impl<T: Write> Write for Watched<T> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.caller.check()?;
-        self.inner.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
-}
-
-/// Runs `work` on a thread for blocking calls.
-async fn blocking<T: Send + 'static>(
+/// As [`blocking::run`], with the deadline of a layer.
+async fn on_thread<T: Send + 'static>(
     call: &'static str,
     work: impl FnOnce(Caller) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {
-    let (sender, _waiting) = oneshot::channel();
-    let thread = tokio::task::spawn_blocking(move || work(Caller(sender)));
+    let thread = blocking::run(call, move |caller| work(caller).map_err(Error::of_write(call)));
     let late = |_| Error::TimedOut { call, waited: UNPACK_TIMEOUT };
-    let ended = timeout(UNPACK_TIMEOUT, thread).await.map_err(late)?;
-    ended.unwrap_or_else(|lost| Err(lost.into())).map_err(Error::of_write(call))
+    timeout(UNPACK_TIMEOUT, thread).await.map_err(late)?
 }
