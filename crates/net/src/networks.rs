@@ -44,10 +44,13 @@ impl HostNetwork {
         let Some(vacated) = vacated else { return self.change_networks(networks) };
         // Connections to the earlier task of an address must end before they can reach the new one.
         let (removed, mut leaving) = self.change_networks(vacated);
-        let swept = self.sweep(Sweep::Complete);
+        if let Err(error) = self.sweep(Sweep::Complete) {
+            // A sweep spares addresses that have a task, so the new tasks wait for the next call.
+            return (removed.and(Err(error)), leaving);
+        }
         let (applied, more) = self.change_networks(networks);
         leaving.extend(more);
-        (removed.and(swept).and(applied), leaving)
+        (removed.and(applied), leaving)
     }
 
     fn change_networks(&self, networks: Named) -> (Result<(), NetError>, BTreeSet<Ipv4Addr>) {

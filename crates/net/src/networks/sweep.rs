@@ -88,6 +88,8 @@ impl HostNetwork {
         let mut pending = self.networks.stale();
         pending.ended.retain(|address| !swept.contains(address));
         if outcome.0.is_err() {
+            // The next sweep searches the table, which also works if the kernel lists no sockets.
+            stale.lost.extend(&stale.ended);
             pending.extend(stale);
         }
         outcome.0

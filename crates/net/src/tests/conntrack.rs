@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
-use super::cluster::{Lan, endpoint, network, seen_from, service};
+use super::cluster::{Lan, Node, endpoint, network, seen_from, service};
 use super::mesh::{Site, TWO};
 use super::world::{
     TIMEOUT, ask, ask_briefly, balancer, flush_ruleset, links, question, serve, wait_until, within,
@@ -15,7 +16,7 @@ use super::world::{
 use crate::netlink::Socket;
 use crate::netlink::conntrack::{TCP, UDP};
 use crate::peers::{self, Peer};
-use crate::{Balancer, names, retired};
+use crate::{Balancer, ClusterNetwork, names, retired};
 
 const CALLER: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
 const CALLEE: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
@@ -93,6 +94,24 @@ fn connections_that_a_stopped_task_could_not_close_are_reset() {
 
 #[test]
 fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
+    reuse_address(|_, _, _| {});
+}
+
+#[test]
+fn connections_to_an_earlier_task_end_also_after_a_failed_sweep() {
+    reuse_address(|node, network, caller| {
+        // The sweep cannot enter a namespace of another kind.
+        let other = Some("/proc/self/ns/uts");
+        mount(other, caller, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+        let failed = node.apply(&[network]);
+        umount2(caller, MntFlags::MNT_DETACH).unwrap();
+        assert!(failed.is_err());
+    });
+}
+
+/// Gives the address of a called task to a new one. `before_apply` gets the node, the changed network and
+/// the namespace of the caller.
+fn reuse_address(before_apply: impl FnOnce(&Node, &ClusterNetwork, &Path)) {
     let lan = Lan::new();
     let (one, two) = (lan.node(1), lan.node(2));
     let mut back = network(1);
@@ -107,6 +126,7 @@ fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
     lan.cut(2);
 
     back.endpoints.insert(CALLEE, endpoint(&one, "next", "other"));
+    before_apply(&one, &back, &caller);
     one.apply(&[&back]).unwrap();
 
     assert_eq!(stream.take_error().unwrap().unwrap().kind(), ErrorKind::ConnectionAborted);
