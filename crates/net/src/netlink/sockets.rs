@@ -42,6 +42,8 @@ pub(crate) fn destroy(socket: &mut Socket, flow: Flow) -> io::Result<()> {
     };
     match socket.send(vec![request(DESTROY, NLM_F_ACK, connection)]) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        // Without CONFIG_INET_DIAG_DESTROY, the program learns of the end when it sends.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
         other => other,
     }
 }
