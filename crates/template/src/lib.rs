@@ -23,10 +23,19 @@ pub use functions::Functions;
 pub use placeholders::Placeholders;
 pub use show::VisibleJson;
 
-/// Key of the fields that an object has but does not show, with their zero values. An object with
-/// this key is a structure: any field that is neither shown nor listed here is an error. An object
-/// without it is a map. Templates never show the key.
+/// Key of the fields that an object has but does not show: omitted fields with their zero values,
+/// and aliases. An object with this key is a structure: any field that is neither shown nor listed
+/// here is an error. An object without it is a map. Templates never show the key.
 pub const UNSET: &str = "\0unset";
+
+/// Marks an object as a structure, see [`UNSET`]. The objects inside it stay as they are.
+#[must_use]
+pub fn structure(mut object: Value) -> Value {
+    if let Value::Object(fields) = &mut object {
+        fields.entry(UNSET).or_insert_with(|| serde_json::Map::new().into());
+    }
+    object
+}
 
 /// Longest text a template may make, in bytes.
 pub const MAX_OUTPUT: usize = 1 << 20;

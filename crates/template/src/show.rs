@@ -43,6 +43,7 @@ pub(crate) fn names(of: &Value) -> Vec<String> {
     let mut names: Vec<&String> = sorted(fields);
     names.extend(unset.into_iter().flat_map(Map::keys));
     names.sort();
+    names.dedup();
     names.into_iter().cloned().collect()
 }
 

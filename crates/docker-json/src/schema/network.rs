@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Time, is_zero, or_null};
+use super::{Time, omit_empty, or_null};
 
 /// A network. The body of `POST /networks/create` has the fields that a user chooses.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct Network {
     pub created: Time,
     pub scope: String,
     pub driver: String,
-    #[serde(rename = "EnableIPv4", skip_serializing_if = "is_zero")]
+    #[serde(rename = "EnableIPv4", serialize_with = "omit_empty")]
     pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: bool,
@@ -32,7 +32,7 @@ pub struct Network {
     pub containers: Option<BTreeMap<String, Member>>,
     pub options: BTreeMap<String, String>,
     pub labels: Option<BTreeMap<String, String>>,
-    #[serde(skip_deserializing, skip_serializing_if = "is_zero")]
+    #[serde(skip_deserializing, serialize_with = "omit_empty")]
     pub peers: Vec<Peer>,
 }
 
@@ -49,11 +49,11 @@ pub struct Ipam {
 #[serde(rename_all = "PascalCase", default)]
 pub struct IpamConfig {
     pub subnet: String,
-    #[serde(rename = "IPRange", skip_serializing_if = "is_zero")]
+    #[serde(rename = "IPRange", serialize_with = "omit_empty")]
     pub ip_range: String,
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(serialize_with = "omit_empty")]
     pub gateway: String,
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(serialize_with = "omit_empty")]
     pub auxiliary_addresses: BTreeMap<String, String>,
 }
 

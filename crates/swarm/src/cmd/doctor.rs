@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
+use swarm_template::{UNSET, structure};
 use swarm_types::problem::{Problem, Severity};
 
 use crate::output::{Exit, Printer};
@@ -59,7 +60,7 @@ struct Entry {
 impl Entry {
     fn of_problem(it: &Problem) -> Self {
         let since = it.since.and_then(|at| jiff::Timestamp::from_second(at.0 / 1_000_000_000).ok());
-        let object = json!({
+        let object = structure(json!({
             "Severity": it.severity.as_str(),
             "Kind": it.kind.as_str(),
             "Nodes": Vec::from_iter(it.node.map(|_| &it.object)),
@@ -70,7 +71,7 @@ impl Entry {
             "Stack": it.stack,
             "Since": since.map(|at| at.to_string()),
             "Cause": it.cause,
-        });
+        }));
         Self { severity: it.severity, text: it.text.clone(), fix: it.advice.clone(), object }
     }
 
@@ -82,6 +83,8 @@ impl Entry {
             "Nodes": nodes,
             "Problem": problem,
             "Fix": fix,
+            // One template prints both problems and findings.
+            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null },
         });
         Self { severity, text: format!("{}: {problem}", named(nodes)), fix: fix.clone(), object }
     }

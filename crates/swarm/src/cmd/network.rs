@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json};
 use swarm_client::{Client, ClientError, Consistency, TaskFilter};
+use swarm_template::structure;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
@@ -259,19 +260,20 @@ async fn services(network: &Network, client: &Client) -> anyhow::Result<Value> {
                 let attachment = task.networks.iter().find(|it| it.network == network.id)?;
                 let address = attachment.addresses.first()?.ip().to_string();
                 task.may_run().then(|| {
-                    json!({
+                    structure(json!({
                         "Name": task.name(),
                         "EndpointID": task.id.as_str(),
                         "EndpointIP": address,
                         "Info": { "Host IP": host(task) },
-                    })
+                    }))
                 })
             });
         let addresses: Vec<Value> = addresses.collect();
         if vip.is_some() || !addresses.is_empty() {
             let vip = vip.map(|vip| vip.address.ip().to_string()).unwrap_or_default();
-            let service_view =
-                json!({ "VIP": vip, "Ports": [], "LocalLBIndex": 0, "Tasks": addresses });
+            let service_view = structure(
+                json!({ "VIP": vip, "Ports": [], "LocalLBIndex": 0, "Tasks": addresses }),
+            );
             view.insert(service.spec.annotations.name.clone(), service_view);
         }
     }
@@ -291,14 +293,14 @@ async fn containers(network: &Network, client: &Client) -> anyhow::Result<Value>
         let node = nodes.iter().find(|node| Some(node.id) == task.node);
         let address = attachment.addresses.first().map(ToString::to_string);
         let ipv6 = attachment.addresses.iter().find(|it| it.is_ipv6()).map(ToString::to_string);
-        let container = json!({
+        let container = structure(json!({
             "Name": task.name(),
             "EndpointID": task.id.as_str(),
             "MacAddress": "",
             "IPv4Address": address.unwrap_or_default(),
             "IPv6Address": ipv6.unwrap_or_default(),
             "Node": node.map(|node| node.description.hostname.as_str()).unwrap_or_default(),
-        });
+        }));
         view.insert(task.id.to_string(), container);
     }
     Ok(Value::Object(view))
@@ -354,7 +356,7 @@ mod tests {
     use swarm_types::{IdSource, Meta};
 
     use super::*;
-    use crate::output::tests::render_list;
+    use crate::output::tests::{render_list, render_object};
 
     #[derive(clap::Parser)]
     struct Cli {
@@ -396,16 +398,35 @@ mod tests {
         assert!(create(&["--subnet", "10.1.0.0/24", "--aux-address", "a=b", "back"]).is_err());
     }
 
-    #[test]
-    fn networks_look_as_dockers_do() {
-        let network = Network {
+    fn back() -> Network {
+        Network {
             id: IdSource::seeded(1).draw(),
             meta: Meta::default(),
             spec: create(&["back"]).unwrap(),
             ipam: Vec::new(),
             vnis: Vec::new(),
             driver_options: BTreeMap::new(),
-        };
+        }
+    }
+
+    #[test]
+    fn inspect_knows_both_spellings_of_id_and_refuses_unknown_fields() {
+        let network = back();
+        let render = |format: &str| render_object(&json::network(&network), format);
+
+        assert_eq!(render("{{.ID}} {{.Id}}"), Ok(format!("{0} {0}\n", network.id)));
+        assert_eq!(render("{{if .Services}}x{{end}}{{len .Peers}}"), Ok("0\n".to_owned()));
+        assert!(!render("{{json .}}").unwrap().contains("\"ID\""));
+        for (format, known) in [("{{.Nope}}", "ID, IPAM, Id"), ("{{.IPAM.Nope}}", "Config, Driver")]
+        {
+            let refusal = render(format).unwrap_err();
+            assert!(refusal.contains("field Nope") && refusal.contains(known), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn networks_look_as_dockers_do() {
+        let network = back();
         let id = network.id.as_str()[..12].to_owned();
 
         let expected =

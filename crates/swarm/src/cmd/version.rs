@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 use swarm_client::{Client, Versions};
+use swarm_template::structure;
 
 use crate::VERSION;
 use crate::output::Printer;
@@ -37,15 +38,17 @@ fn components(server: &Versions) -> [(&str, &str); 3] {
 /// Returns the versions in Docker's format.
 fn object(server: Option<&Versions>) -> Value {
     let server = server.map(|server| {
-        let part = |(name, version)| json!({ "Name": name, "Version": version });
-        json!({ "Version": server.daemon, "Components": components(server).map(part) })
+        let part = |(name, version)| structure(json!({ "Name": name, "Version": version }));
+        structure(json!({ "Version": server.daemon, "Components": components(server).map(part) }))
     });
-    json!({ "Client": { "Version": VERSION }, "Server": server })
+    let client = structure(json!({ "Version": VERSION }));
+    structure(json!({ "Client": client, "Server": server }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::tests::render_object;
 
     #[test]
     fn version_reports_client_and_server() {
@@ -63,5 +66,13 @@ Server:
         assert_eq!(text(&server), expected);
         assert_eq!(object(Some(&server))["Server"]["Components"][1]["Version"], "1.6.20");
         assert_eq!(object(None)["Server"], Value::Null);
+    }
+
+    #[test]
+    fn version_refuses_unknown_fields() {
+        for format in ["{{.Nope}}", "{{.Client.Nope}}"] {
+            let refusal = render_object(&object(None), format).unwrap_err();
+            assert!(refusal.contains("field Nope"), "{refusal}");
+        }
     }
 }

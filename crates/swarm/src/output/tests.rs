@@ -39,6 +39,13 @@ pub(crate) fn render_list(list: &List, format: &str) -> String {
     out.text()
 }
 
+/// Renders an object through that template, as `inspect` does.
+pub(crate) fn render_object(object: &Value, format: &str) -> Result<String, String> {
+    let (mut printer, out, _) = printer(Some(format), false);
+    printer.object(object).map_err(|error| error.to_string())?;
+    Ok(out.text())
+}
+
 static KIND: ListKind = ListKind {
     table: "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Name}}\t{{.Ports}}",
     headers: &[("ID", "ID"), ("Name", "NAME"), ("Ports", "PORTS")],

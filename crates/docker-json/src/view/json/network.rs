@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
+use swarm_template::UNSET;
 use swarm_types::Network;
 use swarm_types::spec::network::IpamConfig;
 
-use crate::schema::network as wire;
+use crate::schema::{encode, network as wire};
 
-/// A network of the cluster. Templates may name keys that it lacks, because `--verbose` adds some.
+/// A network of the cluster. As in Docker, templates may also name `ID`, and `Services`, which `--verbose` fills.
 #[must_use]
 pub fn network(network: &Network) -> Value {
-    serde_json::to_value(cluster_network(network)).unwrap_or_default()
+    let mut view = encode(&cluster_network(network));
+    view[UNSET]["ID"] = network.id.as_str().into();
+    view[UNSET]["Services"] = Map::new().into();
+    view
 }
 
 /// A network of the cluster, with the subnets and identifiers that the managers have chosen.

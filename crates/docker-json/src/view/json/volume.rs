@@ -2,13 +2,17 @@
 
 use serde_json::Value;
 use swarm_client::LocalVolume;
+use swarm_template::UNSET;
 
+use crate::schema::encode;
 use crate::schema::volume::Volume;
 
-/// The volume. Templates may name keys that it lacks, because a volume of the cluster has more.
+/// The volume. Templates may also name `Cluster`, which only a volume of the cluster shows.
 #[must_use]
 pub fn volume(volume: &LocalVolume) -> Value {
-    serde_json::to_value(Volume::from(volume)).unwrap_or_default()
+    let mut view = encode(&Volume::from(volume));
+    view[UNSET]["Cluster"] = Value::Null;
+    view
 }
 
 impl From<&LocalVolume> for Volume {

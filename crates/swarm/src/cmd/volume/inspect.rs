@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy};
+use swarm_template::structure;
 use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
 use swarm_types::{Meta, NodeId};
 
@@ -56,18 +57,18 @@ fn with_status(
         let mark = cluster.node(*id).and_then(|node| node.volume(name)?.mark);
         let is_stale = is_stale_copy(&cluster.volumes, *id, name, mark)
             || copy_role(&cluster.volumes, *id, name, mark).is_some();
-        object!({ "Node": cluster.host(*id), "NodeID": id.as_str(), "Stale": is_stale })
+        structure(object!({ "Node": cluster.host(*id), "NodeID": id.as_str(), "Stale": is_stale }))
     };
     let moved_from = |it: &MovedCopy| {
-        object!({
+        structure(object!({
             "Node": cluster.host(it.node),
             "NodeID": it.node.as_str(),
             "MovedAt": json::time(volume.meta.wall_time(it.moved_at)),
-        })
+        }))
     };
     let activity = &volume.activity;
     let mut view = json::volume(local.unwrap_or(&elsewhere));
-    view["Cluster"] = object!({
+    view["Cluster"] = structure(object!({
         "ID": volume.id.as_str(),
         "Scope": volume.scope.as_str(),
         "Stack": volume.stack,
@@ -81,26 +82,26 @@ fn with_status(
         "Labels": volume.annotations.labels,
         "Operation": volume.operation().map(|it| operation(cluster, it, &volume.meta)),
         "Outcomes": activity.outcomes.iter().map(|it| outcome(it, &volume.meta)).collect::<Vec<_>>(),
-        "LastBackup": activity.last_backup.as_ref().map(|it| object!({
+        "LastBackup": activity.last_backup.as_ref().map(|it| structure(object!({
             "Snapshot": it.snapshot,
             "TakenAt": json::time(it.taken_at),
             "Partial": it.is_partial,
-        })),
-        "Standby": activity.standby.as_ref().map(|it| object!({
+        }))),
+        "Standby": activity.standby.as_ref().map(|it| structure(object!({
             "Node": cluster.host(it.node),
             "NodeID": it.node.as_str(),
             "Name": it.name,
             "Problem": tracked.standby_problem,
             "TakenAt": json::time(it.wall_taken_at()),
-        })),
+        }))),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
         "Faults": tracked.faults,
-    });
+    }));
     view
 }
 
 fn operation(cluster: &ClusterVolumes, operation: &Operation, meta: &Meta) -> Value {
-    object!({
+    structure(object!({
         "ID": operation.id.as_str(),
         "Kind": operation.kind.as_str(),
         "Phase": report::phase(operation.phase),
@@ -108,27 +109,42 @@ fn operation(cluster: &ClusterVolumes, operation: &Operation, meta: &Meta) -> Va
         "NodeID": operation.node.as_str(),
         "Scheduled": operation.is_scheduled,
         "StartedAt": json::time(meta.wall_time(operation.started_at)),
-        "Progress": {
+        "Progress": structure(object!({
             "Bytes": operation.progress.bytes,
             "TotalBytes": operation.progress.total_bytes,
             "Rate": operation.progress.rate,
             "ExpectedPause": nanoseconds(operation.progress.expected_pause),
-        },
-    })
+        })),
+    }))
 }
 
 fn outcome(outcome: &OperationOutcome, meta: &Meta) -> Value {
-    object!({
+    structure(object!({
         "ID": outcome.id.as_str(),
         "Kind": outcome.kind.as_str(),
         "EndedAt": json::time(meta.wall_time(outcome.ended_at)),
         "Error": outcome.error,
         "Warning": outcome.warning,
         "Pause": nanoseconds(outcome.pause),
-    })
+    }))
 }
 
 /// Docker's unit for durations in JSON.
 fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::tests::render_object;
+
+    #[test]
+    fn local_volume_has_empty_cluster_field_and_refuses_unknown_fields() {
+        let view = json::volume(&LocalVolume::default());
+
+        assert_eq!(render_object(&view, "{{if .Cluster}}x{{end}}"), Ok("\n".to_owned()));
+        let refusal = render_object(&view, "{{.Nope}}").unwrap_err();
+        assert!(refusal.contains("there are Cluster, CreatedAt"), "{refusal}");
+    }
 }
