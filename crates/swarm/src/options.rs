@@ -160,6 +160,9 @@ const OBJECTS: [&str; 9] = [
     "volume inspect",
 ];
 
+/// Other commands that print no list, and so refuse the formats `table` and `raw`.
+const NO_TABLE: [&str; 4] = ["doctor", "events", "history", "stack history"];
+
 /// Leaves out the second word of `swarm swarm init`: Docker's users have the habit of typing it.
 pub(crate) fn without_docker_prefix(words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = words.collect();
@@ -194,10 +197,12 @@ impl Cli {
             let unused = global.iter().filter(|it| unused.contains(&it.get_id().as_str()));
             at(command, path, |found| found.args(unused.map(|it| it.clone().hide(true))))
         });
-        OBJECTS.iter().fold(command, |command, path| {
+        OBJECTS.iter().chain(&NO_TABLE).fold(command, |command, path| {
             let format = global.iter().filter(|it| it.get_id().as_str() == "format");
             let help = "Format of the output: json, or a Go template";
-            at(command, path, |found| found.args(format.map(|it| it.clone().short('f').help(help))))
+            let format = format.map(|it| it.clone().help(help));
+            let format = format.map(|it| if OBJECTS.contains(path) { it.short('f') } else { it });
+            at(command, path, |found| found.args(format))
         })
     }
 

@@ -8,6 +8,8 @@ use serde_json::Value;
 /// An output format.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Format {
+    /// An empty text. As in Docker, the command prints its usual output.
+    Empty,
     /// A table: the command's own columns, or those of a template.
     Table(Option<String>),
     /// One JSON object per row.
@@ -23,7 +25,8 @@ impl Format {
     pub(crate) fn parse(text: &str) -> Self {
         let text = text.replace("\\t", "\t").replace("\\n", "\n");
         match text.as_str() {
-            "" | "table" => Self::Table(None),
+            "" => Self::Empty,
+            "table" => Self::Table(None),
             "json" => Self::Json,
             "raw" => Self::Raw,
             _ => match text.strip_prefix("table") {

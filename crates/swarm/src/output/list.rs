@@ -106,6 +106,7 @@ impl List {
     /// Returns the whole output. Every line ends with a line break.
     pub(crate) fn render(&self, format: &Format, quiet: bool) -> anyhow::Result<String> {
         match format {
+            Format::Empty => self.render(&Format::Table(None), quiet),
             Format::Table(_) if quiet => self.each(self.kind.quiet),
             Format::Table(template) => self.table(template.as_deref().unwrap_or(self.kind.table)),
             Format::Json => self.each("{{json .}}"),

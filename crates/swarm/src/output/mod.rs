@@ -218,11 +218,13 @@ impl Printer {
     /// Returns the template for output that is not a list, or `None` if `--format` has none.
     fn template(&self) -> anyhow::Result<Option<String>> {
         Ok(match &self.format {
-            None | Some(Format::Table(None)) => None,
+            None | Some(Format::Empty) => None,
             Some(Format::Json) => Some("{{json .}}".to_owned()),
             Some(Format::Template(text)) => Some(text.clone()),
-            Some(Format::Raw | Format::Table(Some(_))) => {
-                anyhow::bail!("only lists are raw or a table: give --format json or a template")
+            Some(Format::Raw | Format::Table(_)) => {
+                anyhow::bail!(
+                    "--format table and raw are only for lists: give --format json or a template"
+                )
             }
         })
     }

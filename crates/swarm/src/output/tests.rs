@@ -168,7 +168,7 @@ fn inspect_refuses_bad_templates_and_fields_that_are_not_there() {
 
 #[test]
 fn non_list_output_has_no_columns() {
-    for format in ["raw", "table {{.ID}}"] {
+    for format in ["raw", "table", "table {{.ID}}"] {
         let (mut printer, out, _) = printer(Some(format), false);
         for refusal in [
             printer.inspect(&found()).unwrap_err(),
@@ -179,6 +179,13 @@ fn non_list_output_has_no_columns() {
         }
         assert_eq!(out.text(), "");
     }
+}
+
+#[test]
+fn empty_format_prints_the_usual_output() {
+    let (mut printer, ..) = printer(Some(""), false);
+
+    assert!(!printer.object(&found()[0]).unwrap());
 }
 
 #[test]
