@@ -34,6 +34,9 @@ pub(crate) struct Cli {
     pub(crate) path: String,
 }
 
+/// Shared options that many commands refuse. Only the help of a command that takes them lists them.
+const OUTPUT: [&str; 2] = ["format", "quiet"];
+
 /// Shared options that have no effect in these commands.
 const UNUSED: [(&str, &[&str]); 109] = [
     ("alert create", &["format", "quiet"]),
@@ -181,6 +184,8 @@ impl Cli {
         if let Some(flag) = useless(&path, leaf).or_else(|| useless_target(&path, &matches)) {
             let mut unknown = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&command);
             unknown.insert(ContextKind::InvalidArg, ContextValue::String(format!("--{flag}")));
+            let why = format!("unsupported flag: --{flag} has no effect in 'swarm {path}'");
+            unknown.insert(ContextKind::Custom, ContextValue::String(why));
             return Err(unknown);
         }
         let mut cli = Self { path, ..Self::from_arg_matches(&matches)? };
@@ -197,13 +202,17 @@ impl Cli {
             let unused = global.iter().filter(|it| unused.contains(&it.get_id().as_str()));
             at(command, path, |found| found.args(unused.map(|it| it.clone().hide(true))))
         });
-        OBJECTS.iter().chain(&NO_TABLE).fold(command, |command, path| {
+        let command = OBJECTS.iter().chain(&NO_TABLE).fold(command, |command, path| {
             let format = global.iter().filter(|it| it.get_id().as_str() == "format");
             let help = "Format of the output: json, or a Go template";
             let format = format.map(|it| it.clone().help(help));
             let format = format.map(|it| if OBJECTS.contains(path) { it.short('f') } else { it });
             at(command, path, |found| found.args(format))
-        })
+        });
+        let is_output = |it: &&Arg| OUTPUT.contains(&it.get_id().as_str());
+        let output: Vec<Arg> = global.iter().filter(is_output).cloned().collect();
+        let command = OUTPUT.iter().fold(command, |all, id| all.mut_arg(id, |it| it.hide(true)));
+        add_to_leaves(command, &output)
     }
 
     /// Connects to the daemon if the command needs it, and runs the command.
@@ -228,6 +237,16 @@ fn at(command: Words, path: &str, change: impl FnOnce(Words) -> Words) -> Words 
     // Boxed, because each level of recursion would otherwise create a new, larger type.
     let change: Box<dyn FnOnce(Words) -> Words> = Box::new(change);
     command.mut_subcommand(first, |sub| at(sub, rest, change))
+}
+
+/// Adds the options to each command without subcommands, unless it has its own variant of them.
+fn add_to_leaves(command: Words, options: &[Arg]) -> Words {
+    if command.has_subcommands() {
+        return command.mut_subcommands(|below| add_to_leaves(below, options));
+    }
+    let is_missing = |it: &&Arg| command.get_arguments().all(|own| own.get_id() != it.get_id());
+    let missing: Vec<Arg> = options.iter().filter(is_missing).cloned().collect();
+    command.args(missing)
 }
 
 /// The full name of the innermost subcommand, and its arguments.
@@ -307,6 +326,16 @@ mod tests {
             let refusal = read(words).unwrap_err();
             assert!(refusal.contains("unexpected argument '--"), "{refusal}");
         }
+    }
+
+    #[test]
+    fn groups_of_commands_do_not_list_output_options() {
+        for words in [&["--help"][..], &["network", "--help"]] {
+            let help = read(words).unwrap_err();
+            assert!(!help.contains("--format") && !help.contains("--quiet"), "{help}");
+        }
+        let cli = read(&["-q", "--format", "json", "network", "ls"]).unwrap();
+        assert!(cli.global.quiet && cli.global.format == Some(Format::Json), "{cli:?}");
     }
 
     /// These flags ask for the default behaviour.

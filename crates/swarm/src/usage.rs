@@ -153,6 +153,9 @@ fn sentence(error: &Error, path: &str) -> String {
         Some(ContextValue::Strings(texts)) => Some(texts.join(", ")),
         _ => None,
     };
+    if let Some(why) = given(ContextKind::Custom) {
+        return why;
+    }
     let arg = given(ContextKind::InvalidArg).unwrap_or_default();
     let value = given(ContextKind::InvalidValue).unwrap_or_default();
     let later = |word: &str| LATER.iter().any(|(of, words)| *of == path && words.contains(&word));
@@ -304,6 +307,19 @@ mod tests {
                 !usage_error.contains("tip:") && !usage_error.contains("similar"),
                 "{usage_error}"
             );
+        }
+    }
+
+    #[test]
+    fn shared_flag_without_effect_is_not_called_unknown() {
+        for (line, sentence) in [
+            ("swarm info -q", "--quiet has no effect in 'swarm info'"),
+            ("swarm --format json network rm a", "--format has no effect in 'swarm network rm'"),
+            ("swarm -H ssh://a context ls", "--host has no effect in 'swarm context ls'"),
+        ] {
+            let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let refusal = text(&Cli::read(args.iter().map(Into::into)).unwrap_err(), &args);
+            assert!(refusal.starts_with(&format!("unsupported flag: {sentence}\n")), "{refusal}");
         }
     }
 
