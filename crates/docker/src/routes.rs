@@ -12,7 +12,6 @@ use crate::api::{
     registry, services, system, tasks, volumes,
 };
 use crate::http::ApiError;
-use crate::http::body::Unused;
 
 /// How far an endpoint does what Docker's does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +83,7 @@ fn delete<H: Handler<T, ()>, T: 'static>(path: &'static str, handler: H) -> Rout
 }
 
 fn refused(method: &'static str, path: &'static str, why: &'static str) -> Route {
-    let refuse = move |_: Unused| async move {
+    let refuse = move || async move {
         let text = format!("not supported yet: {method} {path} ({why})");
         Err::<(), _>(ApiError::not_supported(text))
     };

@@ -22,6 +22,7 @@ use tower::ServiceExt;
 use crate::api::Api;
 use crate::api::containers::exec_table::ExecTables;
 use crate::api::events::Events;
+use crate::http::body;
 use crate::http::path::{self, ENGINE, MAX_API_VERSION};
 use crate::routes;
 
@@ -115,20 +116,7 @@ async fn answer(
     api: Arc<Api>,
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
-    let (mut parts, body) = request.into_parts();
-    let mut response = if parts.method == Method::OPTIONS {
-        Response::new(Body::empty())
-    } else {
-        match path::split(&parts.uri) {
-            Ok((version, uri)) => {
-                parts.uri = uri;
-                parts.extensions.insert(version);
-                parts.extensions.insert(api);
-                router.oneshot(Request::from_parts(parts, Body::new(body))).await?
-            }
-            Err(error) => error.into_response(),
-        }
-    };
+    let mut response = body::drained(request.map(Body::new), |it| route(router, api, it)).await?;
     let headers = response.headers_mut();
     // Docker answers a wrong method as it answers an unknown path.
     headers.remove(ALLOW);
@@ -141,4 +129,24 @@ async fn answer(
         headers.insert("api-version", newest);
     }
     Ok(response)
+}
+
+async fn route(
+    router: Router,
+    api: Arc<Api>,
+    request: Request<Body>,
+) -> Result<Response, Infallible> {
+    let (mut parts, body) = request.into_parts();
+    if parts.method == Method::OPTIONS {
+        return Ok(Response::new(Body::empty()));
+    }
+    match path::split(&parts.uri) {
+        Ok((version, uri)) => {
+            parts.uri = uri;
+            parts.extensions.insert(version);
+            parts.extensions.insert(api);
+            router.oneshot(Request::from_parts(parts, body)).await
+        }
+        Err(error) => Ok(error.into_response()),
+    }
 }

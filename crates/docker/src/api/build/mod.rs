@@ -28,14 +28,9 @@ pub(crate) async fn build(
     headers: HeaderMap,
     body: Body,
 ) -> Outcome {
+    let options = options::read(&query, &headers)?;
     let mut context = body::reader(body);
-    let started = async {
-        let options = options::read(&query, &headers)?;
-        Ok::<_, ApiError>(api.client.build_image(options, &mut context).await?)
-    };
-    let started = started.await;
-    body::drain(context).await;
-    let running = started?;
+    let running = api.client.build_image(options, &mut context).await?;
     Ok(stream::answer("application/json", |sender| report(running, query, sender)))
 }
 

@@ -62,9 +62,7 @@ pub(crate) async fn write(
         for_user: query.flag("copyUIDGID"),
     };
     let mut tar = body::reader(body);
-    let written = api.client.write_files(to, &mut tar).await;
-    body::drain(tar).await;
-    written.map_err(in_container(&name))?;
+    api.client.write_files(to, &mut tar).await.map_err(in_container(&name))?;
     reply::done()
 }
 

@@ -16,7 +16,6 @@ pub(crate) async fn load(Extension(api): Shared, query: Query, tar: Body) -> Out
     platform::check_own(query.all("platform"))?;
     let mut tar = body::reader(tar);
     let loaded = api.client.load_images(&mut tar, None).await;
-    body::drain(tar).await;
     let loaded = match loaded.map_err(ApiError::from) {
         // Docker reports a bad archive within the stream, and clients look for it there.
         Err(error) if error.status != StatusCode::BAD_REQUEST => return Err(error),

@@ -30,7 +30,6 @@ pub(super) async fn import(api: &Api, query: &Query, tar: Body) -> Outcome {
     let name = name.map(|name| reference(name, query.text("tag"))).transpose()?;
     let name = name.as_ref().map(ImageRef::canonical);
     let mut tar = body::reader(tar);
-    let image = api.client.import_image(&mut tar, name.as_deref(), import).await;
-    body::drain(tar).await;
-    reply::json(&Message::status(image?.digest))
+    let image = api.client.import_image(&mut tar, name.as_deref(), import).await?;
+    reply::json(&Message::status(image.digest))
 }
