@@ -90,6 +90,11 @@ impl NodePaths {
         self.run().join("swarm.sock")
     }
 
+    /// The daemon's default for a run directory.
+    pub(crate) fn docker_socket(&self) -> PathBuf {
+        self.run().join("docker.sock")
+    }
+
     pub(crate) fn containerd_socket(&self) -> PathBuf {
         self.dir.join("containerd.sock")
     }

@@ -45,6 +45,8 @@ pub struct NodeStatus {
     pub cut_off_from: Vec<String>,
     /// The daemon's socket.
     pub socket: PathBuf,
+    /// The socket of the daemon's Docker API.
+    pub docker_socket: PathBuf,
     /// File that its network namespace is mounted on.
     pub netns: PathBuf,
     /// The daemon's process; `None` while it does not run.
@@ -71,6 +73,7 @@ pub(crate) fn of(cluster: &ClusterPaths, record: &Record, node: Member) -> NodeS
         address: record.address(node),
         cut_off_from: record.cut_off(&name),
         socket: paths.socket(),
+        docker_socket: paths.docker_socket(),
         netns: paths.netns(),
         pid: daemon.map(|process| process.pid()),
         containerd_pid: containerd.map(|process| process.pid()),

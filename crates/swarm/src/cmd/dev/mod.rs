@@ -64,7 +64,7 @@ pub(crate) async fn run(args: Dev, out: &mut Printer) -> anyhow::Result<()> {
     }
     let cluster = Cluster::new(&args.name)?;
     match args.command {
-        Command::Up(command) => up::run(&command, &cluster, out).await,
+        Command::Up(command) => up::run(&command, &args.name, &cluster, out).await,
         Command::Down => {
             if !cluster.down().await? {
                 out.note(format_args!("there is no cluster {}", args.name));
