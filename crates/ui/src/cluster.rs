@@ -68,30 +68,34 @@ impl Cluster {
         let node_indexes = nodes.iter().enumerate().map(|(index, it)| (it.id, index)).collect();
         let mut cluster =
             Self { services, nodes, managers, problems, node_indexes, ..Self::default() };
-        if let Some(filter) = cluster.task_filter(client, address, earlier).await {
+        if let Some(filter) = cluster.task_filter(client, address, earlier).await? {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
         cluster.read_details(client, address, earlier).await?;
         Ok(cluster)
     }
 
-    /// `None` for a page without tasks.
+    /// `None` for a page without tasks, and for a task that does not exist.
     async fn task_filter(
         &self,
         client: &Client,
         address: &Address,
         earlier: &Self,
-    ) -> Option<TaskFilter> {
-        match address {
+    ) -> Result<Option<TaskFilter>, ClientError> {
+        Ok(match address {
             Address::Service(wanted) => self.of_services(|row| name(row) == wanted.as_str()),
             Address::Stack(wanted) => self.of_services(|row| stack(row) == wanted.as_str()),
             Address::Jobs => self.of_services(|row| row.service.spec.mode.is_job()),
             Address::Task(id) | Address::Logs(Source::Task(id)) => {
                 let service = match earlier.task(*id) {
                     Some(task) => task.service(),
-                    None => client.task(id.as_str(), STALE).await.ok()?.service(),
+                    None => match client.task(id.as_str(), STALE).await {
+                        Ok(task) => task.service(),
+                        Err(error) if error.is_missing() => None,
+                        Err(error) => return Err(error),
+                    },
                 };
-                Some(TaskFilter { services: vec![service?], ..TaskFilter::default() })
+                service.map(|it| TaskFilter { services: vec![it], ..TaskFilter::default() })
             }
             Address::Nodes if self.nodes.len() <= MAX_DETAILED_NODES => Some(TaskFilter::default()),
             Address::Nodes => {
@@ -99,7 +103,7 @@ impl Cluster {
             }
             Address::Node(id) => Some(TaskFilter { nodes: vec![*id], ..TaskFilter::default() }),
             _ => None,
-        }
+        })
     }
 
     /// `None` without such a service, because an empty list would select all tasks.
@@ -253,4 +257,18 @@ pub(crate) fn host(node: &Node) -> &str {
         .into_iter()
         .find(|name| !name.is_empty())
         .map_or(node.id.as_str(), String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_lookup_of_a_task_is_an_error_and_not_a_missing_task() {
+        let (client, cluster) = (Client::unix("/nowhere".as_ref()), Cluster::default());
+
+        let filter = cluster.task_filter(&client, &Address::Task(TaskId::MIN), &cluster).await;
+
+        assert!(filter.is_err());
+    }
 }
