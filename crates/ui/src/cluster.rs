@@ -19,6 +19,8 @@ const STALE: Consistency = Consistency::Stale;
 
 /// Number of nodes whose tasks and load a list shows. The others have them on their own pages.
 pub(crate) const MAX_DETAILED_NODES: usize = 200;
+/// Number of nodes that the overview shows, each with its load.
+pub(crate) const MAX_OVERVIEW_NODES: usize = 8;
 
 /// The cluster at one time. Every page has the first four fields. The others are empty unless the page
 /// shows them.
@@ -99,7 +101,7 @@ impl Cluster {
             }
             Address::Nodes if self.nodes.len() <= MAX_DETAILED_NODES => Some(TaskFilter::default()),
             Address::Nodes => {
-                Some(TaskFilter { nodes: self.detailed_nodes(), ..TaskFilter::default() })
+                Some(TaskFilter { nodes: self.detailed_nodes(address), ..TaskFilter::default() })
             }
             Address::Node(id) => Some(TaskFilter { nodes: vec![*id], ..TaskFilter::default() }),
             _ => None,
@@ -125,9 +127,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// The nodes whose tasks and load a list shows.
-    pub(crate) fn detailed_nodes(&self) -> Vec<NodeId> {
-        self.nodes.iter().take(MAX_DETAILED_NODES).map(|node| node.id).collect()
+    /// The nodes whose tasks and load the list on that page shows.
+    pub(crate) fn detailed_nodes(&self, page: &Address) -> Vec<NodeId> {
+        let count = match page {
+            Address::Overview => MAX_OVERVIEW_NODES,
+            _ => MAX_DETAILED_NODES,
+        };
+        self.nodes.iter().take(count).map(|node| node.id).collect()
     }
 
     async fn read_details(
@@ -261,6 +267,9 @@ pub(crate) fn host(node: &Node) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::IdSource;
+    use swarm_types::spec::node::NodeRole;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -270,5 +279,31 @@ mod tests {
         let filter = cluster.task_filter(&client, &Address::Task(TaskId::MIN), &cluster).await;
 
         assert!(filter.is_err());
+    }
+
+    #[test]
+    fn load_is_read_only_of_the_nodes_that_a_page_shows() {
+        let mut ids = IdSource::seeded(1);
+        let node = |_| Node {
+            id: ids.draw(),
+            meta: Default::default(),
+            spec: Default::default(),
+            description: Default::default(),
+            status: Default::default(),
+            role: NodeRole::Worker,
+            key_fingerprint: Vec::new(),
+            manager_key: Vec::new(),
+            revoked_at: None,
+            session: None,
+            attachments: Vec::new(),
+            volumes: Vec::new(),
+            unreported_since: 0,
+        };
+        let cluster = Cluster { nodes: (0..300).map(node).collect(), ..Cluster::default() };
+
+        let counts =
+            [Address::Overview, Address::Nodes].map(|it| cluster.detailed_nodes(&it).len());
+
+        assert_eq!(counts, [MAX_OVERVIEW_NODES, MAX_DETAILED_NODES]);
     }
 }

@@ -119,7 +119,7 @@ async fn read_usage(
         let cluster = clusters.borrow().clone();
         let graphs = match address {
             Address::Overview | Address::Nodes => {
-                Graphs::read(client, Subject::Nodes(&cluster.detailed_nodes())).await
+                Graphs::read(client, Subject::Nodes(&cluster.detailed_nodes(address))).await
             }
             Address::Node(id) => Graphs::read(client, Subject::Nodes(&[*id])).await,
             Address::Task(id) => Graphs::read(client, Subject::Tasks(&[*id])).await,

@@ -9,19 +9,20 @@ use super::layout::Page;
 use super::parts::{card, more};
 use super::{Scene, events, nodes, problems, stacks};
 use crate::address::Address;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MAX_OVERVIEW_NODES};
 
-/// Maximum numbers of stacks, services of a stack, nodes and events. Their own pages have the rest.
+/// Maximum numbers of stacks, services of a stack, and events. Their own pages have the rest.
 const MAX_STACKS: usize = 12;
 const MAX_SERVICES: usize = 12;
-const MAX_NODES: usize = 8;
 const MAX_EVENTS: usize = 8;
 
 pub(super) fn page(scene: &Scene<'_>) -> Page {
     let cluster = scene.cluster;
     let nodes = html! {
-        ul.rows { @for node in cluster.nodes.iter().take(MAX_NODES) { li { (nodes::summary(scene, node)) } } }
-        (more(cluster.nodes.len(), MAX_NODES, Some(&Address::Nodes)))
+        ul.rows {
+            @for node in cluster.nodes.iter().take(MAX_OVERVIEW_NODES) { li { (nodes::summary(scene, node)) } }
+        }
+        (more(cluster.nodes.len(), MAX_OVERVIEW_NODES, Some(&Address::Nodes)))
     };
     let body = html! {
         @if cluster.problems.is_empty() {
