@@ -7,7 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Holder, decide};
+use super::{Holder, Survey, decide};
 
 /// How long an answer serves further nodes.
 const MAX_AGE: Duration = Duration::from_secs(1);
@@ -43,18 +43,28 @@ impl Keepers {
         pinned.into_keys().filter(is_due).collect()
     }
 
-    /// Takes the holders of the images that were due, and decides for all nodes.
+    /// Takes the survey of the images that were due, and decides for all nodes.
     pub(super) fn decide(
         &mut self,
         snapshot: &Snapshot,
-        surveyed: impl IntoIterator<Item = (String, Vec<Holder>)>,
+        images: Vec<String>,
+        survey: Survey,
         now: Instant,
     ) {
         let nodes = snapshot.nodes().count();
-        for (image, holders) in surveyed {
+        let is_loaded = |holders: &[Holder]| holders.iter().any(|it| it.image.is_loaded);
+        let is_late = |node: NodeId| !survey.responsive.contains(&node) && !snapshot.is_down(node);
+        for (image, mut holders) in images.into_iter().zip(survey.holders) {
+            // A late answer does not mean that the image is gone. If another holder answers, the late
+            // node does not count as a copy, because its containerd may be broken.
+            if !is_loaded(&holders)
+                && let Some((_, earlier)) = self.images.remove(&image)
+            {
+                holders.extend(earlier.into_iter().filter(|it| is_late(it.node)));
+            }
             let due = now + decide::pause(&holders, nodes);
-            let is_loaded = holders.iter().any(|it| it.image.is_loaded);
-            self.images.insert(image, (due, if is_loaded { holders } else { Vec::new() }));
+            self.images
+                .insert(image, (due, if is_loaded(&holders) { holders } else { Vec::new() }));
             self.surveyed_at = Some(now);
         }
         self.images_by_node.clear();

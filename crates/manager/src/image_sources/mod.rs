@@ -131,25 +131,27 @@ impl ImageSources {
             return images;
         }
         let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
-        let mut holders = self.holders_to_keep(&images).await;
-        let surveyed =
-            images.into_iter().map(|it| holders.remove_entry(&it).unwrap_or((it, vec![])));
-        keepers.decide(&self.core.raft.snapshot(), surveyed, Instant::now());
+        let survey = self.survey_for_keepers(&images).await;
+        keepers.decide(&self.core.raft.snapshot(), images, survey, Instant::now());
         keepers.of(node)
     }
 
-    /// The holders of these images. In a large cluster only those of loaded images: thousands of names
-    /// to thousands of nodes would be gigabytes.
-    async fn holders_to_keep(&self, images: &[String]) -> BTreeMap<String, Vec<Holder>> {
-        let (images, only) = if images.is_empty() || decide::is_small(&self.core.raft.snapshot()) {
-            (images.to_vec(), None)
-        } else {
-            let loaded = ask_all(&self.core, &self.credentials, &[], None).await;
-            let (images, nodes) = decide::loaded_among(images, &loaded);
-            (images, Some(nodes))
-        };
-        let holders = survey(&self.core, &self.credentials, &images, only).await.holders;
-        images.into_iter().zip(holders).collect()
+    /// In a large cluster, finds only the holders of loaded images: thousands of names to thousands of
+    /// nodes would be gigabytes.
+    async fn survey_for_keepers(&self, images: &[String]) -> Survey {
+        if images.is_empty() || decide::is_small(&self.core.raft.snapshot()) {
+            return survey(&self.core, &self.credentials, images, None).await;
+        }
+        let loaded = ask_all(&self.core, &self.credentials, &[], None).await;
+        let (found, nodes) = decide::loaded_among(images, &loaded);
+        // A node that is asked twice must answer twice.
+        let mut responsive: BTreeSet<NodeId> =
+            loaded.into_keys().filter(|node| !nodes.contains(node)).collect();
+        let second = survey(&self.core, &self.credentials, &found, Some(nodes)).await;
+        responsive.extend(second.responsive);
+        let mut by_image: BTreeMap<_, _> = found.into_iter().zip(second.holders).collect();
+        let holders = images.iter().map(|it| by_image.remove(it).unwrap_or_default()).collect();
+        Survey { responsive, holders }
     }
 
     /// Fails unless the node may read the image.

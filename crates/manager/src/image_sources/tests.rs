@@ -107,11 +107,36 @@ async fn image_is_surveyed_again_after_its_own_pause() {
             let now = began + Duration::from_secs(second);
             let due = keepers.due(&snapshot, now);
             surveys += due.len();
-            keepers.decide(&snapshot, due.into_iter().map(|it| (it, holders.clone())), now);
+            let survey = Survey { holders: vec![holders.clone(); due.len()], ..Survey::default() };
+            keepers.decide(&snapshot, due, survey, now);
             assert!(keepers.recent(nodes[2], now).is_some());
         }
 
         assert_eq!(surveys, expected, "{holders:?}");
+    }
+}
+
+#[tokio::test]
+async fn image_has_keepers_until_its_holder_answers_without_it() {
+    let (world, nodes) = cluster().await;
+    let (snapshot, now) = (world.core.raft.snapshot(), Instant::now());
+    let mut keepers = Keepers::default();
+
+    for (case, responsive, holders, expected) in [
+        ("the holder answers", &nodes[..], vec![holder(nodes[0], true, false)], 2),
+        ("the holder is late", &nodes[1..], vec![], 2),
+        ("the image is gone", &nodes[..], vec![], 0),
+    ] {
+        let responsive = responsive.iter().copied().collect();
+        keepers.decide(
+            &snapshot,
+            vec![image()],
+            Survey { responsive, holders: vec![holders] },
+            now,
+        );
+
+        let count = nodes.iter().filter(|node| !keepers.of(**node).is_empty()).count();
+        assert_eq!(count, expected, "{case}");
     }
 }
 
