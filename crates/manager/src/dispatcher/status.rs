@@ -104,10 +104,10 @@ fn is_gone(snapshot: &Snapshot, report: &ObserveTask) -> bool {
     snapshot.task(&report.task).is_none()
 }
 
-/// Whether the state has this status or a later one, so that the report needs no entry in the log.
+/// Whether the state has this status, a later one or a final one. Such a report needs no log entry.
 fn is_committed(snapshot: &Snapshot, report: &ObserveTask) -> bool {
     let task = snapshot.task(&report.task);
-    task.is_some_and(|task| report.status.progress() <= task.status.progress())
+    task.is_some_and(|task| !report.status.supersedes(&task.status))
 }
 
 fn own_tasks_only(snapshot: &Snapshot, reports: &[ObserveTask]) -> Result<(), Status> {
@@ -126,10 +126,23 @@ fn own_tasks_only(snapshot: &Snapshot, reports: &[ObserveTask]) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use swarm_types::TaskId;
+    use swarm_types::{TaskId, TaskState};
 
     use super::*;
     use crate::testing::World;
+
+    #[test]
+    fn only_a_later_status_of_an_unfinished_task_is_news() {
+        let status = |state| TaskStatus { state, ..TaskStatus::default() };
+        for (known, reported, expected) in [
+            (TaskState::Starting, TaskState::Running, true),
+            (TaskState::Running, TaskState::Running, false),
+            (TaskState::Running, TaskState::Starting, false),
+            (TaskState::Complete, TaskState::Failed, false),
+        ] {
+            assert_eq!(status(reported).supersedes(&status(known)), expected, "{known} {reported}");
+        }
+    }
 
     #[tokio::test]
     async fn reports_are_counted_while_they_wait() {

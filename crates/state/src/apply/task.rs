@@ -158,7 +158,7 @@ impl Txn {
         if matches!(status.state, TaskState::Remove | TaskState::Orphaned) {
             return invalid(format!("a node cannot report a task as {}", status.state));
         }
-        if status.progress() <= task.status.progress() || found.is_terminal() {
+        if !status.supersedes(&task.status) {
             return Ok(());
         }
         if found < TaskState::Running && status.state == TaskState::Running {

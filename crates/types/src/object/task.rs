@@ -327,6 +327,12 @@ impl TaskStatus {
         (self.state, self.unready, self.revision)
     }
 
+    /// True if a node's report of this status replaces `known`. A terminal status is final.
+    #[must_use]
+    pub fn supersedes(&self, known: &Self) -> bool {
+        self.progress() > known.progress() && !known.state.is_terminal()
+    }
+
     /// True if the task runs, and passes its health check if it has one.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
