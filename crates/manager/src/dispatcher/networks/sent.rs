@@ -98,6 +98,7 @@ impl SentNetworks {
         let own = view.node(&node).and_then(|it| it.attachments.iter().find(|it| it.network == id));
         let own_address = own.map(|it| it.address.ip().to_string()).unwrap_or_default();
         let (version, digest) = (table.version(), table.digest());
+        // With an equal digest the node has the content of `version`, so the next update can start there.
         let known = match held.replace(Held { version, digest, own_address: own_address.clone() }) {
             Some(old) if old.digest == digest && old.own_address == own_address => return None,
             Some(old) => Some(old.version),
