@@ -262,6 +262,12 @@ impl ObjectId {
         self.parts().0
     }
 
+    /// The id as text, without its kind.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        std::str::from_utf8(self.parts().1).unwrap_or_default()
+    }
+
     const fn parts(&self) -> (&'static str, &[u8; ID_LEN]) {
         match self {
             Self::Cluster(id) => ("cluster", id.bytes()),
@@ -281,8 +287,7 @@ impl ObjectId {
 
 impl fmt::Display for ObjectId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, id) = self.parts();
-        write!(f, "{kind} {}", std::str::from_utf8(id).unwrap_or_default())
+        write!(f, "{} {}", self.kind(), self.as_str())
     }
 }
 

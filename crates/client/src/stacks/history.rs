@@ -159,9 +159,7 @@ impl SpecChange {
 
 /// Whether the object's id begins with `start`, as long as ids in tables.
 fn has_id(object: &Object, start: &str) -> bool {
-    let id = object.id().to_string();
-    let id = id.split_once(' ').map_or("", |(_, id)| id);
-    start.len() >= SHORT_ID && id.starts_with(start)
+    start.len() >= SHORT_ID && object.id().as_str().starts_with(start)
 }
 
 fn service(object: Option<&Object>) -> Option<&ServiceSpec> {

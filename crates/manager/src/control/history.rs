@@ -32,8 +32,7 @@ impl Control {
 fn is_wanted(entry: &HistoryEntry<'_>, request: &v1::ListHistoryRequest) -> bool {
     let newest = if entry.after.is_empty() { &entry.change.before[..] } else { &entry.after };
     let Ok(object) = decode_object(newest) else { return false };
-    let id = object.id().to_string();
-    let has_id = id.split_once(' ').is_some_and(|(_, id)| id.starts_with(&request.object));
+    let has_id = object.id().as_str().starts_with(&request.object);
     (request.stack.is_empty() || object.annotations().stack() == request.stack)
         && (has_id || object.name() == request.object)
 }
