@@ -88,8 +88,8 @@ pub(super) async fn of_tasks(local: &LocalNode, places: TasksByNode) -> Vec<v1::
     usage
 }
 
-/// The total usage of this node and of the nodes in `only`, or of all nodes if `only` is empty. Nodes
-/// that do not answer are left out.
+/// The total usage of each node in `only`, or of all nodes if `only` is empty. Nodes that do not answer
+/// are left out.
 pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
     let only: BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
@@ -102,7 +102,9 @@ pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usa
         .collect();
     let others = others.into_iter().filter(|(node, _)| node != own);
     let mut usage = of_others(local, others).await;
-    usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });
+    if is_selected(*own) {
+        usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });
+    }
     usage
 }
 
