@@ -180,7 +180,10 @@ impl Cluster<'_> {
     /// Kills the manager. The phase begins with its new process, and ends when all nodes are back.
     async fn restart(&self, tasks: u64) -> Result<(), Failure> {
         self.node.kill_daemon();
-        self.until(|| self.tally.connected.load(Relaxed) == 0).await;
+        let disconnected = self.until(|| self.tally.connected.load(Relaxed) == 0);
+        timeout(DEADLINE, disconnected).await.map_err(|_| {
+            format!("{:?} nodes have not noticed the end of the manager", self.tally.connected)
+        })?;
         let began = self.mark(Duration::ZERO);
         self.node.start_daemon();
         figure("large_restart_socket", began.at.elapsed().as_secs_f64(), "s");
