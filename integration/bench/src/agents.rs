@@ -80,6 +80,7 @@ fn measure(node: &Node, token: &str, count: u32, time: Duration) -> Result<(), F
 async fn weigh(node: &Node, tally: &Tally, count: u32, time: Duration) -> Result<(), Failure> {
     sleep(Duration::from_secs(3)).await;
     tally.slowest_us.store(0, Ordering::Relaxed);
+    tally.failed_reports.store(0, Ordering::Relaxed);
     let report_count = tally.reports.load(Ordering::Relaxed);
     let (before, start) = (cpu(node.pid())?, Instant::now());
     sleep(time).await;
@@ -87,10 +88,12 @@ async fn weigh(node: &Node, tally: &Tally, count: u32, time: Duration) -> Result
     let cores = (cpu(node.pid())? - before).as_secs_f64() / elapsed;
     let reports = (tally.reports.load(Ordering::Relaxed) - report_count) as f64 / elapsed;
     let slowest = tally.slowest_us.load(Ordering::Relaxed) as f64 / 1e3;
+    let failed = tally.failed_reports.load(Ordering::Relaxed) as f64;
     note(format_args!("agents: {count} nodes for {elapsed:.0} s"));
     figure(&format!("agents_{count}_manager_cpu"), cores, "cores");
     figure(&format!("agents_{count}_reports"), reports, "1/s");
     figure(&format!("agents_{count}_report_slowest"), slowest, "ms");
+    figure(&format!("agents_{count}_failed_reports"), failed, "calls");
     figure(&format!("agents_{count}_manager_rss"), resident(node.pid())? as f64 / 1e6, "MB");
     let mut pages = Vec::new();
     for _ in 0..9 {

@@ -224,7 +224,8 @@ impl Cluster<'_> {
 
     fn mark(&self, cpu: Duration) -> Mark {
         let lost_sessions = self.tally.lost_sessions.load(Relaxed);
-        Mark { at: Instant::now(), cpu, bytes: self.bytes(), lost_sessions }
+        let failed_reports = self.tally.failed_reports.load(Relaxed);
+        Mark { at: Instant::now(), cpu, bytes: self.bytes(), lost_sessions, failed_reports }
     }
 
     /// Does the work of a phase, and prints its figures.
@@ -262,6 +263,8 @@ impl Cluster<'_> {
         print("bytes_per_node_max", bytes.last().copied().unwrap_or_default() as f64, "B");
         let lost = self.tally.lost_sessions.load(Relaxed) - began.lost_sessions;
         print("lost_sessions", lost as f64, "sessions");
+        let failed = self.tally.failed_reports.load(Relaxed) - began.failed_reports;
+        print("failed_reports", failed as f64, "calls");
         Ok(())
     }
 
@@ -284,4 +287,5 @@ struct Mark {
     cpu: Duration,
     bytes: Vec<u64>,
     lost_sessions: u64,
+    failed_reports: u64,
 }

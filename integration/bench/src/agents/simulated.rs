@@ -57,6 +57,8 @@ pub(crate) struct Tally {
     pub(crate) running: AtomicU64,
     /// Calls with reports that were answered.
     pub(crate) reports: AtomicU64,
+    /// Calls with reports that were refused or not answered in time. Each is repeated.
+    pub(crate) failed_reports: AtomicU64,
     /// Longest time a report took, in microseconds.
     pub(crate) slowest_us: AtomicU64,
     /// Size of the messages on both streams of each node, by its number.
@@ -258,7 +260,7 @@ impl Simulated {
             if let Some(volumes) = self.take_volumes() {
                 let (session_id, epoch) = (session.session_id.clone(), session.epoch);
                 let report = v1::ReportVolumesRequest { session_id, epoch, volumes };
-                while !succeeds(client.report_volumes(report.clone())).await {}
+                while !self.succeeds(client.report_volumes(report.clone())).await {}
             }
             let updates = self.take_unsent();
             if updates.is_empty() {
@@ -267,11 +269,21 @@ impl Simulated {
             let (session_id, epoch) = (session.session_id.clone(), session.epoch);
             let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
             let start = Instant::now();
-            while !succeeds(client.update_task_status(report.clone())).await {}
+            while !self.succeeds(client.update_task_status(report.clone())).await {}
             let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.tally.slowest_us.fetch_max(took, Relaxed);
             self.tally.reports.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Counts a report that has failed, and pauses after it.
+    async fn succeeds<T>(&self, call: impl Future<Output = Result<T, Status>>) -> bool {
+        let has_succeeded = timeout(DEADLINE, call).await.is_ok_and(|answer| answer.is_ok());
+        if !has_succeeded {
+            self.tally.failed_reports.fetch_add(1, Relaxed);
+            sleep(random_below(BACKOFF.1)).await;
+        }
+        has_succeeded
     }
 
     fn take_volumes(&self) -> Option<Vec<Vec<u8>>> {
@@ -373,15 +385,6 @@ impl Simulated {
     fn work(&self) -> MutexGuard<'_, Work> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Pauses after a call that has failed.
-async fn succeeds<T>(call: impl Future<Output = Result<T, Status>>) -> bool {
-    let has_succeeded = timeout(DEADLINE, call).await.is_ok_and(|answer| answer.is_ok());
-    if !has_succeeded {
-        sleep(random_below(BACKOFF.1)).await;
-    }
-    has_succeeded
 }
 
 async fn keep_images(mut client: Client) -> Infallible {
