@@ -267,12 +267,13 @@ impl Owner {
     pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
         // An earlier daemon may have left a process that this one has not seen.
         if self.live.pid != 0 || self.live.exits == 0 {
-            let exit = self.parts.executor.kill_plain(self.id()).await?;
+            let (executor, id) = (&self.parts.executor, self.id());
+            let exit = executor.stop_process(id, Some(Signal::KILL), Duration::ZERO).await?;
             if self.live.pid != 0 {
                 self.note_exit(exit);
             }
         }
-        self.parts.executor.remove_plain(self.id()).await?;
+        self.parts.executor.remove(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());
         removed.map_err(ContainerError::Record)?;
         self.record.set_phase(Phase::Unspecified);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
-use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime};
+use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
 use swarm_types::route::{self, Route, exposed_tcp_ports};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -102,7 +102,22 @@ impl Containerd {
         self.detach(task).await
     }
 
-    pub(super) fn remove_files(&self, task: TaskId) -> Result<(), ExecError> {
+    /// Sends `signal` or else the container's stop signal, then SIGKILL after `grace`. Returns `None` if
+    /// the container has no process.
+    pub(crate) async fn stop_process(
+        &self,
+        task: TaskId,
+        signal: Option<Signal>,
+        grace: Duration,
+    ) -> Result<Option<Exit>, ExecError> {
+        match self.runtime.stop(task.as_str(), signal, grace).await {
+            Err(Error::NotFound { .. }) => Ok(None),
+            // A process that is stopped on request does not count as killed for lack of memory.
+            ended => Ok(ended.map_err(|error| read("stop", error))?.map(|it| exit(it, false))),
+        }
+    }
+
+    fn remove_files(&self, task: TaskId) -> Result<(), ExecError> {
         match std::fs::remove_dir_all(self.files.join(task.as_str())) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(local("remove the files of")(error))
@@ -338,11 +353,7 @@ impl Executor for Containerd {
         if self.has_running_sidecar(task).await? {
             self.detach(task).await?;
         }
-        let ended = match self.runtime.stop(task.as_str(), None, grace).await {
-            Err(Error::NotFound { .. }) => None,
-            // A task that is stopped on request does not count as killed for lack of memory.
-            ended => ended.map_err(|error| read("stop", error))?.map(|ended| exit(ended, false)),
-        };
+        let ended = self.stop_process(task, None, grace).await?;
         self.free(task).await?;
         Ok(ended)
     }
@@ -352,8 +363,10 @@ impl Executor for Containerd {
     }
 
     async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
-        self.runtime.remove(task.as_str()).await.map_err(|error| read("remove", error))?;
-        self.free(task).await?;
+        // Concurrently, because deleting a link blocks for two RCU grace periods.
+        let (removed, freed) = tokio::join!(self.runtime.remove(task.as_str()), self.free(task));
+        removed.map_err(|error| read("remove", error))?;
+        freed?;
         self.remove_files(task)
     }
 

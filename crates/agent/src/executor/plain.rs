@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
 use swarm_proto::v1::CreateContainerRequest;
-use swarm_runtime::{Error, Network, Signal};
+use swarm_runtime::Network;
 use swarm_types::{Task, TaskId};
 
 use super::config::{self, NetworkMode};
@@ -115,23 +114,6 @@ impl Containerd {
         let ended = self.runtime.wait(task.as_str()).await;
         let ended = ended.map_err(|error| read("wait for", error))?;
         Ok(exit(ended, self.runtime.ran_out_of_memory(task.as_str()).await))
-    }
-
-    /// Ends the process with SIGKILL. Returns `None` if the container has no process.
-    pub(crate) async fn kill_plain(&self, task: TaskId) -> Result<Option<Exit>, ExecError> {
-        match self.runtime.stop(task.as_str(), Some(Signal::KILL), Duration::ZERO).await {
-            Err(Error::NotFound { .. }) => Ok(None),
-            ended => Ok(ended.map_err(|error| read("stop", error))?.map(|it| exit(it, false))),
-        }
-    }
-
-    /// Removes a container whose process has ended. Releases its network concurrently, because
-    /// deleting a link blocks for two RCU grace periods.
-    pub(crate) async fn remove_plain(&self, task: TaskId) -> Result<(), ExecError> {
-        let (removed, freed) = tokio::join!(self.runtime.remove(task.as_str()), self.free(task));
-        removed.map_err(|error| read("remove", error))?;
-        freed?;
-        self.remove_files(task)
     }
 
     /// Lets a container that has ended start again.
