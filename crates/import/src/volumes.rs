@@ -6,6 +6,7 @@
 //! name until it is complete and synced.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::Context;
 use swarm_types::Node;
@@ -26,6 +27,8 @@ const TAR: &str = "$s tar --numeric-owner --xattrs --acls --sparse";
 const PARTIAL: &str = ".importing";
 /// Output of [`measure`] for a volume with another driver or with options.
 const EXTERNAL: &str = "external";
+/// Maximum time to rename a copy. Its data is synced before.
+const RENAME_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A host that runs commands.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -184,13 +187,15 @@ impl Copy {
 
     /// Gives the complete copy the name of the volume.
     pub(super) async fn commit(&self) -> anyhow::Result<()> {
-        run(&self.to, &commit_script(&self.volume.name), &self.environment).await.map(drop)
+        let script = commit_script(&self.volume.name);
+        run_within(RENAME_TIMEOUT, &self.to, &script, &self.environment).await
     }
 
+    /// Fills the partial copy, and syncs it.
     pub(super) async fn carry_out(&self) -> anyhow::Result<()> {
         let (data, find_dir) = (quoted(&self.data), find_partial(&self.volume.name));
         if self.from == self.to {
-            let script = format!("{find_dir}$s cp -a {data}/. \"$dir\"");
+            let script = format!("{find_dir}$s cp -a {data}/. \"$dir\" && $s sync -f \"$dir\"");
             return run(&self.from, &script, &self.environment).await.map(drop);
         }
         let script = format!("{ROOT}{TAR} -C {data} -cf - .");
@@ -198,7 +203,7 @@ impl Copy {
         let sender = sender.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut sender = sender.spawn()?;
         let data: Stdio = sender.stdout.take().context("tar has no output")?.try_into()?;
-        let script = format!("{find_dir}{TAR} -C \"$dir\" -xpf -");
+        let script = format!("{find_dir}{TAR} -C \"$dir\" -xpf - && $s sync -f \"$dir\"");
         let mut receiver = command(&self.to, &script, &self.environment);
         let received = receiver.stdin(data).kill_on_drop(true).status().await?;
         // Otherwise the sender would wait for a reader.
@@ -245,7 +250,7 @@ fn find_partial(volume: &str) -> String {
 fn commit_script(volume: &str) -> String {
     format!(
         "{}old=${{dir%/*}}; new=${{old%{PARTIAL}}}; \
-         $s sync -f \"$old\" && $s mv -T \"$old\" \"$new\" && $s sync -f \"$new\" && \
+         $s mv -T \"$old\" \"$new\" && $s sync \"${{new%/*}}\" && \
          swarm volume create {}",
         find_partial(volume),
         quoted(volume)
@@ -288,9 +293,29 @@ async fn run(host: &CopyHost, script: &str, environment: &Environment) -> anyhow
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// As [`run`], for a script that must end within `limit`.
+async fn run_within(
+    limit: Duration,
+    host: &CopyHost,
+    script: &str,
+    environment: &Environment,
+) -> anyhow::Result<()> {
+    let ran = tokio::time::timeout(limit, run(host, script, environment)).await;
+    ran.with_context(|| format!("no answer within {} s", limit.as_secs()))?.map(drop)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn script_that_hangs_fails_at_its_deadline() {
+        let environment = crate::script::environment("socket".into()).unwrap();
+
+        let ran = run_within(Duration::ZERO, &CopyHost::Here, "exec sleep 60", &environment).await;
+
+        assert_eq!(ran.unwrap_err().to_string(), "no answer within 0 s");
+    }
 
     #[test]
     fn volume_of_the_same_name_is_refused_on_any_node_and_without_one() {
