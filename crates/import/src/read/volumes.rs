@@ -27,12 +27,14 @@ pub struct ImportedVolume {
     pub stack: String,
 }
 
-/// The volumes of running tasks, by node and name. Leaves out those whose data is on a server.
+/// The volumes of running tasks and of the last run of each job, by node and name. Leaves out those
+/// whose data is on a server.
 #[must_use]
 pub fn volumes(answers: &Answers) -> Vec<ImportedVolume> {
     let nodes = nodes(answers);
     let mut volumes = BTreeMap::<(&str, String), ImportedVolume>::new();
-    for task in rows(&answers.tasks).filter(|task| task["DesiredState"] == "running") {
+    let is_current = |task: &&Value| matches!(text(&task["DesiredState"]), "running" | "complete");
+    for task in rows(&answers.tasks).filter(is_current) {
         let Some(node) = nodes.iter().find(|node| task["NodeID"] == node.id.as_str()) else {
             continue;
         };
@@ -84,7 +86,7 @@ impl Import {
         // Assigning to a key panics unless the JSON value is an object or null.
         let placement = &spec["TaskTemplate"]["Placement"];
         let is_editable = placement.is_object() || placement.is_null();
-        if replicas(spec).is_none() || !spec["TaskTemplate"].is_object() || !is_editable {
+        if concurrency(spec).is_none() || !spec["TaskTemplate"].is_object() || !is_editable {
             return;
         }
         let name = text(&spec["Name"]).to_owned();
@@ -111,7 +113,7 @@ pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<S
             let spec = &service["Spec"];
             let mut mounts = local_mounts(&spec["TaskTemplate"]);
             volume.services.contains(text(&service["ID"]))
-                && replicas(spec).is_none_or(|replicas| replicas > 1)
+                && concurrency(spec).is_none_or(|tasks| tasks > 1)
                 && mounts.any(|mount| !text(&mount["Source"]).contains(".Task.Slot"))
         };
         let nodes = all.iter().filter(|it| it.name == volume.name).count();
@@ -127,6 +129,12 @@ pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<S
 /// `None` for global services and jobs.
 fn replicas(spec: &Value) -> Option<u64> {
     spec["Mode"].get("Replicated").map(|mode| mode["Replicas"].as_u64().unwrap_or(1))
+}
+
+/// Number of tasks that run at the same time; `None` for global services and global jobs.
+fn concurrency(spec: &Value) -> Option<u64> {
+    let job = spec["Mode"].get("ReplicatedJob");
+    replicas(spec).or(job.map(|mode| mode["MaxConcurrent"].as_u64().unwrap_or(1)))
 }
 
 /// The name of a volume in a slot of a service. `None` if it depends on ids or on the node.
@@ -211,6 +219,27 @@ mod tests {
         check("{{.Service.Name}}", &["vm1"], &["shop_db on vm1"], &["shop_db"]);
         check("pg-{{.Node.ID}}", &["vm1"], &[], &["pg-{{.Node.ID}}"]);
         check("pg-{{.Task.ID}}", &["vm1"], &[], &[]);
+    }
+
+    #[test]
+    fn job_with_per_node_volumes_stays_on_the_nodes_of_its_last_run() {
+        for (hosts, at_once, is_pinned) in [
+            (&["vm1", "vm3"][..], 1, true),
+            (&["vm3", "vm3"][..], 2, true),
+            (&["vm3"][..], 1, false),
+        ] {
+            let mut answers = swarm("pg", hosts);
+            let job = json!({ "MaxConcurrent": at_once, "TotalCompletions": hosts.len() });
+            answers.services[0]["Spec"]["Mode"] = json!({ "ReplicatedJob": job });
+            for task in answers.tasks.as_array_mut().unwrap() {
+                task["DesiredState"] = json!("complete");
+            }
+
+            let file = Import::read(&answers).files().remove(0).text;
+
+            assert_eq!(volumes(&answers).last().unwrap().node.hostname, "vm3");
+            assert_eq!(file.contains("node.labels.imported.shop_db==true"), is_pinned, "{file}");
+        }
     }
 
     #[test]
