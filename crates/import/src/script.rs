@@ -10,7 +10,7 @@ use swarm_compose::{CONFIGS, file_name};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::ConfigSpec;
 
-use crate::read::{DATA_LABEL_PREFIX, Import, StackFile};
+use crate::read::{Import, StackFile};
 
 /// Variable with the path of the program; by default `swarm` of PATH.
 pub(super) const PROGRAM: &str = "SWARM_PROGRAM";
@@ -91,18 +91,24 @@ failed=
     text + "[ -z \"$failed\" ] || { echo \"failed:$failed\" >&2; exit 1; }\n"
 }
 
-/// Whether a script labels the nodes that have the data of services now. It may be from an earlier
-/// import, and tasks may have moved since.
+/// Whether a script labels the nodes that have the data of services now, and no others. It may be
+/// from an earlier import, and tasks may have moved since.
 #[must_use]
 pub fn labels_data_nodes(import: &Import, script: &str) -> bool {
-    import.nodes.iter().all(|node| {
-        let host = format!(" {} || ", quoted(&node.hostname));
-        let mut labels = node.labels.keys().filter(|key| key.starts_with(DATA_LABEL_PREFIX));
-        labels.all(|key| {
-            let label = format!(" {key}=");
-            script.lines().any(|line| line.contains(&host) && line.contains(&label))
-        })
+    import.data_labels().into_iter().all(|key| {
+        let label = format!(" {key}=true ");
+        let lines: Vec<&str> = commands(script).filter(|line| line.contains(&label)).collect();
+        let holders = import.nodes.iter().filter(|node| node.labels.contains_key(key));
+        let hosts: Vec<String> =
+            holders.map(|it| format!(" {} || ", quoted(&it.hostname))).collect();
+        hosts.iter().all(|host| lines.iter().any(|line| line.contains(host)))
+            && lines.iter().all(|line| hosts.iter().any(|host| line.contains(host)))
     })
+}
+
+/// The lines of a script that are no comments.
+fn commands(script: &str) -> impl Iterator<Item = &str> {
+    script.lines().filter(|line| !line.trim_start().starts_with('#'))
 }
 
 /// Networks that services use and no stack creates.

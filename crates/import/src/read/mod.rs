@@ -22,7 +22,6 @@ use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 use swarm_types::{IdSource, NetworkId, SecretId, unsupported, validate};
 
 pub use nodes::ImportedNode;
-pub(crate) use volumes::DATA_LABEL_PREFIX;
 pub use volumes::{ImportedVolume, volumes};
 
 /// Label of a service that `swarm import` has stopped. The import reads such a service from its

@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use swarm_template::Placeholders;
+use swarm_types::object::volume::SCOPE_LABEL;
 use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::spec::mount::Mount;
+use swarm_types::spec::service::ServiceSpec;
 
 use super::nodes::{ImportedNode, nodes};
 use super::{Answers, Import, rows, text};
 
 /// Prefix of the label on nodes that have the data of a service. The service's name follows.
-pub(crate) const DATA_LABEL_PREFIX: &str = "imported.";
+const DATA_LABEL_PREFIX: &str = "imported.";
 /// Maximum number of slots of a service whose volumes are listed.
 const MAX_SLOTS: u64 = 1000;
 
@@ -80,6 +83,33 @@ impl Import {
         names
     }
 
+    /// The keys of the labels on the nodes that have the data of services.
+    pub(crate) fn data_labels(&self) -> BTreeSet<&String> {
+        let labels = self.nodes.iter().flat_map(|node| &node.labels);
+        let keys = labels.filter(|(_, value)| *value == "true").map(|(key, _)| key);
+        keys.filter(|key| key.starts_with(DATA_LABEL_PREFIX)).collect()
+    }
+
+    /// The constraint without which a service of a stack file could start on an empty volume; `None`
+    /// if the service has it. A file may be from an earlier import. A user who has chosen the scope of
+    /// each volume needs no constraint.
+    #[must_use]
+    pub fn missing_constraint(&self, spec: &ServiceSpec) -> Option<&str> {
+        let name = &spec.annotations.name;
+        let found = self.objects.services.iter().find(|it| it.annotations.name == *name)?;
+        let prefix = format!("node.labels.{DATA_LABEL_PREFIX}");
+        let needed = found.task.placement.constraints.iter().find(|it| it.starts_with(&prefix))?;
+        let is_present =
+            spec.task.placement.constraints.iter().any(|it| it.replace(' ', "") == *needed);
+        // Only volumes have these options.
+        let lacks_scope = |mount: &Mount| {
+            let options = mount.volume.as_ref().filter(|_| !mount.source.is_empty());
+            options.is_some_and(|it| !it.labels.contains_key(SCOPE_LABEL))
+        };
+        (!is_present && spec.task.container()?.mounts.iter().any(lacks_scope))
+            .then_some(needed.as_str())
+    }
+
     /// Keeps the replicas of a service on the nodes with its data, by a node label and a constraint.
     /// The managers do that by themselves only for `single` volumes.
     pub(super) fn pin(&mut self, spec: &mut Value, holders: &BTreeSet<String>) {
@@ -99,7 +129,8 @@ impl Import {
         }
         self.warnings.push(format!(
             "service {name} gets the constraint node.labels.{label}==true, because its volumes would \
-             be empty on other nodes: remove it from the file if they are caches"
+             be empty on other nodes: if they are caches, remove it from the file and give them the \
+             label {SCOPE_LABEL}=per-node"
         ));
     }
 }
@@ -243,6 +274,23 @@ mod tests {
     }
 
     #[test]
+    fn file_from_before_a_scale_up_lacks_the_constraint() {
+        let import = Import::read(&swarm("pg", &["vm1", "vm3"]));
+        let earlier = |labels: Value| {
+            let mut answers = swarm("pg", &["vm1"]);
+            let container = &mut answers.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"];
+            container["Mounts"][0]["VolumeOptions"] = json!({ "Labels": labels });
+            Import::read(&answers).objects.services.remove(0)
+        };
+
+        let missing = import.missing_constraint(&earlier(json!({ NAMESPACE_LABEL: "shop" })));
+
+        assert_eq!(missing, Some("node.labels.imported.shop_db==true"));
+        assert_eq!(import.missing_constraint(&earlier(json!({ SCOPE_LABEL: "per-node" }))), None);
+        assert_eq!(import.missing_constraint(&import.objects.services[0]), None);
+    }
+
+    #[test]
     fn replicas_with_per_node_volumes_stay_on_their_nodes() {
         let check = |source: &str, hosts: &[&str], expected: &[&str]| {
             let import = Import::read(&swarm(source, hosts));
@@ -257,6 +305,8 @@ mod tests {
             assert!(crate::script::labels_data_nodes(&import, &script));
             let moved = Import::read(&swarm("pg", &["vm1", "vm2"]));
             assert!(!crate::script::labels_data_nodes(&moved, &script));
+            let gathered = Import::read(&swarm("pg", &["vm1", "vm1"]));
+            assert!(!crate::script::labels_data_nodes(&gathered, &script));
         };
 
         check("pg", &["vm1", "vm3"], &["vm1", "vm3"]);

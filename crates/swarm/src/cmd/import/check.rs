@@ -1,6 +1,7 @@
 //! Finds the reasons for which the script would fail, before a service of the Docker swarm stops.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,10 +9,13 @@ use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{Object, Stack};
 use swarm_import::read::{Import, ImportedVolume, StackFile};
-use swarm_import::script::MISSING_VOLUME;
+use swarm_import::script::{self, MISSING_VOLUME};
+use swarm_types::object::volume::SCOPE_LABEL;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Config, Node, Secret};
 use tokio::time::{Instant, sleep};
 
+use super::SCRIPT;
 use crate::cmd::stack;
 use crate::output::Printer;
 
@@ -20,27 +24,60 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two looks at the reports.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Makes a dry run of each deploy. Reads the files from `dir`, because the user may have edited them.
-pub(super) async fn stacks(
+/// Reads the stacks from `dir`, because the files may be edited or from an earlier import. Refuses
+/// files with which a task could start on a node without its data.
+pub(super) fn load(
     found: &Import,
     files: &[StackFile],
     dir: &Path,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<Stack>> {
+    let path = dir.join(SCRIPT);
+    let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+    anyhow::ensure!(
+        script::labels_data_nodes(found, &text),
+        "tasks with volumes run on other nodes than {} says: remove that file, and run this command \
+         again",
+        path.display()
+    );
+    let mut stacks = Vec::new();
+    for file in files {
+        let path = dir.join(file.file_name());
+        let loaded = stack::load(&path, &file.stack, out).with_context(|| refusal(&file.stack))?;
+        for spec in specs(&loaded) {
+            if let Some(constraint) = found.missing_constraint(spec) {
+                anyhow::bail!(
+                    "service {} could start on an empty volume: give it the constraint {constraint} \
+                     in {}; for a cache, give the volume the label {SCOPE_LABEL}=per-node",
+                    spec.annotations.name,
+                    path.display()
+                );
+            }
+        }
+        stacks.push(loaded);
+    }
+    Ok(stacks)
+}
+
+/// The services of a stack.
+pub(super) fn specs(stack: &Stack) -> Vec<&ServiceSpec> {
+    stack.services.iter().map(|service| &service.spec).collect()
+}
+
+fn refusal(stack: &str) -> String {
+    format!("cannot deploy stack {stack}, so no service was stopped there")
+}
+
+/// Makes a dry run of a deploy.
+pub(super) async fn dry_run(
+    found: &Import,
+    mut stack: Stack,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    for file in files {
-        let path = dir.join(file.file_name());
-        let checked = async {
-            let mut stack = stack::load(&path, &file.stack, out)?;
-            assume_created(&mut stack, found, client).await?;
-            stack::dry_run(stack, client, out).await
-        };
-        let checked: anyhow::Result<()> = checked.await;
-        checked.with_context(|| {
-            format!("cannot deploy {}, so no service was stopped there", path.display())
-        })?;
-    }
-    Ok(())
+    let refused = refusal(&stack.name);
+    assume_created(&mut stack, found, client).await.with_context(|| refused.clone())?;
+    stack::dry_run(stack, client, out).await.context(refused)
 }
 
 /// Warns of nodes whose labels the script cannot set. Tasks with a constraint on them would not start.

@@ -95,20 +95,15 @@ pub(crate) async fn run(
             address: client.info().await?.host(),
             environment: script::environment(global.socket())?,
         };
+        let stacks = check::load(&found, &files, &args.dir, out)?;
         if args.apply {
-            check::stacks(&found, &files, &args.dir, client, out).await?;
+            for stack in &stacks {
+                check::dry_run(&found, stack.clone(), client, out).await?;
+            }
             check::labels(&found, &target.nodes, out);
         }
         let mut copies = Vec::new();
         if args.volumes {
-            let path = args.dir.join(SCRIPT);
-            let on_disk = fs::read_to_string(&path).with_context(|| format!("read {SCRIPT}"))?;
-            anyhow::ensure!(
-                script::labels_data_nodes(&found, &on_disk),
-                "tasks with volumes run on other nodes than {} says: remove that file, and run this \
-                 command again",
-                path.display()
-            );
             let placed = found_volumes(&answers);
             copies = volumes::copies(docker, placed, &target, &mut |line| out.warn(line)).await?;
         }
