@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Answers, rows, rows_mut, text};
+use super::{Answers, Import, rows, rows_mut, text};
 
 /// Constraints of a spec.
 const CONSTRAINTS: &str = "/TaskTemplate/Placement/Constraints";
@@ -46,6 +46,18 @@ impl Answers {
             }
         }
         is_known
+    }
+}
+
+impl Import {
+    /// Gives a node of this cluster the labels of the node whose place it takes. Removes the labels
+    /// with which an earlier import marked data that is on other nodes now.
+    pub fn relabel(&self, hostname: &str, labels: &mut BTreeMap<String, String>) {
+        for key in self.data_labels() {
+            labels.remove(key);
+        }
+        let sources = self.nodes.iter().filter(|node| node.hostname == hostname);
+        labels.extend(sources.flat_map(|node| node.labels.clone()));
     }
 }
 

@@ -291,6 +291,21 @@ mod tests {
     }
 
     #[test]
+    fn only_nodes_with_the_data_keep_its_label() {
+        let import = Import::read(&swarm("pg", &["vm1", "vm3"]));
+        let labels = |keys: &[&str]| -> BTreeMap<String, String> {
+            keys.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect()
+        };
+        let (bare, holder) = (labels(&["ssd"]), labels(&["ssd", "imported.shop_db"]));
+
+        for (host, before, after) in [("vm1", &bare, &holder), ("vm2", &holder, &bare)] {
+            let mut labels = before.clone();
+            import.relabel(host, &mut labels);
+            assert_eq!(labels, *after, "{host}");
+        }
+    }
+
+    #[test]
     fn replicas_with_per_node_volumes_stay_on_their_nodes() {
         let check = |source: &str, hosts: &[&str], expected: &[&str]| {
             let import = Import::read(&swarm(source, hosts));

@@ -11,12 +11,13 @@ use swarm_compose::{Object, Stack};
 use swarm_import::read::{Import, ImportedVolume, StackFile};
 use swarm_import::script::{self, MISSING_VOLUME};
 use swarm_types::object::volume::SCOPE_LABEL;
+use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Config, Node, Secret};
 use tokio::time::{Instant, sleep};
 
 use super::SCRIPT;
-use crate::cmd::stack;
+use crate::cmd::{edits, stack};
 use crate::output::Printer;
 
 /// Maximum time until the managers know the copies.
@@ -80,8 +81,13 @@ pub(super) async fn dry_run(
     stack::dry_run(stack, client, out).await.context(refused)
 }
 
-/// Warns of nodes whose labels the script cannot set. Tasks with a constraint on them would not start.
-pub(super) fn labels(found: &Import, nodes: &[Node], out: &mut Printer) {
+/// Labels the nodes, because the dry run checks constraints. Warns of labels that no node here gets.
+pub(super) async fn label_nodes(
+    found: &Import,
+    nodes: &[Node],
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let labelled = found.nodes.iter().filter(|node| !node.labels.is_empty());
     for name in labelled.map(|node| &node.hostname) {
         if nodes.iter().all(|node| node.description.hostname != *name) {
@@ -90,6 +96,18 @@ pub(super) fn labels(found: &Import, nodes: &[Node], out: &mut Printer) {
             ));
         }
     }
+    for node in nodes {
+        let relabel = |spec: &NodeSpec| {
+            let mut spec = spec.clone();
+            found.relabel(&node.description.hostname, &mut spec.annotations.labels);
+            spec
+        };
+        if relabel(&node.spec) != node.spec {
+            let warnings = edits::node(node.id.as_str(), client, |spec| Ok(relabel(spec))).await?;
+            warnings.iter().for_each(|warning| out.warn(warning));
+        }
+    }
+    Ok(())
 }
 
 /// Warns of each volume that is neither copied nor on a node here. Returns whether there is one.

@@ -96,11 +96,11 @@ pub(crate) async fn run(
             environment: script::environment(global.socket())?,
         };
         let stacks = check::load(&found, &files, &args.dir, out)?;
+        check::label_nodes(&found, &target.nodes, client, out).await?;
         if args.apply {
             for stack in &stacks {
                 check::dry_run(&found, stack.clone(), client, out).await?;
             }
-            check::labels(&found, &target.nodes, out);
         }
         let mut copies = Vec::new();
         if args.volumes {
