@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use swarm_types::text::decimal_size;
 use tokio::time::{Instant, sleep};
 
+use crate::deployed::Deployed;
 use crate::docker::{Body, Docker, filter};
 use crate::read::STOPPED_LABEL;
 use crate::volumes::Copy;
@@ -39,34 +40,47 @@ pub struct Downtime {
     copies: Vec<Copy>,
     /// Names of the services by id.
     services: BTreeMap<String, String>,
+    /// The same for jobs, which must end by themselves. Each update of a job starts a run, so the way
+    /// back would repeat a migration.
+    jobs: BTreeMap<String, String>,
 }
 
 impl Downtime {
-    /// Selects the services to stop in the Docker swarm:
+    /// Selects the services to stop in the Docker swarm, and the jobs to wait for:
     ///
-    /// - Services that use a copied volume.
-    /// - Before a deploy, services with a writable mount. Two databases would corrupt a shared folder.
-    /// - Before a deploy on shared hosts, services with published ports. Only one swarm can bind a port.
-    pub fn new(services: &Value, copies: Vec<Copy>, deploy: Deploy) -> Self {
+    /// - Those that use a copied volume.
+    /// - Before a deploy, those that write to a mount and will run here, or share that mount with a
+    ///   service here. Two databases would corrupt a shared folder.
+    /// - Before a deploy on shared hosts, those that publish ports and will run here. Only one swarm can
+    ///   bind a port.
+    pub fn new(services: &Value, copies: Vec<Copy>, deployed: &Deployed, deploy: Deploy) -> Self {
         let users: BTreeSet<&str> =
             copies.iter().flat_map(|copy| &copy.volume.services).map(String::as_str).collect();
-        let services = services.as_array().into_iter().flatten().filter_map(|service| {
-            let (id, spec) = (service["ID"].as_str()?, &service["Spec"]);
+        let (mut stopped, mut jobs) = (BTreeMap::new(), BTreeMap::new());
+        for service in services.as_array().into_iter().flatten() {
+            let (Some(id), spec) = (service["ID"].as_str(), &service["Spec"]) else { continue };
+            let moves = deployed.ids.contains(id);
             let ports = spec["EndpointSpec"]["Ports"].as_array();
             let is_published = ports.is_some_and(|ports| !ports.is_empty());
-            let stops = users.contains(id)
-                || (deploy != Deploy::Later && writes_to_mounts(spec))
-                || (deploy == Deploy::OnSharedHosts && is_published);
+            let shares_data = written(spec).any(|it| moves || deployed.sources.contains(it));
+            let conflicts = users.contains(id)
+                || (deploy != Deploy::Later && shares_data)
+                || (deploy == Deploy::OnSharedHosts && moves && is_published);
+            let is_job =
+                ["ReplicatedJob", "GlobalJob"].iter().any(|it| spec["Mode"][*it].is_object());
             let name = spec["Name"].as_str().unwrap_or(id);
-            (stops && without_tasks(spec).is_some()).then(|| (id.to_owned(), name.to_owned()))
-        });
-        let services = services.collect();
-        Self { copies, services }
+            if conflicts && is_job {
+                jobs.insert(id.to_owned(), name.to_owned());
+            } else if conflicts && without_tasks(spec).is_some() {
+                stopped.insert(id.to_owned(), name.to_owned());
+            }
+        }
+        Self { copies, services: stopped, jobs }
     }
 
-    /// Whether there is nothing to stop or to copy.
+    /// Whether there is nothing to stop, to wait for or to copy.
     pub fn is_empty(&self) -> bool {
-        self.copies.is_empty() && self.services.is_empty()
+        self.copies.is_empty() && self.services.is_empty() && self.jobs.is_empty()
     }
 
     /// What stops, and for how long.
@@ -77,8 +91,14 @@ impl Downtime {
             0 => String::new(),
             _ => format!(" The copy of {} takes about {minutes} min.", decimal_size(bytes)),
         };
+        let jobs =
+            self.jobs.values().map(|name| format!("Job {name} must have ended there first.\n"));
+        let jobs: String = jobs.collect();
+        if self.services.is_empty() {
+            return format!("{jobs}No service stops there.{copy}\n");
+        }
         format!(
-            "DOWNTIME: these services stop there until they run here: {}.{copy}\n\
+            "{jobs}DOWNTIME: these services stop there until they run here: {}.{copy}\n\
              To start one there again: docker service rollback NAME\n",
             self.names()
         )
@@ -140,6 +160,8 @@ impl Downtime {
             let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
             copy.prepare().await.with_context(|| format!("create volume {volume} on {node}"))?;
         }
+        // A job may need the services to finish.
+        self.await_jobs(docker).await?;
         for id in self.services.keys() {
             let service = docker.get(&format!("/services/{id}")).await?;
             if let Some(spec) = without_tasks(&service["Spec"]) {
@@ -149,10 +171,19 @@ impl Downtime {
         for (id, name) in &self.services {
             until_stopped(docker, id).await.with_context(|| format!("stop service {name}"))?;
         }
+        // A scheduler such as swarm-cronjob may have started another run.
+        self.await_jobs(docker).await?;
         for copy in &self.copies {
             let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
             copy.carry_out().await.with_context(|| format!("copy volume {volume} of {node}"))?;
             note(format!("volume {volume} of {node}: {}", decimal_size(copy.bytes)));
+        }
+        Ok(())
+    }
+
+    async fn await_jobs(&self, docker: &mut Docker) -> anyhow::Result<()> {
+        for (id, name) in &self.jobs {
+            until_stopped(docker, id).await.with_context(|| format!("wait for job {name}"))?;
         }
         Ok(())
     }
@@ -174,11 +205,13 @@ impl Downtime {
     }
 }
 
-/// Whether tasks can write to a folder of the host or to a named volume.
-fn writes_to_mounts(spec: &Value) -> bool {
-    let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array();
-    let has_source = |mount: &Value| mount["Source"].as_str().is_some_and(|it| !it.is_empty());
-    mounts.into_iter().flatten().any(|mount| has_source(mount) && mount["ReadOnly"] != true)
+/// The folders of the host and the named volumes to which tasks can write. A socket has no data.
+fn written(spec: &Value) -> impl Iterator<Item = &str> {
+    let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array().into_iter().flatten();
+    let writable = mounts.filter(|mount| mount["ReadOnly"] != true);
+    let is_socket = |source: &str| source.starts_with('/') && source.ends_with(".sock");
+    let sources = writable.filter_map(|mount| mount["Source"].as_str());
+    sources.filter(move |source| !source.is_empty() && !is_socket(source))
 }
 
 /// The spec of a service without tasks. `None` for a job, which ends by itself, and for a service that is
@@ -237,6 +270,13 @@ async fn until_stopped(docker: &mut Docker, id: &str) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
+    /// The downtime without copies, if the files deploy these services and mount `/srv/pg`.
+    fn downtime(services: &Value, ids: &[&str], deploy: Deploy) -> Downtime {
+        let ids = ids.iter().map(|id| (*id).to_owned()).collect();
+        let deployed = Deployed { ids, sources: ["/srv/pg".to_owned()].into() };
+        Downtime::new(services, Vec::new(), &deployed, deploy)
+    }
+
     #[test]
     fn service_stop_is_reversible_by_rollback() {
         let replicated = json!({ "Name": "db", "Mode": { "Replicated": { "Replicas": 3 } } });
@@ -266,12 +306,15 @@ mod tests {
             service("web", "Replicated", json!([{ "TargetPort": 80 }])),
             service("job", "ReplicatedJob", json!([{ "TargetPort": 80 }])),
             service("db", "Replicated", Value::Null),
+            service("left-out", "Replicated", json!([{ "TargetPort": 80 }])),
         ]);
+        let ids = ["web", "job", "db"];
 
-        let downtime = Downtime::new(&services, Vec::new(), Deploy::OnSharedHosts);
+        let announcement = downtime(&services, &ids, Deploy::OnSharedHosts).announcement();
 
-        assert!(downtime.announcement().contains("run here: web.\nTo start"));
-        assert!(Downtime::new(&services, Vec::new(), Deploy::OnOtherHosts).is_empty());
+        assert!(announcement.starts_with("Job job must have ended"), "{announcement}");
+        assert!(announcement.contains("run here: web.\nTo start"), "{announcement}");
+        assert!(downtime(&services, &ids, Deploy::OnOtherHosts).is_empty());
     }
 
     #[test]
@@ -286,11 +329,15 @@ mod tests {
             service("nfs", json!({ "Type": "volume", "Source": "share" })),
             service("reader", json!({ "Type": "bind", "Source": "/srv", "ReadOnly": true })),
             service("tmpfs", json!({ "Type": "tmpfs" })),
+            service("socket", json!({ "Type": "bind", "Source": "/var/run/docker.sock" })),
+            service("left-out", json!({ "Type": "bind", "Source": "/srv/other" })),
+            service("renamed", json!({ "Type": "bind", "Source": "/srv/pg" })),
         ]);
+        let ids = ["bind", "nfs", "reader", "tmpfs", "socket"];
 
         for deploy in [Deploy::OnOtherHosts, Deploy::OnSharedHosts] {
-            assert_eq!(Downtime::new(&services, Vec::new(), deploy).names(), "bind, nfs");
+            assert_eq!(downtime(&services, &ids, deploy).names(), "bind, nfs, renamed");
         }
-        assert!(Downtime::new(&services, Vec::new(), Deploy::Later).is_empty());
+        assert!(downtime(&services, &ids, Deploy::Later).is_empty());
     }
 }

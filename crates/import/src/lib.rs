@@ -2,11 +2,12 @@
 //!
 //! [`docker`] calls the API of that swarm, [`read`] turns its answers into compose files, and
 //! [`script`] writes the commands that deploy them. [`secrets`] and [`volumes`] copy data, and
-//! [`downtime`] stops the services there meanwhile.
+//! [`downtime`] stops the services there meanwhile. [`deployed`] limits both to what the files deploy.
 //!
 //! The command has the options, the questions and the order of the steps. It only prints errors
 //! and never tells them apart, so this crate returns `anyhow::Error`.
 
+pub mod deployed;
 pub mod docker;
 pub mod downtime;
 pub mod read;

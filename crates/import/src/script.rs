@@ -106,6 +106,13 @@ pub fn labels_data_nodes(import: &Import, script: &str) -> bool {
     })
 }
 
+/// Whether a script deploys a file. The user may have left the stack out, or the script is older.
+#[must_use]
+pub fn deploys(script: &str, file: &StackFile) -> bool {
+    let name = format!(" {} ", quoted(&file.file_name()));
+    commands(script).any(|line| line.contains("stack deploy") && line.contains(&name))
+}
+
 /// The lines of a script that are no comments.
 fn commands(script: &str) -> impl Iterator<Item = &str> {
     script.lines().filter(|line| !line.trim_start().starts_with('#'))
@@ -227,6 +234,16 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&ran.stdout), expected, "{text}");
         assert_eq!(String::from_utf8_lossy(&ran.stderr), "failed: standalone\n");
         assert_eq!(ran.status.code(), Some(1));
+    }
+
+    #[test]
+    fn stack_in_a_comment_is_not_deployed() {
+        let import = import();
+        let files = import.files();
+        let text = script(&import, &files);
+
+        assert!(deploys(&text, &files[0]));
+        assert!(!deploys(&text.replace("swarm stack", "# swarm stack"), &files[0]));
     }
 
     #[test]

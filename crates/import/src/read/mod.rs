@@ -180,6 +180,11 @@ impl Import {
         self.objects.adopt(&standalone);
     }
 
+    /// The name there of a service that has the name `here` in this cluster.
+    pub(crate) fn name_there(&self, here: &str) -> Option<&str> {
+        self.answered.get(here)?["Name"].as_str()
+    }
+
     /// The secrets with their ids there.
     pub fn secrets(&self) -> impl Iterator<Item = (SecretId, &SecretSpec)> {
         self.objects.secrets.iter().filter_map(|spec| {

@@ -25,8 +25,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two looks at the reports.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Reads the stacks from `dir`, because the files may be edited or from an earlier import. Refuses
-/// files with which a task could start on a node without its data.
+/// Reads the stacks that the script in `dir` deploys. The files may be edited or from an earlier import.
+/// Refuses files with which a task could start on a node without its data.
 pub(super) fn load(
     found: &Import,
     files: &[StackFile],
@@ -44,6 +44,10 @@ pub(super) fn load(
     let mut stacks = Vec::new();
     for file in files {
         let path = dir.join(file.file_name());
+        if !script::deploys(&text, file) {
+            out.warn(format_args!("stack {} stays there: {SCRIPT} does not deploy it", file.stack));
+            continue;
+        }
         let loaded = stack::load(&path, &file.stack, out).with_context(|| refusal(&file.stack))?;
         for spec in specs(&loaded) {
             if let Some(constraint) = found.missing_constraint(spec) {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
+use swarm_import::deployed::Deployed;
 use swarm_import::docker::{Address, Docker};
 use swarm_import::downtime::{Deploy, Downtime};
 use swarm_import::read::{Answers, Import as Found, StackFile, volumes as found_volumes};
@@ -75,9 +76,7 @@ pub(crate) async fn run(
     let found = Found::read(&answers);
     let files = found.files();
     write(&found, &files, &args.dir, out)?;
-    let needed: BTreeSet<String> =
-        files.iter().flat_map(|file| found.volume_names(&file.stack)).collect();
-    if !needed.is_empty() {
+    if files.iter().any(|file| !found.volume_names(&file.stack).is_empty()) {
         out.note(
             "Unlike in Docker, a task with a `single` volume waits while the node of the volume is \
              down. A volume of a service with one replica is `single`; for a cache, give it the \
@@ -102,9 +101,14 @@ pub(crate) async fn run(
                 check::dry_run(&found, stack.clone(), client, out).await?;
             }
         }
+        let specs: Vec<_> = stacks.iter().flat_map(check::specs).collect();
+        let deployed = Deployed::new(&found, &answers.services, &specs);
+        let needed: BTreeSet<String> =
+            stacks.iter().flat_map(|stack| found.volume_names(&stack.name)).collect();
         let mut copies = Vec::new();
         if args.volumes {
-            let placed = found_volumes(&answers);
+            let mut placed = found_volumes(&answers);
+            placed.retain(|volume| deployed.needs(volume));
             copies = volumes::copies(docker, placed, &target, &mut |line| out.warn(line)).await?;
         }
         let copied: Vec<_> = copies.iter().map(|copy| copy.volume().clone()).collect();
@@ -119,7 +123,7 @@ pub(crate) async fn run(
             (true, false) => Deploy::OnOtherHosts,
             (true, true) => Deploy::OnSharedHosts,
         };
-        let downtime = Downtime::new(&answers.services, copies, deploy);
+        let downtime = Downtime::new(&answers.services, copies, &deployed, deploy);
         if !downtime.is_empty() {
             agreed(&args, &downtime.announcement(), out)?;
             downtime.carry_out(docker, &mut |line| out.note(line)).await?;
