@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::Node;
+use swarm_types::spec::service::{Protocol, PublishMode, ServiceSpec};
 
 use crate::read::{Import, ImportedVolume};
 
@@ -38,5 +39,100 @@ impl Deployed {
     #[must_use]
     pub fn needs(&self, volume: &ImportedVolume) -> bool {
         self.sources.contains(&volume.name) || !self.ids.is_disjoint(&volume.services)
+    }
+}
+
+/// A port of the routing mesh.
+pub type Port = (Protocol, u16);
+
+/// The ports of a stack's services on which dockerd listens until these services stop there. Empty if
+/// another process listens on one of their ports, because that conflict will stay.
+#[must_use]
+pub fn ports_of_docker(import: &Import, specs: &[&ServiceSpec], nodes: &[Node]) -> Vec<Port> {
+    let moves =
+        |found: &&ServiceSpec| specs.iter().any(|it| it.annotations.name == found.annotations.name);
+    let released: Vec<Port> =
+        import.objects.services.iter().filter(moves).flat_map(ports).collect();
+    let mut held = Vec::new();
+    for port in specs.iter().copied().flat_map(ports) {
+        for node in nodes.iter().filter(|node| node.description.host.listens(port.0, port.1)) {
+            if !import.shares_host(node) || !released.contains(&port) {
+                return Vec::new();
+            }
+            held.push(port);
+        }
+    }
+    held
+}
+
+fn ports(spec: &ServiceSpec) -> impl Iterator<Item = Port> {
+    let ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    ports.map(|port| (port.protocol, port.published))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use swarm_types::IdSource;
+    use swarm_types::spec::node::NodeRole;
+
+    use super::*;
+    use crate::read::Answers;
+
+    /// A swarm on 192.0.2.1 with a service that publishes these ports.
+    fn import(ports: &[u16]) -> Import {
+        let port = |port: &u16| json!({ "TargetPort": 80, "PublishedPort": port });
+        let endpoint = json!({ "Ports": Value::Array(ports.iter().map(port).collect()) });
+        let template = json!({ "ContainerSpec": { "Image": "web:1" } });
+        let spec = json!({ "Name": "web", "TaskTemplate": template, "EndpointSpec": endpoint });
+        Import::read(&Answers {
+            nodes: json!([{ "Status": { "Addr": "192.0.2.1" } }]),
+            services: json!([{ "ID": "id", "Spec": spec }]),
+            ..Answers::default()
+        })
+    }
+
+    fn node() -> Node {
+        Node {
+            id: IdSource::seeded(0).draw(),
+            meta: Default::default(),
+            spec: Default::default(),
+            description: Default::default(),
+            status: Default::default(),
+            role: NodeRole::Manager,
+            key_fingerprint: Vec::new(),
+            manager_key: Vec::new(),
+            revoked_at: None,
+            session: None,
+            attachments: Vec::new(),
+            volumes: Vec::new(),
+            unreported_since: 0,
+        }
+    }
+
+    #[test]
+    fn standalone_service_is_found_by_its_name_in_the_file() {
+        let (import, services) = (import(&[]), json!([{ "ID": "id", "Spec": { "Name": "web" } }]));
+
+        assert!(
+            Deployed::new(&import, &services, &[&import.objects.services[0]]).ids.contains("id")
+        );
+        assert!(Deployed::new(&import, &services, &[]).ids.is_empty());
+    }
+
+    #[test]
+    fn only_ports_that_docker_will_release_are_no_conflict() {
+        let check = |published: &[u16], address: &str, expected: &[Port]| {
+            let mut node = node();
+            node.status.addr = address.to_owned();
+            node.description.host.tcp_ports = vec![22, 8080];
+            let file = import(published);
+            let held = ports_of_docker(&import(&[8080]), &[&file.objects.services[0]], &[node]);
+            assert_eq!(held, expected, "{published:?} {address}");
+        };
+
+        check(&[8080], "192.0.2.1", &[(Protocol::Tcp, 8080)]);
+        check(&[8080], "192.0.2.2", &[]);
+        check(&[8080, 22], "192.0.2.1", &[]);
     }
 }

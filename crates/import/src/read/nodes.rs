@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use swarm_types::Node;
 
 use super::{Answers, Import, rows, rows_mut, text};
 
@@ -50,6 +51,12 @@ impl Answers {
 }
 
 impl Import {
+    /// Whether the host of a node of this cluster is in the Docker swarm too.
+    #[must_use]
+    pub fn shares_host(&self, node: &Node) -> bool {
+        self.nodes.iter().any(|there| there.address == node.status.addr)
+    }
+
     /// Gives a node of this cluster the labels of the node whose place it takes. Removes the labels
     /// with which an earlier import marked data that is on other nodes now.
     pub fn relabel(&self, hostname: &str, labels: &mut BTreeMap<String, String>) {

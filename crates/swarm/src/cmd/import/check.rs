@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{Object, Stack};
+use swarm_import::deployed::Port;
 use swarm_import::read::{Import, ImportedVolume, StackFile};
 use swarm_import::script::{self, MISSING_VOLUME};
 use swarm_types::object::volume::SCOPE_LABEL;
@@ -22,6 +23,8 @@ use crate::output::Printer;
 
 /// Maximum time until the managers know the copies.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum time until nodes report a free port. That takes two checks, which are up to 30 s apart.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time between two looks at the reports.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -151,6 +154,19 @@ pub(super) async fn reported(copied: &[ImportedVolume], client: &Client) -> anyh
         );
         sleep(PAUSE).await;
     }
+}
+
+/// Waits until no node reports a listener on these ports. Before that, the managers refuse them. After
+/// the deadline the script runs all the same: it deploys the other stacks, and its error names the port.
+pub(super) async fn released(ports: &[Port], client: &Client) -> anyhow::Result<()> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let listens = |node: &Node| ports.iter().any(|it| node.description.host.listens(it.0, it.1));
+    while Instant::now() < deadline
+        && client.nodes(Consistency::Linearizable).await?.value.iter().any(listens)
+    {
+        sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Treats the external objects that the script or an earlier stack will create as objects of this stack.

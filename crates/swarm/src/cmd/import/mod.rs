@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
-use swarm_import::deployed::Deployed;
+use swarm_import::deployed::{Deployed, ports_of_docker};
 use swarm_import::docker::{Address, Docker};
 use swarm_import::downtime::{Deploy, Downtime};
 use swarm_import::read::{Answers, Import as Found, StackFile, volumes as found_volumes};
 use swarm_import::script;
 use swarm_import::secrets::{self, Wanted};
 use swarm_import::volumes::{self, Target};
+use swarm_types::Secret;
 use swarm_types::text::grammar;
-use swarm_types::{Node, Secret};
 
 use crate::global_options::Global;
 use crate::output::Printer;
@@ -96,9 +96,13 @@ pub(crate) async fn run(
         };
         let stacks = check::load(&found, &files, &args.dir, out)?;
         check::label_nodes(&found, &target.nodes, client, out).await?;
+        let mut ports = Vec::new();
         if args.apply {
             for stack in &stacks {
-                check::dry_run(&found, stack.clone(), client, out).await?;
+                let held = ports_of_docker(&found, &check::specs(stack), &target.nodes);
+                let client = client.allowing_port_conflicts(!held.is_empty());
+                check::dry_run(&found, stack.clone(), &client, out).await?;
+                ports.extend(held);
             }
         }
         let specs: Vec<_> = stacks.iter().flat_map(check::specs).collect();
@@ -117,8 +121,7 @@ pub(crate) async fn run(
             !(lacks_volumes && args.apply),
             "services would start on empty volumes, so no service was stopped there: see above"
         );
-        let shares = |it: &Node| found.nodes.iter().any(|there| there.address == it.status.addr);
-        let deploy = match (args.apply, target.nodes.iter().any(shares)) {
+        let deploy = match (args.apply, target.nodes.iter().any(|it| found.shares_host(it))) {
             (false, _) => Deploy::Later,
             (true, false) => Deploy::OnOtherHosts,
             (true, true) => Deploy::OnSharedHosts,
@@ -130,6 +133,7 @@ pub(crate) async fn run(
         }
         if args.apply {
             check::reported(&copied, client).await?;
+            check::released(&ports, client).await?;
         }
     }
     let script = args.dir.join(SCRIPT);
