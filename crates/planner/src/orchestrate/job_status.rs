@@ -9,9 +9,6 @@ use swarm_types::{Change, ObjectId, Reason, Service, Timestamp};
 use super::scheduled_runs;
 use crate::plan_builder::{PlanBuilder, decided_service};
 
-/// Level of the cluster from which managers know the results of runs.
-const RESULTS: u32 = 2;
-
 /// The present run, as its tasks show it.
 #[derive(Clone, Copy)]
 pub(super) struct Run {
@@ -39,16 +36,15 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     let Some(job) = service.job else { return Next::Continue };
     let wall = builder.wall();
     let has_run = job.started_at().is_some();
-    let records = has_run && builder.view.cluster().is_none_or(|it| it.level >= RESULTS);
     let (mut next, mut reason) = (job, Reason::RunEnded);
-    if records && let Some(outcome) = outcome(builder, service, &job, run) {
+    if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
     // The labels were validated when they were stored.
     if let Ok(Some(schedule)) = Schedule::of(&service.spec.annotations.labels) {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
-            if records && next.outcome().is_none() {
+            if has_run && next.outcome().is_none() {
                 let outcome = if is_over { RunOutcome::Failed } else { RunOutcome::Replaced };
                 record(&mut next, outcome, wall);
             }

@@ -14,10 +14,6 @@ use super::slot::Slot;
 use crate::allocate;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_service};
 
-/// Level of the cluster from which tasks contain the earlier attempts. Managers of an older version
-/// reject such tasks.
-const REMEMBERS: u32 = 2;
-
 /// A new task in a slot.
 pub(super) struct NewTask<'a> {
     /// Its service.
@@ -49,11 +45,7 @@ impl NewTask<'_> {
         let start_time = restart_delay::start_time(builder, before.iter().copied(), start_after);
         let template = &self.template();
         let run = restart::run(template.spec_version, self.desired.iteration());
-        let earlier = match builder.view.cluster().is_some_and(|cluster| cluster.level < REMEMBERS)
-        {
-            true => Attempts::default(),
-            false => Attempts::to_remember(&self.slot.tasks, run, template, now),
-        };
+        let earlier = Attempts::to_remember(&self.slot.tasks, run, template, now);
         let id = builder.task_id();
         expect.extend(decided_service(service));
         expect.extend(restart_delay::not_waited_for(builder, &before));

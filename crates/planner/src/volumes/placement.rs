@@ -24,8 +24,6 @@ use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::platform;
 use crate::sidecars::is_primary;
 
-/// Level of the cluster from which the managers track volumes.
-const TRACKED_FROM: u32 = 2;
 /// Maximum number of anonymous volumes of a slot, so that a hostile node cannot fill the state.
 const MAX_ANONYMOUS: usize = 32;
 
@@ -73,8 +71,7 @@ pub(crate) struct TaskVolumes {
 
 /// False if no task of the template has tracked volumes. This check is fast.
 pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
-    view.level() >= TRACKED_FROM
-        && Mounter::of_template(template).is_some_and(|it| it.may_have_volumes(view))
+    Mounter::of_template(template).is_some_and(|it| it.may_have_volumes(view))
 }
 
 impl TaskVolumes {

@@ -3,7 +3,7 @@
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
-use swarm_types::{LEVEL, NodeId, ServiceId, StopNotice, TaskId, TaskState};
+use swarm_types::{NodeId, ServiceId, StopNotice, TaskId, TaskState};
 
 use crate::update::SECOND;
 use crate::world::World;
@@ -93,7 +93,7 @@ fn rebalancing_stops_no_task_while_the_empty_node_lacks_the_image() {
     for pull in [TaskState::Rejected, TaskState::Preparing] {
         let mut world = World::new(1);
         let spec = ClusterSpec { rebalance: 1, ..ClusterSpec::default() };
-        world.found_as(spec, LEVEL);
+        world.found_as(spec);
         let web = world.service(2);
         world.run();
         let old = world.wanted(web);

@@ -103,19 +103,6 @@ fn restarts_within_a_window_count_also_when_the_first_task_is_gone() {
     assert_eq!(world.wanted(web).len(), 0);
 }
 
-/// Older managers stop at a task that remembers attempts.
-#[test]
-fn tasks_remember_attempts_once_all_managers_know_that() {
-    for (level, remembered) in [(1, 0), (2, 1)] {
-        let mut world = World::new(1);
-        world.found(5, level);
-        let policy = RestartPolicy { max_attempts: 3, ..RestartPolicy::default() };
-        let (world, _, made) = failed_in(world, 1, policy);
-
-        assert_eq!(world.task(made[1]).earlier_attempts, remembered);
-    }
-}
-
 #[test]
 fn tasks_are_retained_until_their_node_reports_the_end() {
     let mut world = World::new(1);

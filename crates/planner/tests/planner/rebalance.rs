@@ -10,7 +10,7 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::{PlacementPreference, TaskRuntime};
-use swarm_types::{LEVEL, NodeId, ServiceId, TaskState};
+use swarm_types::{NodeId, ServiceId, TaskState};
 
 use crate::world::{World, host_port};
 
@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A cluster with that many nodes that moves that many tasks at the same time.
 fn world(nodes: usize, rebalance: u32) -> World {
     let mut world = World::new(nodes);
-    world.found_as(ClusterSpec { rebalance, ..ClusterSpec::default() }, LEVEL);
+    world.found_as(ClusterSpec { rebalance, ..ClusterSpec::default() });
     world
 }
 

@@ -370,23 +370,18 @@ impl World {
 
     /// Creates the cluster with that history limit.
     pub(crate) fn set_history_limit(&mut self, limit: i64) {
-        self.found(limit, LEVEL);
-    }
-
-    /// Creates the cluster at that level.
-    pub(crate) fn found(&mut self, limit: i64, level: u32) {
-        self.found_as(ClusterSpec { task_history_limit: limit, ..ClusterSpec::default() }, level);
+        self.found_as(ClusterSpec { task_history_limit: limit, ..ClusterSpec::default() });
     }
 
     /// Creates the cluster with these settings.
-    pub(crate) fn found_as(&mut self, spec: ClusterSpec, level: u32) {
+    pub(crate) fn found_as(&mut self, spec: ClusterSpec) {
         let cluster = Cluster {
             id: self.ids.draw(),
             meta: Meta::default(),
             spec,
             root_ca: RootCa::default(),
             epoch: 1,
-            level,
+            level: LEVEL,
             address_pools: vec!["10.0.0.0/8".parse().expect("a subnet")],
             subnet_size: defaults::SUBNET_SIZE,
             data_path_port: defaults::DATA_PATH_PORT,

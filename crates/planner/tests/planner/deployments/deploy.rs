@@ -5,7 +5,7 @@ use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, U
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Superseded};
 use swarm_types::spec::service::{PortConfig, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Change, LEVEL, Refusal, Sensitive};
+use swarm_types::{Change, Refusal, Sensitive};
 
 use super::{Rig, container, service, stack, with_secret};
 
@@ -29,7 +29,7 @@ fn with_ports(ports: [u16; 2], images: [&str; 2]) -> StackSpec {
 
 fn rig_with_mesh() -> Rig {
     let mut rig = Rig::new(2);
-    rig.world.found(5, LEVEL);
+    rig.world.set_history_limit(5);
     rig.world.network(|spec| spec.ingress = true);
     rig
 }

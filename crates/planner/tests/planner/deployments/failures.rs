@@ -11,7 +11,7 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateOrder};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, LEVEL, TaskState};
+use swarm_types::{Change, TaskState};
 
 use super::{
     MIGRATION_MODES, Rig, SECOND, container, image, service, stack, with_migration, with_secret,
@@ -228,7 +228,7 @@ fn change_by_hand_supersedes_a_deployment_unless_it_only_scales_or_rotates() {
 #[test]
 fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
     let mut rig = Rig::new(1);
-    rig.world.found(5, LEVEL);
+    rig.world.set_history_limit(5);
     rig.world.network(|spec| spec.ingress = true);
     let port = || vec![PortConfig { target: 80, published: 80, ..PortConfig::default() }];
     let mut first = release("app:1", "worker:1", |_| {});

@@ -7,7 +7,7 @@ use swarm_planner::{
 };
 use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
-use swarm_types::{Group, LEVEL, ServiceId};
+use swarm_types::{Group, ServiceId};
 
 use super::Rig;
 
@@ -20,7 +20,7 @@ impl Rig {
         let mut rig = Self::new(count);
         let backup = Some(BackupConfig { repository: "/backups".into(), secret: "env".into() });
         let spec = ClusterSpec { backup, task_history_limit: 2, ..ClusterSpec::default() };
-        rig.world.found_as(spec, LEVEL);
+        rig.world.found_as(spec);
         rig
     }
 
