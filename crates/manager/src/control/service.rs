@@ -18,7 +18,7 @@ use swarm_types::unsupported::unsupported;
 use swarm_types::update::may_update;
 use swarm_types::validate::{Validated, validate};
 use swarm_types::{
-    Change, Expect, Expected, IdSource, LEVEL, ObjectId, RequestId, Service, ServiceId, TaskState,
+    Change, Expect, Expected, IdSource, ObjectId, RequestId, Service, ServiceId, TaskState,
 };
 use tonic::Status;
 
@@ -218,30 +218,11 @@ impl Control {
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         placeholders::checked(&spec)?;
         self.check_ports(&spec)?;
-        self.check_level(&spec)?;
         if let Some(cluster) = self.core.raft.snapshot().cluster() {
             disconnect::check(&spec, cluster.spec.heartbeat_period)?;
         }
         let missing: Vec<String> = unsupported(&spec).iter().map(ToString::to_string).collect();
         if missing.is_empty() { Ok(spec) } else { Err(Status::unimplemented(missing.join("; "))) }
-    }
-
-    /// Rejects schedules and routes while some managers are of an older version. They would run the
-    /// job at once, and ignore the routes.
-    fn check_level(&self, spec: &ServiceSpec) -> Result<(), Status> {
-        let snapshot = self.core.raft.snapshot();
-        let is_old = snapshot.cluster().is_some_and(|cluster| cluster.level < LEVEL);
-        if is_old && spec.is_scheduled() {
-            return Err(Status::failed_precondition(
-                "a job can have a schedule once all managers have this version: upgrade the others",
-            ));
-        }
-        if is_old && spec.is_routed() {
-            return Err(Status::failed_precondition(
-                "a service can have routes once all managers have this version: upgrade the others",
-            ));
-        }
-        Ok(())
     }
 
     /// Rejects published ports that nodes use among each other, because the service would receive
