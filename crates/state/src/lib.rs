@@ -3,7 +3,7 @@
 //! [`State::apply`] applies an entry of the log. Every replica must get the same result, also from
 //! old logs. So the function uses only the tables: no clock, random numbers, floats, hash order or
 //! settings. It applies a group of changes completely or not at all. The texts and rules in this
-//! crate are part of level 1 and change only with a new level.
+//! crate change only with a new level.
 //!
 //! A [`Snapshot`] is a view of the tables. Creating it takes constant time, and readers may keep
 //! it. A [`Batch`] lists the changes of one entry. `swarm-planner` decides which changes to

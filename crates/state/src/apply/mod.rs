@@ -80,9 +80,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         txn.change(change)
     })?;
     txn.close();
-    if txn.level > 1 {
-        txn.check_routes(first)?;
-    }
+    txn.check_routes(first)?;
     if txn.defers_ports {
         txn.check_deferred_ports(first)?;
     }

@@ -43,7 +43,7 @@ impl Txn {
         self.need_referenced(spec)?;
         let mut previous =
             PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
-        if self.level > 1 && is_scaled(old, spec) {
+        if is_scaled(old, spec) {
             previous.spec.mode = spec.mode;
         }
         // After a swap, the previous spec is the one that this update really replaces.
@@ -53,7 +53,7 @@ impl Txn {
         let service = Service {
             spec: spec.clone(),
             previous: Some(previous),
-            endpoint: self.retained_endpoint(old, spec),
+            endpoint: retained_endpoint(old, spec),
             update_status: None,
             job: self.next_run(replaced.as_ref().unwrap_or(old), spec),
             ..(**old).clone()
@@ -84,7 +84,7 @@ impl Txn {
         self.need_referenced(&spec)?;
         let previous = PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
         let mut service = Service {
-            endpoint: self.retained_endpoint(old, &spec),
+            endpoint: retained_endpoint(old, &spec),
             job: match *status == UpdateStatus::swapped() {
                 true => old.job,
                 false => self.same_run(old, &spec),
@@ -96,21 +96,6 @@ impl Txn {
         };
         service.meta.spec_version = spec_version;
         self.update(service, Writer::Planner)
-    }
-
-    /// The endpoint without the ports that the new spec gives up, so that another service can get them at
-    /// once. The planner works out the rest.
-    fn retained_endpoint(&self, old: &Service, spec: &ServiceSpec) -> Endpoint {
-        let mut endpoint = old.endpoint.clone();
-        let is_retained = |held: &PortConfig| {
-            spec.endpoint.ports.iter().any(|wanted| {
-                let is_same = wanted.published == held.published;
-                let is_chosen = wanted.published == 0 && wanted.target == held.target;
-                wanted.protocol == held.protocol && (is_same || is_chosen)
-            })
-        };
-        endpoint.ports.retain(|port| self.level == 1 || is_retained(port));
-        endpoint
     }
 
     /// An update runs a job again. A job with a schedule runs only when due, or when `force_update` changes;
@@ -197,12 +182,12 @@ impl Txn {
             for reference in &container.secrets {
                 let secret = self.need::<Secret>(reference.id)?;
                 let object = ObjectId::Secret(reference.id);
-                self.need_name(object, &secret.spec.annotations, &reference.name)?;
+                need_name(object, &secret.spec.annotations, &reference.name)?;
             }
             for reference in &container.configs {
                 let config = self.need::<Config>(reference.id)?;
                 let object = ObjectId::Config(reference.id);
-                self.need_name(object, &config.spec.annotations, &reference.name)?;
+                need_name(object, &config.spec.annotations, &reference.name)?;
             }
         }
         let mut ports = spec.endpoint.ports.iter();
@@ -231,19 +216,29 @@ impl Txn {
         }
         invalid("service needs ingress network, but no ingress network is present")
     }
+}
 
-    /// An older version keeps the references by its old name. Level 1 has no versions.
-    fn need_name(
-        &self,
-        object: ObjectId,
-        stored: &Annotations,
-        named: &str,
-    ) -> Result<(), Refusal> {
-        if stored.name == named || self.level > 1 && stored.had_name(named) {
-            return Ok(());
-        }
-        invalid(format!("{object} is named {:?}, the reference says {named:?}", stored.name))
+/// The endpoint without the ports that the new spec gives up, so that another service can get them at
+/// once. The planner works out the rest.
+fn retained_endpoint(old: &Service, spec: &ServiceSpec) -> Endpoint {
+    let mut endpoint = old.endpoint.clone();
+    let is_retained = |held: &PortConfig| {
+        spec.endpoint.ports.iter().any(|wanted| {
+            let is_same = wanted.published == held.published;
+            let is_chosen = wanted.published == 0 && wanted.target == held.target;
+            wanted.protocol == held.protocol && (is_same || is_chosen)
+        })
+    };
+    endpoint.ports.retain(is_retained);
+    endpoint
+}
+
+/// An older version keeps the references by its old name.
+fn need_name(object: ObjectId, stored: &Annotations, named: &str) -> Result<(), Refusal> {
+    if stored.name == named || stored.had_name(named) {
+        return Ok(());
     }
+    invalid(format!("{object} is named {:?}, the reference says {named:?}", stored.name))
 }
 
 /// Whether the update scales a service after a release that left the number of tasks alone. A rollback of that
