@@ -54,7 +54,8 @@ pub struct Entry {
     pub check: Option<HashCheck>,
 }
 
-/// The level this version writes and understands.
+/// The level this version writes and understands. No release has level 1: it stands for an older
+/// version in tests.
 pub const LEVEL: u32 = 2;
 
 static KNOWN: AtomicU32 = AtomicU32::new(LEVEL);

@@ -42,7 +42,7 @@ pub struct NodeDescription {
     pub underlay_mtu: u32,
     /// Obstacles to tasks on the host, one sentence each, for people.
     pub warnings: Vec<String>,
-    /// Ports, subnets and firewall of the host. Empty for a node of an older version.
+    /// Ports, subnets and firewall of the host.
     pub host: HostFacts,
     /// TCP port for calls of other nodes; 0 if the node does not listen.
     pub peer_port: u16,
