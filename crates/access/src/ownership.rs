@@ -1,14 +1,14 @@
 //! Which objects a deployer may use and change.
 //!
 //! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
-//! if a service with host powers uses it, because new content would run with these powers. A volume is
+//! if a service with host access uses it, because new content would run with this access. A volume is
 //! also reserved if any other service mounts it that the deployer may not change. Specs that a rollback
 //! can restore count too. A sidecar and its primary are only a deployer's together.
 
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::host_powers::service_host_powers;
+use swarm_types::host_access::service_host_access;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
@@ -75,8 +75,8 @@ fn overlap(left: &str, right: &str) -> bool {
 pub(crate) struct Ownership<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) state: &'a Snapshot,
-    /// Present and restorable specs with host powers.
-    powerful: Vec<&'a ServiceSpec>,
+    /// Present and restorable specs with host access.
+    with_host_access: Vec<&'a ServiceSpec>,
     /// Those of other stacks, and those with data that is not the deployer's.
     locked: Vec<&'a ServiceSpec>,
 }
@@ -87,11 +87,11 @@ impl<'a> Ownership<'a> {
         let previous = state.services().filter_map(|it| Some(&it.previous.as_ref()?.spec));
         let retained = state.deployments().flat_map(|it| it.retained_specs());
         let specs = present.chain(previous).chain(retained);
-        let (powerful, others): (Vec<_>, Vec<_>) =
-            specs.partition(|spec| !service_host_powers(spec).is_empty());
+        let (with_host_access, others): (Vec<_>, Vec<_>) =
+            specs.partition(|spec| !service_host_access(spec).is_empty());
         let (mut open, locked): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|spec| deploys(caller, spec.annotations.stack()));
-        let mut own = Self { caller, state, powerful, locked };
+        let mut own = Self { caller, state, with_host_access, locked };
         // A locked service reserves its volumes, which can lock further services.
         loop {
             let locked = open.extract_if(.., |spec| own.check_present_data(spec).is_err());
@@ -110,7 +110,8 @@ impl<'a> Ownership<'a> {
             return Err(self.caller.deny(format!("create {kind} {name}"), Grant::Advice(&advice)));
         }
         // The names of stack `shop_admin` begin with `shop_` too.
-        let stacks = self.powerful.iter().chain(&self.locked).map(|it| it.annotations.stack());
+        let stacks =
+            self.with_host_access.iter().chain(&self.locked).map(|it| it.annotations.stack());
         let longer = stacks.filter(|other| other.len() > stack.len() && has_prefix(name, other));
         for other in BTreeSet::from_iter(longer) {
             check_stack(self.caller, &format!("the name {name}"), other)?;
@@ -162,9 +163,10 @@ impl<'a> Ownership<'a> {
             spec.task.is_sidecar_of(&other.annotations.name)
                 || other.task.is_sidecar_of(&spec.annotations.name)
         };
-        let powerful = self.powerful.iter().find(is_joined).map(|it| (it, "has host access"));
+        let on_host =
+            self.with_host_access.iter().find(is_joined).map(|it| (it, "has host access"));
         let locked = || self.locked.iter().find(is_joined).map(|it| (it, "is not the deployer's"));
-        let Some((other, why)) = powerful.or_else(locked) else { return Ok(()) };
+        let Some((other, why)) = on_host.or_else(locked) else { return Ok(()) };
         let action = format!(
             "change or enter service {}: it shares namespaces with service {}, which {why}, now or \
              after a rollback",
@@ -178,7 +180,9 @@ impl<'a> Ownership<'a> {
         let (id, annotations) = (payload.id(), payload.annotations());
         let object = format!("{} {}", id.kind(), annotations.name);
         check_stack(self.caller, &object, payload.stack())?;
-        if let Some(user) = self.powerful.iter().find(|it| names_payload(it, id, annotations)) {
+        if let Some(user) =
+            self.with_host_access.iter().find(|it| names_payload(it, id, annotations))
+        {
             return Err(self.reserved(&object, user, "has host access"));
         }
         // A container has no grants, and keeps the routes that an admin has written.
@@ -242,9 +246,9 @@ impl<'a> Ownership<'a> {
         self.check_mount(name, stack, false)
     }
 
-    /// Whether a service with host powers has this secret or config.
-    pub(crate) fn is_needed_with_host_powers(&self, payload: ObjectId) -> bool {
-        self.powerful.iter().any(|spec| spec.task.payloads().any(|it| it == payload))
+    /// Whether a service with host access has this secret or config.
+    pub(crate) fn is_needed_with_host_access(&self, payload: ObjectId) -> bool {
+        self.with_host_access.iter().any(|spec| spec.task.payloads().any(|it| it == payload))
     }
 
     fn check_unreserved(&self, source: &str) -> Result<(), Denied> {
@@ -254,7 +258,9 @@ impl<'a> Ownership<'a> {
             let mut named = volume_sources(&spec.task);
             is_below(&spec.annotations.name) || named.any(|it| overlap(it, source) || is_below(it))
         };
-        for (specs, why) in [(&self.powerful, "has host access"), (&self.locked, "is for admins")] {
+        for (specs, why) in
+            [(&self.with_host_access, "has host access"), (&self.locked, "is for admins")]
+        {
             if let Some(user) = specs.iter().find(mounts) {
                 return Err(self.reserved(&format!("volume {source}"), user, why));
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::compose_labels::PROJECT;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
-use swarm_types::host_powers::service_host_powers;
+use swarm_types::host_access::service_host_access;
 use swarm_types::route::HostName;
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
@@ -37,8 +37,8 @@ pub(crate) fn check_write(
         Some(old) => check_unreserved(own, old, "change more than the replicas of")?,
         None => own.check_name("service", name, stack)?,
     }
-    if let Some(power) = service_host_powers(new).first() {
-        let action = format!("give {object} host access ({})", power.setting);
+    if let Some(access) = service_host_access(new).first() {
+        let action = format!("give {object} host access ({})", access.setting);
         return Err(own.caller.deny(action, ADMIN));
     }
     check_container_labels(own, old, new)?;
@@ -157,10 +157,10 @@ pub(crate) fn check_enter(own: &Ownership<'_>, task: &Template) -> Result<(), De
     check_networks(own, own.state, granted, &spec)
 }
 
-/// Refuses a service with host powers, or with data that is not the caller's.
+/// Refuses a service with host access, or with data that is not the caller's.
 fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Result<(), Denied> {
-    if let Some(power) = service_host_powers(spec).first() {
-        let (name, setting) = (&spec.annotations.name, &power.setting);
+    if let Some(access) = service_host_access(spec).first() {
+        let (name, setting) = (&spec.annotations.name, &access.setting);
         let action = format!("{verb} service {name}, which has host access ({setting})");
         return Err(own.caller.deny(action, ADMIN));
     }

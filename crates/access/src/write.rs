@@ -103,7 +103,7 @@ fn check_payload(
     let Some(new) = new else {
         // A deploy removes the older versions that no spec has.
         let is_unused = |old: &Object| {
-            old.annotations().version_of().is_some() && !own.is_needed_with_host_powers(old.id())
+            old.annotations().version_of().is_some() && !own.is_needed_with_host_access(old.id())
         };
         let present = old.filter(|old| !is_unused(old));
         return present.map_or(Ok(()), |old| own.check_payload(old));

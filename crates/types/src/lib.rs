@@ -19,7 +19,7 @@ pub mod dockerfile;
 pub mod health;
 mod history;
 pub mod host;
-pub mod host_powers;
+pub mod host_access;
 mod id;
 pub mod image;
 pub mod log;

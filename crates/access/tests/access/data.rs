@@ -131,7 +131,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
 }
 
 #[test]
-fn a_version_that_a_service_with_host_powers_uses_cannot_be_removed() {
+fn a_version_that_a_service_with_host_access_uses_cannot_be_removed() {
     let mut world = World::new();
     let mut version = named("shop_script.v1", "shop");
     version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());

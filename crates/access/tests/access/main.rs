@@ -4,7 +4,7 @@
 
 mod calls;
 mod data;
-mod host_powers;
+mod host_access;
 mod messages;
 mod problems;
 mod routes;

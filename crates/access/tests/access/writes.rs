@@ -274,7 +274,7 @@ fn shared_names_stay_on_the_networks_that_an_admin_has_chosen() {
 fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
     type Give = fn(&World, &mut ServiceSpec);
     let cases: [(&str, Give); 5] = [
-        ("host power", |_, it| bind(it, "/etc")),
+        ("host access", |_, it| bind(it, "/etc")),
         ("secret", |world, it| world.add_secret(it, "bank_data")),
         ("network", |world, it| world.join(it, "bank_data")),
         ("port", |_, it| publish(it, 22, PublishMode::Ingress)),

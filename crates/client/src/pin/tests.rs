@@ -88,7 +88,7 @@ async fn stack_keeps_digest_unless_resolve_is_requested() {
 }
 
 #[test]
-fn service_that_gets_its_first_host_power_keeps_no_image() {
+fn service_that_gets_host_access_keeps_no_image() {
     let plain = spec("other:1", "web:1");
     let mut privileged = spec("web:1", "web:1");
     container(&mut privileged).unwrap().privileged = true;

@@ -1,7 +1,7 @@
 //! Checks a new spec against its primary and its sidecars.
 
 use swarm_state::Snapshot;
-use swarm_types::host_powers::service_host_powers;
+use swarm_types::host_access::service_host_access;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec::sidecar::{MAX_CHAIN, SHAREABLE, service_of};
 
@@ -98,9 +98,9 @@ fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
                  order start-first"
             ));
         }
-        let reaches_host = service_host_powers(primary).iter().any(|it| it.is_escape);
+        let reaches_host = service_host_access(primary).iter().any(|it| it.is_escape);
         let joins_pid = sidecar.task.container().is_some_and(|it| service_of(&it.pid).is_some());
-        if reaches_host && joins_pid && service_host_powers(sidecar).is_empty() {
+        if reaches_host && joins_pid && service_host_access(sidecar).is_empty() {
             warnings.push(format!(
                 "service {own} sees the processes of service {name}, which has host access"
             ));

@@ -35,7 +35,7 @@ fn rig_with_mesh() -> Rig {
 }
 
 #[test]
-fn service_that_gets_its_first_host_power_keeps_no_digest() {
+fn service_that_gets_host_access_keeps_no_digest() {
     for (was_privileged, expected) in [(false, "a:1"), (true, "a:1@sha256:1")] {
         let mut rig = Rig::new(1);
         let mut files = stack([service("a", "a:1@sha256:1")]);

@@ -40,9 +40,9 @@ pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
         (Err(refusal), Err(_)) => return Err(refusal.into()),
     };
     project.warnings.iter().for_each(|warning| out.warn(warning));
-    let powers = host_powers(&project);
-    if !powers.is_empty() {
-        let lines = powers.join("\n  ");
+    let settings = host_access(&project);
+    if !settings.is_empty() {
+        let lines = settings.join("\n  ");
         out.warn(format_args!(
             "These files ask for host access on the nodes that run them:\n  {lines}"
         ));
@@ -50,14 +50,15 @@ pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
     Ok(out.line(project.to_yaml()?.trim_end())?)
 }
 
-/// A line for each host power of each service: `SERVICE: SETTING: EFFECT`.
-fn host_powers(project: &Project) -> Vec<String> {
+/// A line for each setting that gives a service host access: `SERVICE: SETTING: EFFECT`.
+fn host_access(project: &Project) -> Vec<String> {
     let mut lines = Vec::new();
     for (service, spec) in project.service_settings() {
         match spec {
             Ok(spec) => {
-                let powers = swarm_types::host_powers::service_host_powers(&spec).into_iter();
-                lines.extend(powers.map(|it| format!("{service}: {}: {}", it.setting, it.effect)));
+                let settings = swarm_types::host_access::service_host_access(&spec).into_iter();
+                lines
+                    .extend(settings.map(|it| format!("{service}: {}: {}", it.setting, it.effect)));
             }
             Err(error) => lines.push(format!("{service}: cannot be checked: {error}")),
         }
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_powers_are_listed_without_reading_secrets() {
+    fn host_access_is_listed_without_reading_secrets() {
         let text = "
 services:
   plain: {image: a, volumes: ['data:/data'], secrets: [key]}
@@ -88,7 +89,7 @@ volumes: {data: , root: {driver_opts: {type: none, device: /root, o: bind}}}
         let (dir, host) = (Path::new("/"), Environment::default());
         let project = swarm_compose::load(sources, dir, &host, Dialect::Stack, true).unwrap();
 
-        let lines = host_powers(&project);
+        let lines = host_access(&project);
 
         let mut settings: Vec<_> = lines.iter().map(|it| it.rsplit_once(": ").unwrap().0).collect();
         settings.sort_unstable();

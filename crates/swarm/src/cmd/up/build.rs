@@ -11,7 +11,7 @@ use std::process::Stdio;
 use anyhow::{Context, bail};
 use swarm_client::{BUILD_LABEL, Client, Consistency, Image};
 use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
-use swarm_types::host_powers::service_host_powers;
+use swarm_types::host_access::service_host_access;
 use swarm_types::image::ImageRef;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -141,13 +141,13 @@ pub(super) async fn mark(
 }
 
 /// The digest of the build without a tag that `service` takes over from `stored`. A deployer made that
-/// build, so it goes to no other service, and to none with host powers.
+/// build, so it goes to no other service, and to none with host access.
 fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
     // The image of an admin's build has a digest too, but its label has only the tag.
     if stored.annotations.name != service.spec.annotations.name
         || !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
         || service.networks.iter().any(|it| it.network == "host")
-        || !service_host_powers(&service.spec).is_empty()
+        || !service_host_access(&service.spec).is_empty()
     {
         return None;
     }

@@ -9,7 +9,7 @@ use super::form::{bad_label, first_bad, quote_value, too_long, twice};
 use crate::cdi::DeviceRequest;
 use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
 use crate::container_api;
-use crate::host_powers;
+use crate::host_access;
 use crate::image::ImageRef;
 use crate::signal;
 use crate::spec::container::{ContainerSpec, Device, HealthConfig, Ulimit};
@@ -55,7 +55,7 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
                remove the label, or this setting",
         found: |it| {
             it.api_role?;
-            let escape = host_powers::of_container(it).into_iter().find(|power| power.is_escape)?;
+            let escape = host_access::of_container(it).into_iter().find(|it| it.is_escape)?;
             Some(quote_value(&escape.setting))
         },
         breaks: |it| {

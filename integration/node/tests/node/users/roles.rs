@@ -150,7 +150,7 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     }
     assert_eq!(tagged(), before);
 
-    // The admin's file gives the service a host power, and names the admin's tag.
+    // The admin's file gives the service host access, and names the admin's tag.
     fs::write(at("built.yaml"), format!("{BUILT}\n    ipc: host")).unwrap();
     let up = format!("up -d --file {} --project-name blog", at("built.yaml").display());
     let _ = manager.swarm(&words(&up)).ok();

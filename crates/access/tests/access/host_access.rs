@@ -9,7 +9,7 @@ use swarm_types::{Change, Reason, TaskState};
 
 use crate::world::*;
 
-const HOST_POWERS: [(&str, Edit); 19] = [
+const HOST_ACCESS: [(&str, Edit); 19] = [
     ("gpus", |it| container(it).device_requests.extend(swarm_types::text::grammar::gpus("all"))),
     ("generic_resources gpu", |it| {
         it.task.resources.reservations.generic.extend(swarm_types::text::grammar::generic("gpu=1"))
@@ -46,9 +46,9 @@ const HOST_POWERS: [(&str, Edit); 19] = [
 ];
 
 #[test]
-fn only_an_admin_writes_host_powers() {
+fn only_an_admin_writes_host_access() {
     let world = World::new();
-    for (setting, edit) in HOST_POWERS {
+    for (setting, edit) in HOST_ACCESS {
         assert_spec(&world, edit, &format!("host access ({setting}"), setting);
     }
     let harmless: [Edit; 4] = [
@@ -61,8 +61,8 @@ fn only_an_admin_writes_host_powers() {
 }
 
 #[test]
-fn a_service_with_host_powers_can_only_be_scaled_and_restarted() {
-    for (setting, give) in HOST_POWERS {
+fn a_service_with_host_access_can_only_be_scaled_and_restarted() {
+    for (setting, give) in HOST_ACCESS {
         let mut world = World::new();
         world.apply(&[world.update("shop_web", give)]);
         let (service, task) = (world.service("shop_web").id, world.task("shop_web").id);
@@ -84,7 +84,7 @@ fn a_service_with_host_powers_can_only_be_scaled_and_restarted() {
 }
 
 #[test]
-fn a_rollback_does_not_bring_host_powers_back() {
+fn a_rollback_does_not_bring_host_access_back() {
     let mut world = World::new();
     world.apply(&[world.update("shop_agent", |it| *it = spec("shop_agent", "shop"))]);
     world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
@@ -110,13 +110,13 @@ fn an_older_task_with_a_host_port_cannot_be_entered() {
 }
 
 #[test]
-fn host_powers_of_a_sidecar_or_primary_reserve_both() {
-    for (powerful, other) in [("shop_web", "shop_side"), ("shop_side", "shop_web")] {
+fn host_access_of_a_sidecar_or_primary_reserves_both() {
+    for (privileged, other) in [("shop_web", "shop_side"), ("shop_side", "shop_web")] {
         let mut world = World::new();
         let mut sidecar = spec("shop_side", "shop");
         container(&mut sidecar).network_mode = "service:shop_web".into();
         world.apply(&[create(sidecar)]);
-        world.apply(&[world.update(powerful, |it| container(it).privileged = true)]);
+        world.apply(&[world.update(privileged, |it| container(it).privileged = true)]);
 
         let change = world.update(other, |it| container(it).args = vec!["evil".into()]);
 

@@ -1,4 +1,4 @@
-//! Host powers: the settings that give a container access to its host. Only an admin may write them.
+//! Host access: the settings that give a container access to its host. Only an admin may write them.
 //!
 //! The functions destructure each spec, so the compiler reports a new field that is not classified here.
 
@@ -38,7 +38,7 @@ const CDI_EFFECT: &str = "uses devices of its node, and their drivers";
 
 /// A setting by which a container reaches its host.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HostPower {
+pub struct HostAccess {
     /// Its key in a compose file, with its value if that matters, such as `cap_add SYS_ADMIN`.
     pub setting: String,
     /// What the container can do with it.
@@ -47,17 +47,17 @@ pub struct HostPower {
     pub is_escape: bool,
 }
 
-fn power(setting: impl Into<String>, effect: &'static str) -> HostPower {
-    HostPower { setting: setting.into(), effect, is_escape: false }
+fn access(setting: impl Into<String>, effect: &'static str) -> HostAccess {
+    HostAccess { setting: setting.into(), effect, is_escape: false }
 }
 
-fn escape(setting: impl Into<String>, effect: &'static str) -> HostPower {
-    HostPower { is_escape: true, ..power(setting, effect) }
+fn escape(setting: impl Into<String>, effect: &'static str) -> HostAccess {
+    HostAccess { is_escape: true, ..access(setting, effect) }
 }
 
-/// Returns the [`host_powers`] of the task spec, and the ports that the service publishes in host mode.
+/// Returns the [`host_access`] of the task spec, and the ports that the service publishes in host mode.
 #[must_use]
-pub fn service_host_powers(spec: &ServiceSpec) -> Vec<HostPower> {
+pub fn service_host_access(spec: &ServiceSpec) -> Vec<HostAccess> {
     let ServiceSpec {
         task,
         endpoint,
@@ -70,14 +70,14 @@ pub fn service_host_powers(spec: &ServiceSpec) -> Vec<HostPower> {
     } = spec;
     let ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let ports = ports.map(|port| {
-        power(format!("ports {} in mode host", port.target), "takes a port of its node")
+        access(format!("ports {} in mode host", port.target), "takes a port of its node")
     });
-    host_powers(task).into_iter().chain(ports).collect()
+    host_access(task).into_iter().chain(ports).collect()
 }
 
-/// The host powers of a task or container.
+/// The settings that give a task or container host access.
 #[must_use]
-pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
+pub fn host_access(task: &TaskSpec) -> Vec<HostAccess> {
     let TaskSpec {
         runtime: _,
         networks,
@@ -88,31 +88,31 @@ pub fn host_powers(task: &TaskSpec) -> Vec<HostPower> {
         force_update: _,
         references: _,
     } = task;
-    let mut powers = match task.container() {
+    let mut settings = match task.container() {
         Some(container) => of_container(container),
-        None => vec![power("a runtime other than a container", "is not confined")],
+        None => vec![access("a runtime other than a container", "is not confined")],
     };
     for resource in &resources.reservations.generic {
-        powers.push(escape(format!("generic_resources {}", resource.kind()), CDI_EFFECT));
+        settings.push(escape(format!("generic_resources {}", resource.kind()), CDI_EFFECT));
     }
     if networks.iter().any(|it| it.target == NetworkTarget::Host) {
-        powers.push(power("network host", "reaches everything that listens on its node"));
+        settings.push(access("network host", "reaches everything that listens on its node"));
     }
     if let Some(driver) = log_driver.as_ref().filter(|it| !FILE_LOG_DRIVERS.contains(&&*it.name)) {
         let effect = "writes to its node's log, or connects from its node";
-        powers.push(power(format!("logging {}", driver.name), effect));
+        settings.push(access(format!("logging {}", driver.name), effect));
     }
-    powers
+    settings
 }
 
-pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
+pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
     #[rustfmt::skip]
     let ContainerSpec {
         privileged, devices, pid, ipc, userns_mode, capability_add, privileges, oom_score_adj,
         ulimits, mounts, device_requests,
         // The runtime only accepts parameters of the container's own namespaces.
         sysctls: _,
-        // A sidecar has the powers of its primary. `access` checks both specs.
+        // A sidecar has the host access of its primary. `access` checks both specs.
         network_mode: _,
         image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
@@ -120,52 +120,52 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostPower> {
         pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, api_role: _,
         attached: _, domain_name: _,
     } = spec;
-    let mut powers = Vec::new();
+    let mut settings = Vec::new();
     if *privileged {
-        powers.push(escape("privileged", "as good as root on its node"));
+        settings.push(escape("privileged", "as good as root on its node"));
     }
     for device in devices {
-        powers.push(escape(format!("devices {}", device.source), "uses this device of its node"));
+        settings.push(escape(format!("devices {}", device.source), "uses this device of its node"));
     }
     for request in device_requests {
         let setting = match request.driver == cdi::DRIVER {
             true => format!("devices {}", request.ids.join(",")),
             false => "gpus".to_owned(),
         };
-        powers.push(escape(setting, CDI_EFFECT));
+        settings.push(escape(setting, CDI_EFFECT));
     }
     for (key, mode, effect) in [
         ("pid", pid, "sees and may end all processes of its node"),
         ("ipc", ipc, "reads and writes the shared memory of its node"),
     ] {
         let is_confined = mode.is_empty() || mode == SHAREABLE || service_of(mode).is_some();
-        powers.extend((!is_confined).then(|| escape(format!("{key} {mode}"), effect)));
+        settings.extend((!is_confined).then(|| escape(format!("{key} {mode}"), effect)));
     }
     if !userns_mode.is_empty() {
-        powers.push(power(format!("userns_mode {userns_mode}"), "has the users of its node"));
+        settings.push(access(format!("userns_mode {userns_mode}"), "has the users of its node"));
     }
-    powers.extend(capability_add.iter().filter_map(|name| of_capability(name)));
-    powers.extend(of_profiles(privileges));
+    settings.extend(capability_add.iter().filter_map(|name| of_capability(name)));
+    settings.extend(of_profiles(privileges));
     if *oom_score_adj < 0 {
-        powers.push(power("oom_score_adj", "lets the kernel kill other processes first"));
+        settings.push(access("oom_score_adj", "lets the kernel kill other processes first"));
     }
     for limit in ulimits.iter().filter(|it| HOST_ULIMITS.contains(&&*it.name.to_lowercase())) {
-        powers.push(power(format!("ulimits {}", limit.name), "can starve its node"));
+        settings.push(access(format!("ulimits {}", limit.name), "can starve its node"));
     }
-    powers.extend(mounts.iter().filter_map(of_mount));
-    powers
+    settings.extend(mounts.iter().filter_map(of_mount));
+    settings
 }
 
-fn of_capability(name: &str) -> Option<HostPower> {
+fn of_capability(name: &str) -> Option<HostAccess> {
     let name = name.to_ascii_uppercase();
     let name = name.strip_prefix("CAP_").unwrap_or(&name);
-    (!DEFAULT_CAPABILITIES.contains(&name)).then(|| HostPower {
+    (!DEFAULT_CAPABILITIES.contains(&name)).then(|| HostAccess {
         is_escape: ESCAPE_CAPABILITIES.contains(&name),
-        ..power(format!("cap_add {name}"), "a right that containers do not have")
+        ..access(format!("cap_add {name}"), "a right that containers do not have")
     })
 }
 
-fn of_profiles(privileges: &Privileges) -> impl Iterator<Item = HostPower> {
+fn of_profiles(privileges: &Privileges) -> impl Iterator<Item = HostAccess> {
     let Privileges { credential_spec, selinux, seccomp, apparmor_profile, no_new_privileges: _ } =
         privileges;
     let profiles = [
@@ -175,10 +175,10 @@ fn of_profiles(privileges: &Privileges) -> impl Iterator<Item = HostPower> {
         ("security_opt apparmor", !matches!(apparmor_profile.as_str(), "" | apparmor::DEFAULT)),
     ];
     let changed = profiles.into_iter().filter(|(_, is_changed)| *is_changed);
-    changed.map(|(setting, _)| power(setting, "changes a protection of its node"))
+    changed.map(|(setting, _)| access(setting, "changes a protection of its node"))
 }
 
-fn of_mount(mount: &Mount) -> Option<HostPower> {
+fn of_mount(mount: &Mount) -> Option<HostAccess> {
     let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
     let effect = match mount.kind {
         MountKind::Bind if mount.source.ends_with(".sock") => "controls what answers there",
@@ -191,5 +191,5 @@ fn of_mount(mount: &Mount) -> Option<HostPower> {
         }
         MountKind::Volume | MountKind::Tmpfs | MountKind::Image => return None,
     };
-    Some(power(format!("volumes {}", mount.source), effect))
+    Some(access(format!("volumes {}", mount.source), effect))
 }
