@@ -96,8 +96,6 @@ struct Stored {
     format: u32,
     node: String,
     cluster: String,
-    /// Absent in format 1, which only managers have.
-    #[serde(default)]
     role: Role,
     advertise: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,10 +106,9 @@ struct Stored {
     data_path: Option<DataPath>,
 }
 
-#[derive(Serialize, Deserialize, Clone, Copy, Default)]
+#[derive(Serialize, Deserialize, Clone, Copy)]
 #[serde(rename_all = "snake_case")]
 enum Role {
-    #[default]
     Manager,
     Worker,
 }
@@ -284,15 +281,13 @@ mod tests {
     }
 
     #[test]
-    fn first_format_is_read_as_manager() {
+    fn file_without_a_role_is_refused() {
         let id = "a".repeat(swarm_types::ID_LEN);
-        let first = format!(
-            "format = 1\nnode = \"{id}\"\ncluster = \"{id}\"\nadvertise = \"10.0.0.1:2377\"\n"
+        let text = format!(
+            "format = 2\nnode = \"{id}\"\ncluster = \"{id}\"\nadvertise = \"10.0.0.1:2377\"\n"
         );
 
-        let advertise = SocketAddr::from(([10, 0, 0, 1], 2377));
-        let part = Part::Manager { advertise, managers: Vec::new() };
-        assert_eq!(parse(&first).unwrap().part, part);
+        assert!(parse(&text).unwrap_err().contains("missing field `role`"));
     }
 
     #[test]
@@ -300,8 +295,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for text in [
             "",
-            "format = 1",
-            "format = 1\nnode = \"x\"\ncluster = \"y\"\nadvertise = \"1.2.3.4:1\"",
+            "format = 2",
+            "format = 2\nnode = \"x\"\ncluster = \"y\"\nrole = \"worker\"\nadvertise = \"1.2.3.4:1\"",
             "\0\0",
         ] {
             fs::write(dir.path().join(FILE), text).unwrap();
