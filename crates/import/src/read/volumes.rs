@@ -10,7 +10,7 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::nodes::{ImportedNode, nodes};
-use super::{Answers, Import, rows, text};
+use super::{Answers, Import, STOPPED_LABEL, rows, text};
 
 /// Prefix of the label on nodes that have the data of a service. The service's name follows.
 const DATA_LABEL_PREFIX: &str = "imported.";
@@ -110,6 +110,26 @@ impl Import {
             .then_some(needed.as_str())
     }
 
+    /// The names there of a stack's services that may need a constraint, but cannot get it: an earlier
+    /// import has stopped them, so no task shows their nodes. A volume of only one task is `single`,
+    /// and needs no constraint.
+    #[must_use]
+    pub fn unpinnable(&self, answers: &Answers, stack: &str) -> Vec<&str> {
+        let all: Vec<String> = self.answered.values().flat_map(mounted).collect();
+        let is_shared = |name: String| all.iter().filter(|it| **it == name).count() > 1;
+        let is_stopped = |spec: &Value| {
+            let there = rows(&answers.services).find(|it| it["Spec"]["Name"] == spec["Name"]);
+            there.is_some_and(|it| it["Spec"]["Labels"].get(STOPPED_LABEL).is_some())
+        };
+        let services = self.objects.services.iter().filter(|it| it.annotations.stack() == stack);
+        services
+            .filter_map(|it| self.answered.get(&it.annotations.name))
+            .filter(|spec| is_stopped(spec) && replicas(spec).is_some())
+            .filter(|spec| mounted(spec).into_iter().any(is_shared))
+            .map(|spec| text(&spec["Name"]))
+            .collect()
+    }
+
     /// Keeps the replicas of a service on the nodes with its data, by a node label and a constraint.
     /// The managers do that by themselves only for `single` volumes.
     pub(super) fn pin(&mut self, spec: &mut Value, holders: &BTreeSet<String>) {
@@ -155,6 +175,17 @@ pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<S
         }
     }
     holders
+}
+
+/// The local volumes of the first two tasks of a service. A volume that both mount is listed twice.
+fn mounted(spec: &Value) -> Vec<String> {
+    let mut names = Vec::new();
+    for slot in 1..=concurrency(spec).map_or(2, |tasks| tasks.min(2)) {
+        let sources = local_mounts(&spec["TaskTemplate"]).map(|mount| text(&mount["Source"]));
+        let each = sources.filter_map(|it| filled(it, text(&spec["Name"]), spec, Some(slot)));
+        names.extend(each.collect::<BTreeSet<_>>());
+    }
+    names
 }
 
 /// `None` for global services and jobs.
@@ -288,6 +319,29 @@ mod tests {
         assert_eq!(missing, Some("node.labels.imported.shop_db==true"));
         assert_eq!(import.missing_constraint(&earlier(json!({ SCOPE_LABEL: "per-node" }))), None);
         assert_eq!(import.missing_constraint(&import.objects.services[0]), None);
+    }
+
+    #[test]
+    fn stopped_replicas_that_share_a_volume_are_unpinnable() {
+        let check = |answers: &Answers, expected: &[&str]| {
+            let import = Import::read(answers);
+            assert_eq!(import.unpinnable(answers, "shop"), expected, "{}", answers.services);
+        };
+        let stopped = |source: &str, hosts: &[&str]| {
+            let mut answers = swarm(source, &[]);
+            answers.services[0]["PreviousSpec"] = swarm(source, hosts).services[0]["Spec"].clone();
+            answers.services[0]["Spec"]["Labels"][STOPPED_LABEL] = json!("");
+            answers
+        };
+
+        check(&stopped("pg", &["vm1", "vm3"]), &["shop_db"]);
+        check(&stopped("pg", &["vm1"]), &[]);
+        check(&stopped("pg-{{.Task.Slot}}", &["vm1", "vm3"]), &[]);
+        // No named volume.
+        check(&stopped("", &["vm1", "vm3"]), &[]);
+        // No import has stopped these.
+        check(&swarm("pg", &["vm1", "vm3"]), &[]);
+        check(&swarm("pg", &[]), &[]);
     }
 
     #[test]

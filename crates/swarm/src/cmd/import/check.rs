@@ -9,7 +9,7 @@ use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{Object, Stack};
 use swarm_import::deployed::Port;
-use swarm_import::read::{Import, ImportedVolume, StackFile};
+use swarm_import::read::{Answers, Import, ImportedVolume, StackFile};
 use swarm_import::script::{self, MISSING_VOLUME};
 use swarm_types::object::volume::SCOPE_LABEL;
 use swarm_types::spec::node::NodeSpec;
@@ -27,6 +27,30 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time between two looks at the reports.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Refuses to write a stack file that lacks the constraint of a stopped service. This check must run
+/// before the files are written, because the next import keeps them.
+pub(super) fn new_files(
+    found: &Import,
+    answers: &Answers,
+    files: &[StackFile],
+    dir: &Path,
+) -> anyhow::Result<()> {
+    for file in files {
+        let path = dir.join(file.file_name());
+        let names = found.unpinnable(answers, &file.stack);
+        anyhow::ensure!(
+            names.is_empty() || path.exists(),
+            "services could start on empty volumes: an earlier import has stopped {}, so no task \
+             shows which nodes have the data; restore {} from that import, or run `docker service \
+             rollback NAME` there, check that the tasks have their data, and import again; if a \
+             service runs here already, run `docker service rm NAME` there instead",
+            names.join(", "),
+            path.display()
+        );
+    }
+    Ok(())
+}
 
 /// Reads the stacks that the script in `dir` deploys. The files may be edited or from an earlier import.
 /// Refuses files with which a task could start on a node without its data.

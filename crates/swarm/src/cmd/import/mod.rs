@@ -75,6 +75,7 @@ pub(crate) async fn run(
     }
     let found = Found::read(&answers);
     let files = found.files();
+    check::new_files(&found, &answers, &files, &args.dir)?;
     write(&found, &files, &args.dir, out)?;
     if files.iter().any(|file| !found.volume_names(&file.stack).is_empty()) {
         out.note(
