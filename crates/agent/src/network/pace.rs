@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A pass is charged this many times its duration, so passes take 5 % of the time at most.
-const COST_FACTOR: u32 = 20;
-/// Highest charge for each endpoint on another node.
-const MAX_COST_PER_ENDPOINT: Duration = Duration::from_millis(4);
-/// Highest charge, and so the longest delay of a change. A stopping task waits 10 s for other nodes.
-const MAX_COST: Duration = Duration::from_secs(2);
+/// The rest after a pass is this many times its duration, so passes take 5 % of the time at most.
+const REST_FACTOR: u32 = 19;
+/// Longest rest for each endpoint on another node.
+const MAX_REST_PER_ENDPOINT: Duration = Duration::from_millis(4);
+/// Longest rest, and so the longest delay of a change. A stopping task waits 10 s for other nodes.
+const MAX_REST: Duration = Duration::from_secs(4);
 /// Size of the bucket.
 const BURST: Duration = Duration::from_secs(2);
 
@@ -31,10 +31,13 @@ impl Pace {
 
     /// Charges a pass from `start` to `now` over networks with `remote` endpoints on other nodes.
     pub(super) fn charge(&mut self, start: Instant, now: Instant, remote: usize) {
-        let by_size = MAX_COST_PER_ENDPOINT * u32::try_from(remote).unwrap_or(u32::MAX);
-        let cost = ((now - start) * COST_FACTOR).min(by_size).min(MAX_COST);
+        let by_size = MAX_REST_PER_ENDPOINT * u32::try_from(remote).unwrap_or(u32::MAX);
+        let took = now - start;
+        let rest = (took * REST_FACTOR).min(by_size).min(MAX_REST);
+        // The pass is no part of the rest: on an overloaded host it alone takes seconds.
+        let full_at = self.full_at.max(start) + took + rest;
         // Passes for this node's own tasks do not wait, so the debt needs a limit.
-        self.full_at = (self.full_at.max(start) + cost).min(now + BURST + cost);
+        self.full_at = full_at.min(now + BURST + rest);
     }
 
     /// The time to wait before the next pass.
@@ -70,8 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn delay_is_bounded_and_zero_without_other_nodes() {
-        assert_eq!(delays(500, 100_000)[99], 1500);
+    fn slow_passes_of_an_overloaded_host_get_the_longest_rest() {
+        for took in [500, 2000, 6000] {
+            assert_eq!(delays(took, 100_000)[99], 4000, "{took} ms");
+        }
+    }
+
+    #[test]
+    fn delay_is_zero_without_other_nodes() {
         assert_eq!(delays(500, 0), [0; 100]);
     }
 }
