@@ -149,8 +149,8 @@ impl Rule {
     pub(crate) fn comment(&self) -> String {
         let maps = self.inlines(0).flat_map(|(id, map)| map.create(Family::Inet, "", id));
         let rule = self.write(Message::new(NEWRULE, 0, &[]), 0);
-        let encoded: Vec<u8> = maps.chain([rule]).flat_map(|message| message.sealed(0)).collect();
-        format!("{COMMENT}{:016x}", crate::names::digest(&encoded))
+        let encoded: Vec<_> = maps.chain([rule]).map(|message| message.sealed(0)).collect();
+        format!("{COMMENT}{:016x}", crate::names::digest(&encoded.concat()))
     }
 
     /// Whether [`Rule::comment`] made the comment.
