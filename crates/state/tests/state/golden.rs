@@ -1,7 +1,7 @@
-//! The hash of a fixed history at level 1, frozen.
+//! The hash of a fixed history at each level, frozen.
 //!
-//! Replicas of different builds compare hashes and apply the same old logs: the figure may
-//! change only together with a new level, which leaves this one as it is.
+//! Replicas of different builds compare hashes and apply the same old logs. So a change of the
+//! hash needs a new level, which leaves these figures as they are.
 
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::PublishMode;
@@ -9,7 +9,11 @@ use swarm_types::*;
 
 use crate::kit::*;
 
-const LEVEL_1: &str = "542446b7ab6955b392ab5afc37df12195fe8e10a73f82c13cbb3fc143f75fc0a";
+/// By level, from 1.
+const HASHES: [&str; LEVEL as usize] = [
+    "542446b7ab6955b392ab5afc37df12195fe8e10a73f82c13cbb3fc143f75fc0a",
+    "c6ee75e7f2010973d2b79bae79f5c890a840e7224550576f2f8f7f75e70512a2",
+];
 
 /// Returns an id that depends only on this number.
 fn id<T: FreshId>(number: u32) -> T {
@@ -61,9 +65,8 @@ fn history() -> Vec<Vec<Change>> {
     ]
 }
 
-#[test]
-fn hash_of_level_1_is_stable() {
-    let mut world = World { level: 1, ..World::new() };
+fn hash_at(level: u32) -> String {
+    let mut world = World { level, ..World::new() };
     let mut refused = Vec::new();
     for (number, changes) in (100..).zip(history()) {
         world.at += 1_000;
@@ -72,6 +75,10 @@ fn hash_of_level_1_is_stable() {
         refused.extend(result.is_err().then_some(number));
     }
     assert_eq!(refused, [113, 114]);
-    let hash: String = world.view().hash().iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hash, LEVEL_1);
+    world.view().hash().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn hash_of_each_level_is_stable() {
+    assert_eq!(Vec::from_iter((1..=LEVEL).map(hash_at)), HASHES);
 }
