@@ -35,7 +35,7 @@ impl Deployed {
         }
     }
 
-    /// Whether one of the services mounts the volume.
+    /// Returns true if a deployed service mounts `volume`.
     #[must_use]
     pub fn needs(&self, volume: &ImportedVolume) -> bool {
         self.sources.contains(&volume.name) || !self.ids.is_disjoint(&volume.services)
@@ -45,8 +45,8 @@ impl Deployed {
 /// A port of the routing mesh.
 pub type Port = (Protocol, u16);
 
-/// The ports of a stack's services on which dockerd listens until these services stop there. Empty if
-/// another process listens on one of their ports, because that conflict will stay.
+/// Returns the ingress ports of `specs` that dockerd holds now, and will release when the import stops
+/// its services. Returns no port if another process holds one, because the deploy would still fail.
 #[must_use]
 pub fn ports_of_docker(import: &Import, specs: &[&ServiceSpec], nodes: &[Node]) -> Vec<Port> {
     let moves =

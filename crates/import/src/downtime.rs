@@ -48,10 +48,10 @@ pub struct Downtime {
 impl Downtime {
     /// Selects the services to stop in the Docker swarm, and the jobs to wait for:
     ///
-    /// - Those that use a copied volume.
-    /// - Before a deploy, those that write to a mount and will run here, or share that mount with a
-    ///   service here. Two databases would corrupt a shared folder.
-    /// - Before a deploy on shared hosts, those that publish ports and will run here. Only one swarm can
+    /// - Users of a copied volume.
+    /// - Before a deploy: writers of a mount, if the import deploys them or another user of the mount.
+    ///   Two databases would corrupt a shared folder.
+    /// - Before a deploy on shared hosts: deployed services with published ports. Only one swarm can
     ///   bind a port.
     pub fn new(services: &Value, copies: Vec<Copy>, deployed: &Deployed, deploy: Deploy) -> Self {
         let users: BTreeSet<&str> =
@@ -78,7 +78,7 @@ impl Downtime {
         Self { copies, services: stopped, jobs }
     }
 
-    /// Whether there is nothing to stop, to wait for or to copy.
+    /// Returns true if the import stops no service, waits for no job and copies no volume.
     pub fn is_empty(&self) -> bool {
         self.copies.is_empty() && self.services.is_empty() && self.jobs.is_empty()
     }

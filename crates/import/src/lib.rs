@@ -2,7 +2,8 @@
 //!
 //! [`docker`] calls the API of that swarm, [`read`] turns its answers into compose files, and
 //! [`script`] writes the commands that deploy them. [`secrets`] and [`volumes`] copy data, and
-//! [`downtime`] stops the services there meanwhile. [`deployed`] limits both to what the files deploy.
+//! [`downtime`] stops the services there meanwhile. [`deployed`] lists the services that the compose
+//! files deploy: other services keep running in the Docker swarm.
 //!
 //! The command has the options, the questions and the order of the steps. It only prints errors
 //! and never tells them apart, so this crate returns `anyhow::Error`.

@@ -91,8 +91,8 @@ failed=
     text + "[ -z \"$failed\" ] || { echo \"failed:$failed\" >&2; exit 1; }\n"
 }
 
-/// Whether a script labels the nodes that have the data of services now, and no others. It may be
-/// from an earlier import, and tasks may have moved since.
+/// Returns true if `script` sets each data label on exactly the nodes that have the data. A script
+/// from an earlier import can be wrong, because tasks may have moved since.
 #[must_use]
 pub fn labels_data_nodes(import: &Import, script: &str) -> bool {
     import.data_labels().into_iter().all(|key| {

@@ -54,8 +54,8 @@ pub struct Entry {
     pub check: Option<HashCheck>,
 }
 
-/// The level this version writes and understands. No release has level 1: it stands for an older
-/// version in tests.
+/// The level this version writes and understands. Level 1 was never released. Tests use it to
+/// simulate an older version.
 pub const LEVEL: u32 = 2;
 
 static KNOWN: AtomicU32 = AtomicU32::new(LEVEL);

@@ -180,8 +180,8 @@ pub(super) async fn reported(copied: &[ImportedVolume], client: &Client) -> anyh
     }
 }
 
-/// Waits until no node reports a listener on these ports. Before that, the managers refuse them. After
-/// the deadline the script runs all the same: it deploys the other stacks, and its error names the port.
+/// Waits until no node reports a listener on `ports`, because managers refuse to publish a port in use.
+/// A timeout is no error: the script can still deploy the other stacks, and then reports the port.
 pub(super) async fn released(ports: &[Port], client: &Client) -> anyhow::Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     let listens = |node: &Node| ports.iter().any(|it| node.description.host.listens(it.0, it.1));
