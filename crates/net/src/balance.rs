@@ -10,11 +10,14 @@ use crate::netlink::nft::expr::Expr;
 /// other names: with thousands of maps that takes half a minute.
 const MAX_BACKEND_RULES: u32 = 8;
 
-/// The rules of a chain that distributes connections to these tasks, starting with the first one.
-pub(crate) fn rules(tasks: &[IpAddr]) -> Vec<Rule> {
+/// The rules of `chain`, which distributes connections to these tasks. A new chain starts with the
+/// first one.
+pub(crate) fn rules(chain: &str, tasks: &[IpAddr]) -> Vec<Rule> {
     let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     if count > MAX_BACKEND_RULES {
-        return vec![Rule(vec![Expr::Balance(tasks.to_vec())])];
+        // A packet that passes during a commit can see the old rule with the new map, and find no slot.
+        let targets = [Expr::balance(chain, tasks.to_vec()), Expr::TranslateTo(tasks[0])];
+        return targets.map(|target| Rule(vec![target])).into();
     }
     in_turn(tasks.len(), tasks.iter().map(|task| Expr::TranslateTo(*task)))
 }
@@ -41,8 +44,8 @@ mod tests {
         let to = |place: usize| Expr::TranslateTo(tasks[place]);
 
         let three = [vec![Expr::EveryNth(3), to(0)], vec![Expr::EveryNth(2), to(1)], vec![to(2)]];
-        assert_eq!(rules(&tasks[..3]), three.map(Rule));
-        assert_eq!(rules(&tasks[..8]).len(), 8);
-        assert_eq!(rules(&tasks), [Rule(vec![Expr::Balance(tasks.clone())])]);
+        assert_eq!(rules("c", &tasks[..3]), three.map(Rule));
+        assert_eq!(rules("c", &tasks[..8]).len(), 8);
+        assert_eq!(rules("c", &tasks)[0], Rule(vec![Expr::balance("c", tasks.clone())]));
     }
 }

@@ -65,7 +65,7 @@ pub(crate) enum Op {
 pub(crate) enum Change {
     AddTable,
     DeleteTable,
-    AddMap(Map),
+    AddMap(Map<'static>),
     AddChain(Chain),
     ClearChain(&'static str),
     AddRule(&'static str, Rule),

@@ -28,7 +28,7 @@ const PEERS: &str = "peers";
 /// The map of hardware addresses that users chose to the addresses of their containers.
 const SENDERS: &str = "senders";
 /// All maps and sets. Their keys differ in length.
-pub(crate) const MAPS: [Map; 4] = [
+pub(crate) const MAPS: [Map<'static>; 4] = [
     Map { name: PORTS, key: Type::PORT, value: Some(Type::SOCKET) },
     Map { name: PORTS_AT, key: Type::PORT_AT, value: Some(Type::SOCKET) },
     Map { name: PEERS, key: Type::ADDRESS, value: None },

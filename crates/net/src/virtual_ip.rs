@@ -67,7 +67,7 @@ pub(crate) fn none() -> Table {
 /// A table with every kind of rule that [`table`] makes.
 pub(crate) fn sample() -> Table {
     let address = Ipv4Addr::new(10, 0, 0, 1);
-    let balance = vec![Rule(vec![Expr::Balance(vec![address.into()])])];
+    let balance = vec![Rule(vec![Expr::balance("output", vec![address.into()])])];
     let refuse = vec![Rule(vec![Expr::New, Expr::ToOneOf(vec![address.into()]), Expr::Reject])];
     let chains = vec![
         RuleChain::base("output", "nat", Hook::Output, -100, balance),
@@ -99,7 +99,7 @@ fn round(task: &str, address: IpAddr, mut backends: Vec<IpAddr>) -> Vec<Rule> {
     };
     let first = seed % u64::try_from(backends.len()).unwrap_or(1);
     backends.rotate_left(usize::try_from(first).unwrap_or_default());
-    balance::rules(&backends)
+    balance::rules(&chain_of(address), &backends)
 }
 
 #[cfg(test)]

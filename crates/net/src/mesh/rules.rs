@@ -207,7 +207,7 @@ fn distribute(
     chains.extend(ports.iter().map(|(port, tasks)| RuleChain {
         name: chain_of(port),
         hook: None,
-        rules: balance::rules(tasks),
+        rules: balance::rules(&chain_of(port), tasks),
     }));
     chains
 }

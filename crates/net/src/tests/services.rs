@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
@@ -90,7 +90,7 @@ fn a_virtual_address_leads_to_all_that_serve() {
     for stream in &mut open {
         assert_eq!(question(stream).unwrap(), CALLER.to_string());
     }
-    let backends = || -> BTreeSet<std::net::IpAddr> {
+    let backends = || -> BTreeSet<IpAddr> {
         within(Some(&caller.netns), || {
             let mut nft = crate::netlink::Socket::open().unwrap();
             let all = conntrack::connections(&mut nft, conntrack::Filter::All).unwrap();
@@ -121,6 +121,59 @@ fn a_virtual_address_leads_to_all_that_serve() {
     one.apply(&[&back]).unwrap();
     let refused = within(Some(&caller.netns), || TcpStream::connect(web));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+}
+
+/// No task runs. Conntrack shows where each datagram went.
+#[test]
+fn large_service_gives_each_task_a_turn_after_every_change() {
+    let lan = Lan::new();
+    let (mut one, two) = (lan.node(1), lan.node(2));
+    let (mut back, caller) = caller_with_remote_task(&one, &two);
+    let port = std::cell::Cell::new(1000);
+    let turns = |count: usize| {
+        port.set(port.get() + 1);
+        let port = port.get();
+        within(Some(&caller.netns), || {
+            let open = |_| UdpSocket::bind("0.0.0.0:0").unwrap();
+            let sockets: Vec<_> = (0..count).map(open).collect();
+            for socket in &sockets {
+                socket.send_to(b"?", (VIRTUAL, port)).unwrap();
+            }
+            let all = conntrack::connections(&mut Socket::open().unwrap(), conntrack::Filter::All);
+            let all = all.unwrap().into_iter().filter(|flow| flow.call.to.1 == port);
+            BTreeSet::from_iter(all.map(|flow| flow.reply.from.0))
+        })
+    };
+    let map = || {
+        let read = || nft::elements(&mut Socket::open().unwrap(), "swarm-vip", "tasks-10.1.1.2");
+        within(Some(&caller.netns), read).unwrap().map(BTreeSet::from_iter)
+    };
+
+    // The last number of each address, and how many elements the change may write.
+    for (tasks, written) in
+        [(12..60, 48), (13..60, 1), (13..61, 1), (15..63, 2), (15..18, 0), (15..24, 9)]
+    {
+        let tasks = tasks.map(|last| Ipv4Addr::new(10, 1, 1, last));
+        let task = |at: Ipv4Addr| (at, endpoint(&two, &at.to_string(), "web"));
+        let before = map().unwrap_or_default();
+        back.endpoints.retain(|address, _| *address == CALLER);
+        back.endpoints.extend(tasks.clone().map(task));
+        one.apply(&[&back]).unwrap();
+
+        let expected = BTreeSet::from_iter(tasks.map(IpAddr::V4));
+        assert_eq!(turns(expected.len()), expected);
+        assert_eq!(map().is_some(), expected.len() > 8);
+        assert_eq!(map().unwrap_or_default().difference(&before).count(), written);
+    }
+
+    // A full comparison restores a slot that another program has removed.
+    let whole = map().unwrap();
+    let slot = nft::delete_element("swarm-vip", "tasks-10.1.1.2", &3_u32.to_ne_bytes());
+    within(Some(&caller.netns), || nft::batch(&mut Socket::open().unwrap(), vec![slot]).unwrap());
+    one.start();
+    one.apply(&[&back]).unwrap();
+    assert_eq!(map().unwrap().len(), whole.len());
+    assert_eq!(turns(9).len(), 9);
 }
 
 /// Each change arrives alone, so the node writes only the difference.

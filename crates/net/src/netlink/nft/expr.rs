@@ -90,8 +90,9 @@ pub(crate) enum Expr {
     TranslateToPort(Ipv4Addr, u16),
     /// Matches every n-th packet that reaches the rule.
     EveryNth(u32),
-    /// Translates the destination to each of these addresses in turn. They are all IPv4, or all IPv6.
-    Balance(Vec<IpAddr>),
+    /// Translates the destination to each of these addresses in turn. They are distinct, and all IPv4
+    /// or all IPv6. [`super::Table`] keeps them in a map with this name, which is unique in the table.
+    Balance(String, Vec<IpAddr>),
     /// Translates the source to this address.
     TranslateFrom(Ipv4Addr),
     /// Translates the source to the address that the sender's hardware address contains, see
@@ -145,7 +146,7 @@ pub(crate) enum Expr {
 pub(crate) struct Rule(pub(crate) Vec<Expr>);
 
 impl Rule {
-    /// Identifies the rule by a hash (FNV-1a) of its encoded form.
+    /// Identifies the rule by a hash (FNV-1a) of its encoded form, without the elements of named maps.
     pub(crate) fn comment(&self) -> String {
         let maps = self.inlines(0).flat_map(|(id, map)| map.create(Family::Inet, "", id));
         let rule = self.write(Message::new(NEWRULE, 0, &[]), 0);
@@ -170,6 +171,11 @@ impl Rule {
 }
 
 impl Expr {
+    /// The [`Expr::Balance`] of a chain.
+    pub(crate) fn balance(chain: &str, addresses: Vec<IpAddr>) -> Self {
+        Self::Balance(format!("{}{chain}", super::slots::PREFIX), addresses)
+    }
+
     /// The map that belongs to the expression.
     fn inline(&self) -> Option<Inline> {
         let marks = |senders: &[(Mac, u32)]| {
@@ -221,12 +227,6 @@ impl Expr {
                 };
                 let ports = ports.iter().map(lead).collect();
                 Inline { key: Type::PORT, elements: Elements::Values(Type::IPV6_SOCKET, ports) }
-            }
-            Self::Balance(addresses) => {
-                let turns = (0_u32..).zip(addresses);
-                let turns = turns.map(|(turn, ip)| (host_order(turn), octets(*ip)));
-                let elements = Elements::Values(type_of(addresses), turns.collect());
-                Inline { key: Type::INTEGER, elements }
             }
             Self::ZoneBySender(senders) | Self::MarkBySender(senders) => marks(senders),
             _ => return None,
@@ -330,10 +330,10 @@ impl Expr {
             Self::TranslateIpv6Ports(_) => {
                 nat_ipv6_with_port(find(port_in_register(list), Some(REGISTER)))
             }
-            Self::Balance(addresses) => {
+            Self::Balance(map, addresses) => {
                 let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
                 let is_ipv6 = addresses.iter().any(IpAddr::is_ipv6);
-                nat(find(turn(list, count), Some(REGISTER)), DESTINATION_NAT, is_ipv6)
+                nat(value_in(turn(list, count), map), DESTINATION_NAT, is_ipv6)
             }
             Self::ZoneBySender(_) => {
                 let zone = find(payload(list, 0, 6, 6, 0), Some(REGISTER));

@@ -7,7 +7,7 @@ use super::super::message::Message;
 use super::{DATA_VALUE, Family, LIST_ELEM, NEWSET, NEWSETELEM};
 
 /// Maximum number of elements in one message: the kernel accepts lists of at most 64 KiB.
-const PART: usize = 1000;
+pub(super) const PART: usize = 1000;
 
 /// The type of a key or value, as `nft` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -17,8 +17,6 @@ pub(crate) struct Type {
 }
 
 impl Type {
-    /// A number in this host's byte order.
-    pub(super) const INTEGER: Self = Self { number: 4, length: 4 };
     pub(crate) const ADDRESS: Self = Self { number: 7, length: 4 };
     pub(super) const IPV6_ADDRESS: Self = Self { number: 8, length: 16 };
     /// IPv6 address and port, the port padded to 4 bytes.
@@ -42,10 +40,6 @@ impl Type {
     /// Bytes of a key or value.
     pub(crate) const fn length(self) -> usize {
         self.length as usize
-    }
-
-    fn is_in_host_order(self) -> bool {
-        self == Self::INTEGER || self == Self::MARK
     }
 }
 
@@ -96,9 +90,9 @@ impl Inline {
         const MAP: u32 = 1 << 3;
         const VERDICT: u32 = 0xffff_ff00;
         const BYTE_ORDER: u8 = 0;
-        let order = if self.key.is_in_host_order() { 1_u32 } else { 2 };
+        const NETWORK_ORDER: u32 = 2;
         let mut userdata = vec![BYTE_ORDER, 4];
-        userdata.extend(order.to_ne_bytes());
+        userdata.extend(NETWORK_ORDER.to_ne_bytes());
         let (flag, data) = match &self.elements {
             Elements::Keys(_) => (0, None),
             Elements::Chains(_) => (MAP, Some((VERDICT, 16))),

@@ -8,6 +8,7 @@ mod encode;
 pub(crate) mod expr;
 mod inline;
 mod read;
+mod slots;
 mod table;
 
 use std::io;
@@ -35,6 +36,8 @@ const GETRULE: u16 = SUBSYSTEM | 7;
 const DELCHAIN: u16 = SUBSYSTEM | 5;
 const DELRULE: u16 = SUBSYSTEM | 8;
 const NEWSET: u16 = SUBSYSTEM | 9;
+const GETSET: u16 = SUBSYSTEM | 10;
+const DELSET: u16 = SUBSYSTEM | 11;
 const NEWSETELEM: u16 = SUBSYSTEM | 12;
 const GETSETELEM: u16 = SUBSYSTEM | 13;
 const DELSETELEM: u16 = SUBSYSTEM | 14;
@@ -176,17 +179,21 @@ pub(crate) fn delete_rules(
 
 /// A map or set that exists apart from the rules that use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Map {
-    pub(crate) name: &'static str,
+pub(crate) struct Map<'a> {
+    pub(crate) name: &'a str,
     pub(crate) key: Type,
     /// `None` for a set.
     pub(crate) value: Option<Type>,
 }
 
 /// Adds a map or set, with the types that `nft` shows.
-pub(crate) fn add_map(table: &str, map: &Map) -> Message {
+pub(crate) fn add_map(table: &str, map: &Map<'_>) -> Message {
+    map_in(Family::Inet, table, map)
+}
+
+fn map_in(family: Family, table: &str, map: &Map<'_>) -> Message {
     const MAP: u32 = 8;
-    let set = Message::new(NEWSET, NLM_F_ACK | NLM_F_CREATE, &Family::Inet.generic())
+    let set = Message::new(NEWSET, NLM_F_ACK | NLM_F_CREATE, &family.generic())
         .text(1, table)
         .text(2, map.name)
         .be32(4, map.key.number)
@@ -199,6 +206,11 @@ pub(crate) fn add_map(table: &str, map: &Map) -> Message {
 }
 
 pub(crate) fn add_elements(table: &str, map: &str, elements: &[Element]) -> Message {
+    let message = Message::new(NEWSETELEM, NLM_F_ACK | NLM_F_CREATE, &Family::Inet.generic());
+    element_list(message.text(1, table).text(2, map), elements)
+}
+
+fn element_list(message: Message, elements: &[Element]) -> Message {
     let list = |list: Message| {
         elements.iter().fold(list, |list, (key, data)| {
             list.nest(LIST_ELEM, |element| {
@@ -210,10 +222,7 @@ pub(crate) fn add_elements(table: &str, map: &str, elements: &[Element]) -> Mess
             })
         })
     };
-    Message::new(NEWSETELEM, NLM_F_ACK | NLM_F_CREATE, &Family::Inet.generic())
-        .text(1, table)
-        .text(2, map)
-        .nest(3, list)
+    message.nest(3, list)
 }
 
 fn keyed(kind: u16, flags: u16, table: &str, map: &str, key: &[u8]) -> Message {

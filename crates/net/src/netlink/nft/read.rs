@@ -8,7 +8,8 @@ use rtnetlink::packet_core::NLM_F_DUMP;
 use super::super::message::{Answer, Message, attributes, find, number, text};
 use super::super::socket::Socket;
 use super::{
-    DATA_VALUE, Element, Family, GETCHAIN, GETGEN, GETRULE, GETSETELEM, LIST_ELEM, NEWGEN, keyed,
+    DATA_VALUE, Element, Family, GETCHAIN, GETGEN, GETRULE, GETSET, GETSETELEM, LIST_ELEM, NEWGEN,
+    keyed,
 };
 
 /// A chain in the kernel.
@@ -124,15 +125,33 @@ fn drops_all(expressions: &[u8]) -> bool {
     false
 }
 
+/// The names of all maps and sets of a table, which must exist.
+pub(super) fn map_names(
+    socket: &mut Socket,
+    family: Family,
+    table: &str,
+) -> io::Result<Vec<String>> {
+    let all = dump(socket, || Message::new(GETSET, NLM_F_DUMP, &family.generic()).text(1, table))?;
+    Ok(all.iter().map(|answer| text(find(tail(answer), 2)).to_owned()).collect())
+}
+
 /// The elements of a map; `None` if the map does not exist.
 pub(crate) fn elements(
     socket: &mut Socket,
     table: &str,
     map: &str,
 ) -> io::Result<Option<Vec<Element>>> {
-    let question = || {
-        Message::new(GETSETELEM, NLM_F_DUMP, &Family::Inet.generic()).text(1, table).text(2, map)
-    };
+    elements_in(socket, Family::Inet, table, map)
+}
+
+pub(super) fn elements_in(
+    socket: &mut Socket,
+    family: Family,
+    table: &str,
+    map: &str,
+) -> io::Result<Option<Vec<Element>>> {
+    let question =
+        || Message::new(GETSETELEM, NLM_F_DUMP, &family.generic()).text(1, table).text(2, map);
     match dump(socket, question) {
         Ok(all) => Ok(Some(all.iter().flat_map(|answer| parse_elements(tail(answer))).collect())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -8,6 +8,9 @@ use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE};
 
 use super::super::message::Message;
 use super::super::socket::Socket;
+use super::expr::Expr;
+use super::read::{elements_in, map_names};
+use super::slots::{self, Slots};
 use super::{
     DELCHAIN, DELTABLE, Family, FoundChain, Hook, NEWCHAIN, NEWRULE, NEWSET, NEWTABLE, OwnChains,
     Rule, Type, batch, commented, delete_rules, own_rules,
@@ -15,8 +18,10 @@ use super::{
 
 /// The name of a set that rules fill, and the type of its keys.
 type Set = (&'static str, Type);
+/// Named maps by their names.
+type Maps<'a> = BTreeMap<&'a str, Slots<'a>>;
 
-/// A table with only chains and rules. Without chains it should not exist.
+/// A table with chains, rules, and the maps of these rules. Without chains it should not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) family: Family,
@@ -87,7 +92,7 @@ impl Table {
     }
 
     fn write(&self, socket: &mut Socket, found: &OwnChains, sets: &[Set]) -> io::Result<bool> {
-        let changes = self.changes(found, sets);
+        let changes = self.changes(socket, found, sets)?;
         if changes.is_empty() {
             return Ok(false);
         }
@@ -106,14 +111,30 @@ impl Table {
     }
 
     /// Like [`Table::sync`], for a namespace that has the table `before`. If only rules differ, it
-    /// replaces those of the changed chains without reading the kernel.
+    /// replaces those of the changed chains, and reads only the changed maps.
     pub(crate) fn update(&self, socket: &mut Socket, before: &Self) -> io::Result<()> {
-        let replaced = self.replacements(before).filter(|changes| !changes.is_empty());
-        // A batch that fails changes nothing. Another program may have removed a chain.
-        if replaced.is_some_and(|changes| batch(socket, changes).is_ok()) {
-            return Ok(());
+        let (old, mut new) = (before.maps(), self.maps());
+        if let Some(rules) = self.replacements(before).filter(|_| old.keys().eq(new.keys())) {
+            new.retain(|name, map| old[name] != *map);
+            let mut changes = fill(socket, &new)?;
+            changes.extend(rules);
+            // A batch that fails changes nothing. Another program may have removed a chain.
+            if !changes.is_empty() && batch(socket, changes).is_ok() {
+                return Ok(());
+            }
         }
         self.sync(socket).map(drop)
+    }
+
+    /// The named maps of the rules.
+    fn maps(&self) -> Maps<'_> {
+        let rules = self.chains.iter().flat_map(|chain| &chain.rules);
+        let (family, table) = (self.family, self.name);
+        let maps = rules.flat_map(|rule| &rule.0).filter_map(|expr| match expr {
+            Expr::Balance(name, addresses) => Some(Slots { family, table, name, addresses }),
+            _ => None,
+        });
+        maps.map(|map| (map.name, map)).collect()
     }
 
     /// Messages that change the rules of `before` to these; `None` if the chains differ.
@@ -135,12 +156,17 @@ impl Table {
     }
 
     /// Messages that change `found` to this table.
-    fn changes(&self, found: &OwnChains, sets: &[Set]) -> Vec<Message> {
+    fn changes(
+        &self,
+        socket: &mut Socket,
+        found: &OwnChains,
+        sets: &[Set],
+    ) -> io::Result<Vec<Message>> {
         if self.chains.is_empty() {
             let there = !found.is_empty();
-            return there.then(|| self.message(DELTABLE, 0)).into_iter().collect();
+            return Ok(there.then(|| self.message(DELTABLE, 0)).into_iter().collect());
         }
-        let mut changes = self.create(sets);
+        let (mut changes, maps) = (self.create(sets), self.maps());
         let misfit =
             |chain: &RuleChain| found.get(&chain.name).is_some_and(|(found, _)| !chain.is(found));
         if self.chains.iter().any(misfit) {
@@ -148,11 +174,22 @@ impl Table {
             // table.
             changes.push(self.message(DELTABLE, 0));
             changes.extend(self.create(sets));
+            changes.extend(maps.values().flat_map(|map| map.changes(None)));
             changes.extend(self.repair(&OwnChains::new()));
-            return changes;
+            return Ok(changes);
         }
-        let repairs = self.repair(found);
-        if repairs.is_empty() { repairs } else { changes.into_iter().chain(repairs).collect() }
+        let (elements, mut rules) = (fill(socket, &maps)?, self.repair(found));
+        if !rules.is_empty() && !found.is_empty() {
+            let is_surplus =
+                |name: &&String| name.starts_with(slots::PREFIX) && !maps.contains_key(&name[..]);
+            let names = map_names(socket, self.family, self.name)?;
+            let surplus = names.iter().filter(is_surplus);
+            rules.extend(surplus.map(|name| slots::delete(self.family, self.name, name)));
+        }
+        if elements.is_empty() && rules.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(changes.into_iter().chain(elements).chain(rules).collect())
     }
 
     /// New chains come before all rules, because rules may refer to them. Surplus chains are
@@ -205,9 +242,17 @@ impl Table {
     }
 }
 
+/// Messages that create the maps, or correct their elements.
+fn fill(socket: &mut Socket, maps: &Maps<'_>) -> io::Result<Vec<Message>> {
+    let mut changes = Vec::new();
+    for map in maps.values() {
+        changes.extend(map.changes(elements_in(socket, map.family, map.table, map.name)?));
+    }
+    Ok(changes)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::expr::Expr;
     use super::*;
 
     #[test]
