@@ -1,8 +1,7 @@
 //! Restores objects of the shared network after other programs have removed them.
 //!
 //! The kernel reports every change of nftables and links. A change by another program triggers a
-//! comparison at once. A regular comparison every half minute repairs changes whose notification
-//! was lost.
+//! comparison at once. A regular comparison repairs changes whose notification was lost.
 
 use std::future::pending;
 use std::io;
@@ -13,7 +12,7 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use swarm_types::text::with_causes;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout_at};
 use tracing::{error, info};
 
 use crate::error::NetError;
@@ -27,7 +26,11 @@ use crate::networks::sweep::Sweep;
 use crate::shared::{REPLIES, Shared};
 use crate::{host_checks, overlay};
 
-const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Shortest and longest time from a comparison to the next regular one.
+const FULL_CHECK_INTERVAL: (Duration, Duration) =
+    (Duration::from_secs(30), Duration::from_secs(300));
+/// That time is this many times as long as the comparison, during which no task can start or end.
+const FULL_CHECK_FACTOR: u32 = 200;
 /// Shortest pause after a repair.
 const REST: Duration = Duration::from_millis(100);
 /// Longest pause after a repair. So flushed rules are restored within a second.
@@ -90,27 +93,34 @@ fn rest(start: Instant) -> Duration {
     (start.elapsed() * REST_FACTOR).clamp(REST, LONGEST_REST)
 }
 
+/// The time to the next regular comparison, after one that `took` so long.
+fn full_check_interval(took: Duration, succeeded: bool) -> Duration {
+    let (shortest, longest) = FULL_CHECK_INTERVAL;
+    if succeeded { (took * FULL_CHECK_FACTOR).clamp(shortest, longest) } else { shortest }
+}
+
 async fn watch(
     shared: Arc<Shared>,
     tables: AsyncFd<Socket>,
     mut links: Links,
     ipsec: Option<AsyncFd<Socket>>,
 ) {
-    let mut full = interval(FULL_CHECK_INTERVAL);
-    full.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut full_check = Instant::now();
     let mut broken = Broken::default();
     loop {
         let due = tokio::select! {
             changed = next_notification(&tables, |answer| nft::foreign_change(answer, THREAD)) => changed,
             changed = removed(ipsec.as_ref()) => changed,
             () = links.next_notification(|news| breaks(news, &shared.host)) => true,
-            _ = full.tick() => true,
+            () = sleep_until(full_check.into()) => true,
         };
         if !due {
             continue;
         }
         let start = Instant::now();
-        broken.report(shared.repair().await);
+        let repaired = shared.repair().await;
+        full_check = Instant::now() + full_check_interval(start.elapsed(), repaired.is_ok());
+        broken.report(repaired);
         sleep(rest(start)).await;
     }
 }
@@ -192,6 +202,17 @@ fn breaks(news: &RouteNetlinkMessage, host: &HostNetwork) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_comparisons_are_rarer_unless_they_fail() {
+        for (millis, succeeded, seconds) in
+            [(10, true, 30), (500, true, 100), (9000, true, 300), (9000, false, 30)]
+        {
+            let interval = full_check_interval(Duration::from_millis(millis), succeeded);
+
+            assert_eq!(interval.as_secs(), seconds, "{millis} ms");
+        }
+    }
 
     #[test]
     fn failure_is_logged_once_until_it_changes() {
