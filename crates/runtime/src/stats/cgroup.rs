@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use swarm_disk::mountinfo;
 
@@ -39,8 +40,18 @@ pub(super) struct Block {
 }
 
 impl Hierarchies {
-    /// Reads `/proc/self/mountinfo`.
-    pub(super) fn read(mounts: &str) -> Self {
+    /// Those of this host. They are read once: they stay, and the list of mounts grows with each container.
+    pub(super) fn of_host() -> io::Result<&'static Self> {
+        static HOST: OnceLock<Hierarchies> = OnceLock::new();
+        if let Some(known) = HOST.get() {
+            return Ok(known);
+        }
+        let found = Self::read(&std::fs::read_to_string("/proc/self/mountinfo")?);
+        Ok(HOST.get_or_init(|| found))
+    }
+
+    /// Parses the text of `/proc/self/mountinfo`.
+    fn read(mounts: &str) -> Self {
         let mut found = Self::default();
         for mount in mountinfo::mounts(mounts) {
             match mount.kind.as_str() {

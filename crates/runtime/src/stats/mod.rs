@@ -132,10 +132,7 @@ impl Runtime {
     pub fn ran_out_of_memory<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let cgroup = self.cgroup(id);
-            let killed = move || {
-                let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-                Hierarchies::read(&mounts).killed_for_memory(&cgroup)
-            };
+            let killed = move || Hierarchies::of_host()?.killed_for_memory(&cgroup);
             matches!(tokio::task::spawn_blocking(killed).await, Ok(Ok(1..)))
         })
     }
@@ -143,7 +140,7 @@ impl Runtime {
 
 /// Totals of the host, read once for all containers.
 struct HostTotals {
-    hierarchies: Hierarchies,
+    hierarchies: &'static Hierarchies,
     at: SystemTime,
     cpu_ns: u64,
     online_cpus: u32,
@@ -157,7 +154,7 @@ impl HostTotals {
         let at = SystemTime::now();
         let (cpu_ns, online_cpus) = host::processors(&fs::read_to_string("/proc/stat")?);
         Ok(Self {
-            hierarchies: Hierarchies::read(&fs::read_to_string("/proc/self/mountinfo")?),
+            hierarchies: Hierarchies::of_host()?,
             at,
             cpu_ns,
             online_cpus,
