@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use swarm_compose::IMAGE_LABEL;
 use swarm_proto::v1;
 use swarm_types::Sensitive;
-use swarm_types::host_access::service_host_access;
+use swarm_types::host_access::gains_host_access;
 use swarm_types::image::ImageRef;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -240,16 +240,14 @@ fn set(spec: &mut ServiceSpec, image: String, platforms: Vec<Platform>) {
 }
 
 /// Whether `spec` may keep the image of `stored`: both have the same image in the compose file, and the same
-/// build. A service that gets host access keeps none, because a deployer may have chosen that image.
+/// build. A service that gets host access keeps none.
 fn may_keep(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let label = |it: &ServiceSpec| it.annotations.labels.get(IMAGE_LABEL).cloned();
-    let gains_host_access =
-        service_host_access(stored).is_empty() && !service_host_access(spec).is_empty();
     let build = |it: &ServiceSpec| it.task.container()?.labels.get(BUILD_LABEL).cloned();
     label(spec).is_some()
         && label(spec) == label(stored)
         && build(spec) == build(stored)
-        && !gains_host_access
+        && !gains_host_access(stored, spec)
 }
 
 /// The image with its tag and digest. An image that already has a digest does not change.

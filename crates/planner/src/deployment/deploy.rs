@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::host_access::service_host_access;
+use swarm_types::host_access::gains_host_access;
 use swarm_types::object::deployment::{DeployAction, DeployedService, Workload};
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume::RULES_LABEL;
@@ -206,13 +206,10 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
         spec.annotations.labels.get(IMAGE_LABEL) == present.annotations.labels.get(IMAGE_LABEL);
     let is_pinned =
         present.image().strip_prefix(spec.image()).is_some_and(|it| it.starts_with('@'));
-    // A deployer may have chosen the digest of a service without host access.
-    let gains_host_access =
-        service_host_access(present).is_empty() && !service_host_access(spec).is_empty();
-    if let TaskRuntime::Container(container) = &mut spec.task.runtime
-        && is_same_image
+    if is_same_image
         && is_pinned
-        && !gains_host_access
+        && !gains_host_access(present, spec)
+        && let TaskRuntime::Container(container) = &mut spec.task.runtime
     {
         present.image().clone_into(&mut container.image);
         spec.task.placement.platforms.clone_from(&present.task.placement.platforms);
