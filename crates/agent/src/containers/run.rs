@@ -265,13 +265,11 @@ impl Owner {
 
     /// Removes a container in phase `Removing`. Its ports are released after its process has ended.
     pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
-        // An earlier daemon may have left a process that this one has not seen.
-        if self.live.pid != 0 || self.live.exits == 0 {
-            let (executor, id) = (&self.parts.executor, self.id());
-            let exit = executor.stop_process(id, Some(Signal::KILL), Duration::ZERO).await?;
-            if self.live.pid != 0 {
-                self.note_exit(exit);
-            }
+        // An earlier daemon, or a start that containerd did not answer, may have left an unknown process.
+        let (executor, id) = (&self.parts.executor, self.id());
+        let exit = executor.stop_process(id, Some(Signal::KILL), Duration::ZERO).await?;
+        if self.live.pid != 0 {
+            self.note_exit(exit);
         }
         self.parts.executor.remove(self.id()).await?;
         let removed = self.parts.records.remove(self.id().as_str());

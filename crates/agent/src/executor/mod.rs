@@ -76,7 +76,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Ends the shim and log writer of a process that has ended. The exit can still be read
     /// afterwards. `Ok` if there is no such process.
     fn reap(&self, task: TaskId) -> impl Future<Output = Result<(), ExecError>> + Send;
-    /// Removes everything that `prepare` created. The container must be stopped.
+    /// Removes everything that `prepare` created. The container must be stopped, because its addresses
+    /// and ports are released without waiting for the process.
     fn remove(&self, task: TaskId) -> impl Future<Output = Result<(), ExecError>> + Send;
     /// Every container of Swarm on this node, running or not.
     fn found(&self) -> impl Future<Output = Result<Vec<Found>, ExecError>> + Send;
