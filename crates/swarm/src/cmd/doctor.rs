@@ -23,15 +23,14 @@ const MAX_CONCURRENT_CHECKS: usize = 16;
 pub(crate) struct Doctor {}
 
 pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let is_text = out.row_template()?.is_none();
     let facts = gather(client).await?;
     let listed = facts.problems.iter().map(Entry::of_problem);
     let mut found: Vec<Entry> =
         listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
     found.sort_by_key(|entry| entry.severity);
-    let mut is_text = true;
     for Entry { severity, text, fix, object } in &found {
-        is_text = !out.object(object)?;
-        if is_text {
+        if !out.object(object)? {
             out.line(format_args!("{:<8} {text}", severity.as_str()))?;
             if !fix.is_empty() {
                 out.line(format_args!("         fix: {fix}"))?;
@@ -159,7 +158,22 @@ struct Finding {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+    use crate::output::tests::printer;
+
+    #[tokio::test]
+    async fn invalid_format_is_refused_before_any_check() {
+        let client = Client::unix(Path::new("/nonexistent"));
+        for (format, expected) in [("table", "only for lists"), ("{{", "template parsing error")] {
+            let (mut out, ..) = printer(Some(format), false);
+
+            let refusal = run(&client, &mut out).await.unwrap_err().to_string();
+
+            assert!(refusal.contains(expected), "{refusal}");
+        }
+    }
 
     #[test]
     fn summary_counts_findings() {
