@@ -92,20 +92,22 @@ pub(super) async fn of_tasks(local: &LocalNode, places: TasksByNode) -> Vec<v1::
 /// are left out.
 pub(super) async fn of_nodes(cluster: &Cluster, only: &[Vec<u8>]) -> Vec<v1::Usage> {
     let Cluster { local, own, raft } = cluster;
-    let only: BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
-    let is_selected = |id: NodeId| only.is_empty() || only.contains(id.as_str().as_bytes());
-    let others: Vec<(NodeId, Vec<TaskId>)> = raft
-        .snapshot()
-        .nodes()
-        .filter(|it| it.is_up() && is_selected(it.id))
-        .map(|it| (it.id, Vec::new()))
-        .collect();
-    let others = others.into_iter().filter(|(node, _)| node != own);
-    let mut usage = of_others(local, others).await;
-    if is_selected(*own) {
+    let up: Vec<NodeId> = raft.snapshot().nodes().filter(|it| it.is_up()).map(|it| it.id).collect();
+    let mut nodes = selected(*own, &up, only);
+    let has_own = nodes.remove(own);
+    let others: Vec<(NodeId, Vec<TaskId>)> = nodes.into_iter().map(|it| (it, Vec::new())).collect();
+    let mut usage = of_others(local, others.into_iter()).await;
+    if has_own {
         usage.push(v1::Usage { node: field::put_id(*own), ..local.usage.total() });
     }
     usage
+}
+
+/// The nodes that `only` selects. This node can answer even if the managers list it as down.
+fn selected(own: NodeId, up: &[NodeId], only: &[Vec<u8>]) -> BTreeSet<NodeId> {
+    let only: BTreeSet<&[u8]> = only.iter().map(Vec::as_slice).collect();
+    let nodes = up.iter().copied().chain([own]);
+    nodes.filter(|id| only.is_empty() || only.contains(id.as_str().as_bytes())).collect()
 }
 
 async fn of_others(
@@ -220,6 +222,20 @@ mod tests {
     use swarm_types::IdSource;
 
     use super::*;
+
+    #[test]
+    fn filter_of_nodes_also_applies_to_the_own_node() {
+        let mut ids = IdSource::seeded(1);
+        let (own, other, down): (NodeId, NodeId, NodeId) = (ids.draw(), ids.draw(), ids.draw());
+        let select = |only: &[NodeId]| {
+            let only: Vec<Vec<u8>> = only.iter().copied().map(field::put_id).collect();
+            selected(own, &[other], &only)
+        };
+
+        assert_eq!(select(&[]), BTreeSet::from([own, other]));
+        assert_eq!(select(&[other]), BTreeSet::from([other]));
+        assert_eq!(select(&[own, down]), BTreeSet::from([own]));
+    }
 
     #[test]
     fn usage_is_retained_for_an_hour_and_summed() {
