@@ -129,26 +129,19 @@ fn reap_slot(
 /// job runs again.
 fn surplus<'t>(builder: &PlanBuilder<'_>, slot: &[&'t Task]) -> Vec<&'t Task> {
     let Some((newest, older)) = slot.split_last() else { return Vec::new() };
-    let Some(limit) = history_limit(builder, newest) else { return Vec::new() };
+    let Some(limit) = history_limit(builder) else { return Vec::new() };
     let is_history = |task: &Task| !task.wanted() || task.job_iteration < newest.job_iteration;
     let over = |task: &&&Task| is_over(task) && is_history(task);
     older.iter().filter(over).take(slot.len().saturating_sub(limit)).copied().collect()
 }
 
-/// Number of tasks to keep for each slot, including the running one; `None` keeps all. Tasks from
-/// an older version do not contain earlier attempts, so the tasks of these attempts are kept as
-/// long as they count.
-fn history_limit(builder: &PlanBuilder<'_>, newest: &Task) -> Option<usize> {
-    let attempts = match newest.earlier_attempts {
-        0 => newest.spec().restart.max_attempts,
-        _ => 0,
-    };
+/// Number of tasks to keep for each slot, including the running one; `None` keeps all.
+fn history_limit(builder: &PlanBuilder<'_>) -> Option<usize> {
     let limit = match builder.view.cluster() {
         Some(cluster) => cluster.spec.task_history_limit,
         None => defaults::TASK_HISTORY_LIMIT,
     };
-    let attempts = usize::try_from(attempts).unwrap_or(usize::MAX);
-    Some(usize::try_from(limit).ok()?.max(attempts.saturating_add(usize::from(attempts > 0))))
+    usize::try_from(limit).ok()
 }
 
 /// Ends a task that should end and that no agent will report.

@@ -80,6 +80,22 @@ fn attempts_count_also_when_their_tasks_are_gone() {
     }
 }
 
+#[test]
+fn max_attempts_does_not_raise_the_history_limit() {
+    let mut world = World::new(1);
+    let web = world.service_of(1, |spec| spec.task.restart.max_attempts = 7);
+    world.run();
+
+    for _ in 0..6 {
+        world.update(web, |spec| spec.task.force_update += 1);
+        world.run();
+        world.pass(Duration::from_secs(60));
+        world.run();
+    }
+
+    assert_eq!(world.tasks(web).len(), 5);
+}
+
 /// The first attempt is no restart, but it is long gone.
 #[test]
 fn restarts_within_a_window_count_also_when_the_first_task_is_gone() {
