@@ -8,7 +8,7 @@ use std::fmt;
 use swarm_types::Node;
 
 use super::node_info::{NodeInfo, Port};
-use super::requirements::{LOG, Needs, Requirements};
+use super::requirements::{Needs, Requirements};
 use super::{generic, platform};
 use crate::volumes::placement::VolumeRule;
 
@@ -208,14 +208,14 @@ fn resources(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
         && generic::assign(&task.template.spec, has, info).is_some()
 }
 
-/// The name of a plug-in may have the tag `latest`. If a node reports no plug-ins at all, or no log
-/// drivers, the check always succeeds.
+/// The name of a plug-in may have the tag `latest`. If a node reports no plug-ins at all, the check
+/// always succeeds.
 pub(super) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
     let plugins = &node.description.plugins;
-    let mut of_kind = plugins.iter().filter(|plugin| plugin.kind == needs.kind).peekable();
-    if plugins.is_empty() || (needs.kind == LOG && of_kind.peek().is_none()) {
+    if plugins.is_empty() {
         return true;
     }
+    let mut of_kind = plugins.iter().filter(|plugin| plugin.kind == needs.kind);
     of_kind.any(|plugin| plugin.name.strip_suffix(":latest").unwrap_or(&plugin.name) == needs.name)
 }
 
@@ -265,9 +265,7 @@ mod tests {
         assert!(has_plugin(&node, needs("Network", "vlan")));
         assert!(!has_plugin(&node, needs("Network", "nfs")));
         assert!(!has_plugin(&node, needs("Volume", "ceph")));
-        assert!(has_plugin(&node, needs(LOG, "syslog")), "it reports no log drivers");
-        node.description.plugins.push(plugin(LOG, "json-file"));
-        assert!(!has_plugin(&node, needs(LOG, "syslog")));
+        assert!(!has_plugin(&node, needs("Log", "syslog")));
     }
 
     #[test]

@@ -38,9 +38,6 @@ pub(super) struct Needs<'a> {
     pub(super) name: &'a str,
 }
 
-/// Kind of the log drivers. Older nodes do not report them.
-pub(super) const LOG: &str = "Log";
-
 impl<'a> Requirements<'a> {
     /// Reads a template. Volumes depend on the slot, so [`Self::with_volumes`] adds them.
     pub(super) fn of(template: &'a Template, view: &'a Snapshot) -> Self {
@@ -81,7 +78,7 @@ fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {
     });
     let networks = networks.map(|name| ("Network", name));
     let log = spec.log_driver.iter().map(|driver| driver.name.as_str());
-    let log = log.filter(|name| *name != "none").map(|name| (LOG, name));
+    let log = log.filter(|name| *name != "none").map(|name| ("Log", name));
     let all = volumes.chain(networks).chain(log).filter(|(_, name)| !name.is_empty());
     all.map(|(kind, name)| Needs { kind, name }).collect()
 }
