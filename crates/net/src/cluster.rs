@@ -39,7 +39,6 @@ pub struct ClusterNetwork {
     /// Whether its tasks can only reach each other, and no host outside the cluster.
     pub internal: bool,
     /// Whether packets between nodes are encrypted.
-    #[serde(default)]
     pub encrypted: bool,
     /// Set if containers are directly on a link of the host. The network has no overlay then, and
     /// [`ClusterNetwork::gateway`] is a router on that link.
@@ -48,14 +47,12 @@ pub struct ClusterNetwork {
     /// Whether it is the network of the routing mesh. A cluster has at most one.
     pub ingress: bool,
     /// Whether published ports take clients with IPv6. Only the ingress network can have this.
-    #[serde(default)]
     pub ipv6: bool,
     /// [`ClusterNetwork::gateway`] for IPv6, with the prefix length of the subnet. `None` if containers
     /// have no IPv6 addresses on this network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ipv6_gateway: Option<Ipv6Network>,
     /// Address and port of this node for packets to other nodes.
-    #[serde(default)]
     pub data_path: DataPath,
     /// Address of this node on the ingress network. `None` on other networks, and until the
     /// managers allocate it.
@@ -204,11 +201,9 @@ pub struct Endpoint {
     /// reach this task.
     pub serving: bool,
     /// Whether the container runs, healthy or not. See [`Endpoint::is_named`].
-    #[serde(default)]
     pub running: bool,
     /// Whether the task follows Compose's rule for health checks, and is starting or unhealthy. See
     /// [`ClusterNetwork::backends`].
-    #[serde(default)]
     pub awaits_health: bool,
     /// The stack of the task; empty without one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -234,8 +229,7 @@ impl Endpoint {
     /// a cluster must find each other before they are healthy.
     #[must_use]
     pub const fn is_named(&self) -> bool {
-        // Earlier versions wrote files without `running`.
-        self.running || self.serving
+        self.running
     }
 }
 

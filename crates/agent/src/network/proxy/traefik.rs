@@ -126,12 +126,14 @@ mod tests {
             let port = |port: &u16| json!({"protocol": "tcp", "target": port, "published": 0});
             json!({
                 "node_addr": "192.0.2.1", "task": "t", "service": "web", "names": [],
+                "running": true, "awaits_health": false,
                 "serving": serving, "ports": Value::from_iter(ports.iter().map(port)),
             })
         };
         let network = json!({
             "id": "n", "name": "swarm-proxy", "vni": 1, "subnet": "10.0.0.0/20",
             "gateway": "10.0.0.1", "mtu": 1450, "internal": false, "ingress": false, "services": {},
+            "encrypted": false, "ipv6": false, "data_path": {"addr": "192.0.2.1", "port": 4789},
             "endpoints": {
                 "10.0.0.2": task(true, &[80]), "10.0.0.3": task(false, &[80]),
                 "10.0.0.4": task(true, &[]), "10.0.0.5": task(true, &[8080]),
