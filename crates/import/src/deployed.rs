@@ -16,14 +16,20 @@ pub struct Deployed {
     pub(crate) ids: BTreeSet<String>,
     /// The volumes and host folders that they mount. They also identify a service that the user renamed.
     pub(crate) sources: BTreeSet<String>,
+    /// Their ingress ports there, which dockerd releases when they stop.
+    pub(crate) ports: Vec<Port>,
 }
 
 impl Deployed {
     /// `services` is Docker's list, and `specs` are the services of the files.
     #[must_use]
     pub fn new(import: &Import, services: &Value, specs: &[&ServiceSpec]) -> Self {
+        let is_deployed = |found: &&ServiceSpec| {
+            specs.iter().any(|it| it.annotations.name == found.annotations.name)
+        };
+        let moved: Vec<&ServiceSpec> = import.objects.services.iter().filter(is_deployed).collect();
         let names: BTreeSet<&str> =
-            specs.iter().filter_map(|spec| import.name_there(&spec.annotations.name)).collect();
+            moved.iter().filter_map(|spec| import.name_there(&spec.annotations.name)).collect();
         let services = services.as_array().into_iter().flatten();
         let services = services
             .filter(|it| it["Spec"]["Name"].as_str().is_some_and(|name| names.contains(name)));
@@ -32,6 +38,7 @@ impl Deployed {
         Self {
             ids: services.filter_map(|it| it["ID"].as_str().map(str::to_owned)).collect(),
             sources: mounts.map(|mount| mount.source.clone()).collect(),
+            ports: moved.into_iter().flat_map(ingress_ports).collect(),
         }
     }
 
@@ -40,32 +47,33 @@ impl Deployed {
     pub fn needs(&self, volume: &ImportedVolume) -> bool {
         self.sources.contains(&volume.name) || !self.ids.is_disjoint(&volume.services)
     }
+
+    /// Returns the ingress ports of `specs` that dockerd holds now, and will release when the import stops
+    /// its services. Returns no port if another process holds one, because the deploy would still fail.
+    #[must_use]
+    pub fn ports_of_docker(
+        &self,
+        import: &Import,
+        specs: &[&ServiceSpec],
+        nodes: &[Node],
+    ) -> Vec<Port> {
+        let mut held = Vec::new();
+        for port in specs.iter().copied().flat_map(ingress_ports) {
+            for node in nodes.iter().filter(|node| node.description.host.listens(port.0, port.1)) {
+                if !import.shares_host(node) || !self.ports.contains(&port) {
+                    return Vec::new();
+                }
+                held.push(port);
+            }
+        }
+        held
+    }
 }
 
 /// A port of the routing mesh.
 pub type Port = (Protocol, u16);
 
-/// Returns the ingress ports of `specs` that dockerd holds now, and will release when the import stops
-/// its services. Returns no port if another process holds one, because the deploy would still fail.
-#[must_use]
-pub fn ports_of_docker(import: &Import, specs: &[&ServiceSpec], nodes: &[Node]) -> Vec<Port> {
-    let moves =
-        |found: &&ServiceSpec| specs.iter().any(|it| it.annotations.name == found.annotations.name);
-    let released: Vec<Port> =
-        import.objects.services.iter().filter(moves).flat_map(ports).collect();
-    let mut held = Vec::new();
-    for port in specs.iter().copied().flat_map(ports) {
-        for node in nodes.iter().filter(|node| node.description.host.listens(port.0, port.1)) {
-            if !import.shares_host(node) || !released.contains(&port) {
-                return Vec::new();
-            }
-            held.push(port);
-        }
-    }
-    held
-}
-
-fn ports(spec: &ServiceSpec) -> impl Iterator<Item = Port> {
+fn ingress_ports(spec: &ServiceSpec) -> impl Iterator<Item = Port> {
     let ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.map(|port| (port.protocol, port.published))
 }
@@ -126,9 +134,13 @@ mod tests {
             let mut node = node();
             node.status.addr = address.to_owned();
             node.description.host.tcp_ports = vec![22, 8080];
-            let file = import(published);
-            let held = ports_of_docker(&import(&[8080]), &[&file.objects.services[0]], &[node]);
+            let (there, file) = (import(&[8080]), import(published));
+            let (specs, nodes) = ([&file.objects.services[0]], [node]);
+            let deployed = Deployed::new(&there, &Value::Null, &specs);
+            let held = deployed.ports_of_docker(&there, &specs, &nodes);
             assert_eq!(held, expected, "{published:?} {address}");
+            let left_out = Deployed::new(&there, &Value::Null, &[]);
+            assert!(left_out.ports_of_docker(&there, &specs, &nodes).is_empty());
         };
 
         check(&[8080], "192.0.2.1", &[(Protocol::Tcp, 8080)]);

@@ -273,7 +273,7 @@ mod tests {
     /// The downtime without copies, if the files deploy these services and mount `/srv/pg`.
     fn downtime(services: &Value, ids: &[&str], deploy: Deploy) -> Downtime {
         let ids = ids.iter().map(|id| (*id).to_owned()).collect();
-        let deployed = Deployed { ids, sources: ["/srv/pg".to_owned()].into() };
+        let deployed = Deployed { ids, sources: ["/srv/pg".to_owned()].into(), ports: Vec::new() };
         Downtime::new(services, Vec::new(), &deployed, deploy)
     }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_compose::{CONFIGS, file_name};
-use swarm_import::deployed::{Deployed, ports_of_docker};
+use swarm_import::deployed::Deployed;
 use swarm_import::docker::{Address, Docker};
 use swarm_import::downtime::{Deploy, Downtime};
 use swarm_import::read::{Answers, Import as Found, StackFile, volumes as found_volumes};
@@ -96,18 +96,18 @@ pub(crate) async fn run(
             environment: script::environment(global.socket())?,
         };
         let stacks = check::load(&found, &files, &args.dir, out)?;
+        let specs: Vec<_> = stacks.iter().flat_map(check::specs).collect();
+        let deployed = Deployed::new(&found, &answers.services, &specs);
         check::label_nodes(&found, &target.nodes, client, out).await?;
         let mut ports = Vec::new();
         if args.apply {
             for stack in &stacks {
-                let held = ports_of_docker(&found, &check::specs(stack), &target.nodes);
+                let held = deployed.ports_of_docker(&found, &check::specs(stack), &target.nodes);
                 let client = client.allowing_port_conflicts(!held.is_empty());
                 check::dry_run(&found, stack.clone(), &client, out).await?;
                 ports.extend(held);
             }
         }
-        let specs: Vec<_> = stacks.iter().flat_map(check::specs).collect();
-        let deployed = Deployed::new(&found, &answers.services, &specs);
         let needed: BTreeSet<String> =
             stacks.iter().flat_map(|stack| found.volume_names(&stack.name)).collect();
         let mut copies = Vec::new();
