@@ -11,6 +11,7 @@ use swarm_compose::{Object, Stack};
 use swarm_import::deployed::Port;
 use swarm_import::read::{Answers, Import, ImportedVolume, StackFile};
 use swarm_import::script::{self, MISSING_VOLUME};
+use swarm_types::constraint::{NODE_LABELS, label_after};
 use swarm_types::object::volume::SCOPE_LABEL;
 use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -112,13 +113,19 @@ pub(super) async fn dry_run(
     stack::dry_run(stack, client, out).await.context(refused)
 }
 
-/// Labels the nodes, because the dry run checks constraints. Warns of labels that no node here gets.
-pub(super) async fn label_nodes(
-    found: &Import,
-    nodes: &[Node],
-    client: &Client,
-    out: &mut Printer,
-) -> anyhow::Result<()> {
+/// The stack without its constraints on node labels, for a dry run before the nodes have the labels.
+/// The managers refuse a constraint that excludes the node of a volume.
+pub(super) fn without_label_constraints(stack: &Stack) -> Stack {
+    let mut stack = stack.clone();
+    for service in &mut stack.services {
+        let constraints = &mut service.spec.task.placement.constraints;
+        constraints.retain(|it| label_after(NODE_LABELS, it.trim_start()).is_none());
+    }
+    stack
+}
+
+/// Warns of labels that no node here gets.
+pub(super) fn warn_of_lost_labels(found: &Import, nodes: &[Node], out: &mut Printer) {
     let labelled = found.nodes.iter().filter(|node| !node.labels.is_empty());
     for name in labelled.map(|node| &node.hostname) {
         if nodes.iter().all(|node| node.description.hostname != *name) {
@@ -127,6 +134,15 @@ pub(super) async fn label_nodes(
             ));
         }
     }
+}
+
+/// Gives each node the labels of the node whose place it takes.
+pub(super) async fn label_nodes(
+    found: &Import,
+    nodes: &[Node],
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     for node in nodes {
         let relabel = |spec: &NodeSpec| {
             let mut spec = spec.clone();

@@ -98,13 +98,19 @@ pub(crate) async fn run(
         let stacks = check::load(&found, &files, &args.dir, out)?;
         let specs: Vec<_> = stacks.iter().flat_map(check::specs).collect();
         let deployed = Deployed::new(&found, &answers.services, &specs);
-        check::label_nodes(&found, &target.nodes, client, out).await?;
-        let mut ports = Vec::new();
+        check::warn_of_lost_labels(&found, &target.nodes, out);
+        // Stacks whose dry run is complete only when the nodes have their labels.
+        let (mut ports, mut constrained) = (Vec::new(), Vec::new());
         if args.apply {
             for stack in &stacks {
                 let held = deployed.ports_of_docker(&found, &check::specs(stack), &target.nodes);
                 let client = client.allowing_port_conflicts(!held.is_empty());
-                check::dry_run(&found, stack.clone(), &client, out).await?;
+                let relaxed = check::without_label_constraints(stack);
+                let is_constrained = relaxed != *stack;
+                check::dry_run(&found, relaxed, &client, out).await?;
+                if is_constrained {
+                    constrained.push((stack.clone(), client));
+                }
                 ports.extend(held);
             }
         }
@@ -130,6 +136,12 @@ pub(crate) async fn run(
         let downtime = Downtime::new(&answers.services, copies, &deployed, deploy);
         if !downtime.is_empty() {
             agreed(&args, &downtime.announcement(), out)?;
+        }
+        check::label_nodes(&found, &target.nodes, client, out).await?;
+        for (stack, client) in constrained {
+            check::dry_run(&found, stack, &client, out).await?;
+        }
+        if !downtime.is_empty() {
             downtime.carry_out(docker, &mut |line| out.note(line)).await?;
         }
         if args.apply {
