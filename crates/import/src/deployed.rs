@@ -73,6 +73,8 @@ impl Deployed {
 /// A port of the routing mesh.
 pub type Port = (Protocol, u16);
 
+/// Leaves out ports in host mode. The managers accept such a port while it is in use, and the task waits
+/// until a node reports it as free.
 fn ingress_ports(spec: &ServiceSpec) -> impl Iterator<Item = Port> {
     let ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.map(|port| (port.protocol, port.published))

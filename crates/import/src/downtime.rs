@@ -306,14 +306,15 @@ mod tests {
             service("web", "Replicated", json!([{ "TargetPort": 80 }])),
             service("job", "ReplicatedJob", json!([{ "TargetPort": 80 }])),
             service("db", "Replicated", Value::Null),
+            service("edge", "Global", json!([{ "TargetPort": 80, "PublishMode": "host" }])),
             service("left-out", "Replicated", json!([{ "TargetPort": 80 }])),
         ]);
-        let ids = ["web", "job", "db"];
+        let ids = ["web", "job", "db", "edge"];
 
         let announcement = downtime(&services, &ids, Deploy::OnSharedHosts).announcement();
 
         assert!(announcement.starts_with("Job job must have ended"), "{announcement}");
-        assert!(announcement.contains("run here: web.\nTo start"), "{announcement}");
+        assert!(announcement.contains("run here: edge, web.\nTo start"), "{announcement}");
         assert!(downtime(&services, &ids, Deploy::OnOtherHosts).is_empty());
     }
 
