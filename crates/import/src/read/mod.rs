@@ -110,6 +110,7 @@ impl Import {
             }
         }
         import.services(answers);
+        import.warn_of_unlocated_volumes(answers);
         import
     }
 

@@ -10,7 +10,7 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::nodes::{ImportedNode, nodes};
-use super::{Answers, Import, STOPPED_LABEL, rows, text};
+use super::{Answers, Import, STOPPED_LABEL, given_spec, rows, text};
 
 /// Prefix of the label on nodes that have the data of a service. The service's name follows.
 const DATA_LABEL_PREFIX: &str = "imported.";
@@ -130,6 +130,23 @@ impl Import {
             .collect()
     }
 
+    /// Warns of each volume of a service with 0 replicas that no task of another service mounts.
+    pub(super) fn warn_of_unlocated_volumes(&mut self, answers: &Answers) {
+        let located = volumes(answers);
+        for service in rows(&answers.services) {
+            let service_name = text(&service["Spec"]["Name"]);
+            let mut names = idle_volumes(service);
+            names.retain(|name| located.iter().all(|it| it.name != *name));
+            for name in names {
+                self.warnings.push(format!(
+                    "service {service_name} has 0 replicas, so no task shows the node of volume \
+                     {name}: copy the volume by hand, and constrain the service to the nodes with \
+                     the data; otherwise a scale-up can start on an empty volume"
+                ));
+            }
+        }
+    }
+
     /// Keeps the replicas of a service on the nodes with its data, by a node label and a constraint.
     /// The managers do that by themselves only for `single` volumes.
     pub(super) fn pin(&mut self, spec: &mut Value, holders: &BTreeSet<String>) {
@@ -155,10 +172,12 @@ impl Import {
     }
 }
 
-/// The ids of the services that will have a `per-node` volume, each with the ids of its nodes.
+/// The ids of the services that will have a `per-node` volume, each with the ids of its nodes. A service
+/// with 0 replicas gets the nodes on which other services have all of its `per-node` volumes.
 pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
     let all = volumes(answers);
     let mut holders = BTreeMap::<String, BTreeSet<String>>::new();
+    let mut nodes_of_volume = BTreeMap::<&str, BTreeSet<String>>::new();
     for volume in &all {
         let is_shared_by_tasks = |service: &Value| {
             let spec = &service["Spec"];
@@ -169,12 +188,30 @@ pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<S
         };
         let nodes = all.iter().filter(|it| it.name == volume.name).count();
         if nodes > 1 || rows(&answers.services).any(is_shared_by_tasks) {
+            nodes_of_volume.entry(&volume.name).or_default().insert(volume.node.id.clone());
             for service in &volume.services {
                 holders.entry(service.clone()).or_default().insert(volume.node.id.clone());
             }
         }
     }
+    for service in rows(&answers.services) {
+        let names = idle_volumes(service);
+        let each = names.iter().filter_map(|name| nodes_of_volume.get(name.as_str())).cloned();
+        if let Some(nodes) = each.reduce(|left, right| &left & &right) {
+            holders.insert(text(&service["ID"]).to_owned(), nodes);
+        }
+    }
     holders
+}
+
+/// The local volumes that the first task would mount, if the user has scaled the service to 0.
+fn idle_volumes(service: &Value) -> BTreeSet<String> {
+    let spec = given_spec(service);
+    if replicas(spec) != Some(0) {
+        return BTreeSet::new();
+    }
+    let sources = local_mounts(&spec["TaskTemplate"]).map(|mount| text(&mount["Source"]));
+    sources.filter_map(|it| filled(it, text(&spec["Name"]), spec, Some(1))).collect()
 }
 
 /// The local volumes of the first two tasks of a service. A volume that both mount is listed twice.
@@ -302,6 +339,32 @@ mod tests {
             assert_eq!(volumes(&answers).last().unwrap().node.hostname, "vm3");
             assert_eq!(file.contains("node.labels.imported.shop_db==true"), is_pinned, "{file}");
         }
+    }
+
+    #[test]
+    fn service_with_0_replicas_is_pinned_or_named_in_a_warning() {
+        let check = |hosts: &[&str], expected: &[&str], is_unlocated: bool| {
+            let (mut answers, mut idle) =
+                (swarm("pg", hosts), swarm("pg", &[]).services[0].clone());
+            idle["ID"] = json!("idle");
+            idle["Spec"]["Name"] = json!("shop_idle");
+            answers.services.as_array_mut().unwrap().push(idle);
+
+            let import = Import::read(&answers);
+
+            let nodes =
+                import.nodes.iter().filter(|it| it.labels.contains_key("imported.shop_idle"));
+            assert_eq!(nodes.map(|it| it.hostname.as_str()).collect::<Vec<_>>(), expected);
+            let file = import.files().remove(0).text;
+            assert_eq!(file.contains("imported.shop_idle==true"), !expected.is_empty(), "{file}");
+            let warning = "service shop_idle has 0 replicas";
+            assert_eq!(import.warnings.iter().any(|it| it.starts_with(warning)), is_unlocated);
+        };
+
+        check(&["vm1", "vm3"], &["vm1", "vm3"], false);
+        // The volume is `single`.
+        check(&["vm3"], &[], false);
+        check(&[], &[], true);
     }
 
     #[test]
