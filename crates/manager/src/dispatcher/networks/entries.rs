@@ -106,12 +106,15 @@ fn mesh_ports(view: &Snapshot, task: &Task) -> Vec<v1::PortConfig> {
 /// know.
 pub(super) fn known_ports(own: &[PortConfig], published: &[PortConfig]) -> Vec<PortConfig> {
     let own = own.iter().filter(|own| own.mode == PublishMode::Ingress);
+    // Several ports can have the same target. Each that the managers chose needs a number of its own.
+    let mut taken: Vec<_> = own.clone().map(|own| (own.protocol, own.published)).collect();
     let known = own.filter_map(|own| {
         let mut ports = published.iter().filter(|port| port.protocol == own.protocol);
         let port = ports.find(|port| match own.published {
-            0 => port.target == own.target,
+            0 => port.target == own.target && !taken.contains(&(port.protocol, port.published)),
             number => port.published == number,
         })?;
+        taken.push((port.protocol, port.published));
         Some(PortConfig { published: port.published, ..own.clone() })
     });
     known.collect()

@@ -347,3 +347,15 @@ fn a_task_keeps_its_ports_while_an_update_changes_them() {
 
     assert_eq!(known, [port(8080, 80), port(30_000, 53)]);
 }
+
+#[test]
+fn each_published_port_of_one_target_leads_to_the_task() {
+    let port = |published| PortConfig { published, target: 80, ..PortConfig::default() };
+    for (own, published) in
+        [([8080, 0], [8080, 30_000]), ([0, 8080], [30_000, 8080]), ([0, 0], [30_000, 30_001])]
+    {
+        let published = published.map(port);
+
+        assert_eq!(known_ports(&own.map(port), &published), published);
+    }
+}
