@@ -200,7 +200,8 @@ pub struct Endpoint {
     /// Whether new connections to the service's name, its virtual address or a published port may
     /// reach this task.
     pub serving: bool,
-    /// Whether the container runs, healthy or not. See [`Endpoint::is_named`].
+    /// Whether the container runs, healthy or not. Its own names and `tasks.SERVICE` resolve to it then:
+    /// programs that form a cluster must find each other before they are healthy.
     pub running: bool,
     /// Whether the task follows Compose's rule for health checks, and is starting or unhealthy. See
     /// [`ClusterNetwork::backends`].
@@ -223,13 +224,6 @@ impl Endpoint {
     /// All addresses of the link. `key` is its IPv4 address.
     pub(crate) fn addresses(&self, key: Ipv4Addr) -> Vec<IpAddr> {
         [IpAddr::V4(key)].into_iter().chain(self.ipv6.map(IpAddr::V6)).collect()
-    }
-
-    /// Whether the task's own names and `tasks.SERVICE` resolve to this address. Programs that form
-    /// a cluster must find each other before they are healthy.
-    #[must_use]
-    pub const fn is_named(&self) -> bool {
-        self.running
     }
 }
 

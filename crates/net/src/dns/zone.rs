@@ -69,7 +69,7 @@ impl Zone {
     /// serves, it resolves to all running ones, so that programs which form a cluster can find each
     /// other.
     fn add_services(&mut self, network: &ClusterNetwork) {
-        let mut running = tasks(network, Endpoint::is_named);
+        let mut running = tasks(network, |endpoint| endpoint.running);
         let mut serving = tasks(network, |endpoint| endpoint.serving);
         for (id, service) in &network.services {
             let running = running.remove(id.as_str()).unwrap_or_default();
@@ -90,7 +90,7 @@ impl Zone {
     fn add_endpoints(&mut self, network: &ClusterNetwork) {
         for (address, endpoint) in &network.endpoints {
             let all = endpoint.addresses(*address);
-            let addresses = if endpoint.is_named() { &all[..] } else { &[] };
+            let addresses = if endpoint.running { &all[..] } else { &[] };
             for (name, stack) in scoped(endpoint.names.first(), &endpoint.names, &endpoint.stack) {
                 add(&mut self.containers, name, stack, addresses);
             }
