@@ -241,7 +241,7 @@ impl Net {
     pub async fn set_manager_port(&self, port: u16) -> Result<(), NetError> {
         match self.shared.host.manager_port.swap(port, Ordering::Relaxed) == port {
             true => Ok(()),
-            false => self.shared.repair().await,
+            false => self.shared.repair().await.map(drop),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use swarm_types::object::host_facts::HostFacts;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedSemaphorePermit, RwLock, Semaphore};
@@ -74,10 +74,12 @@ impl Shared {
     }
 
     /// Restores all shared objects and all cluster networks. No task is changed at the same time.
-    pub(crate) async fn repair(self: &Arc<Self>) -> Result<(), NetError> {
+    /// Returns how long that was.
+    pub(crate) async fn repair(self: &Arc<Self>) -> Result<Duration, NetError> {
         self.alone(|host| {
+            let start = Instant::now();
             let published = host.repair_published();
-            host.repair().and(host.repair_networks()).and(published)
+            host.repair().and(host.repair_networks()).and(published).map(|()| start.elapsed())
         })
         .await
     }

@@ -94,9 +94,8 @@ fn rest(start: Instant) -> Duration {
 }
 
 /// The time to the next regular comparison, after one that `took` so long.
-fn full_check_interval(took: Duration, succeeded: bool) -> Duration {
-    let (shortest, longest) = FULL_CHECK_INTERVAL;
-    if succeeded { (took * FULL_CHECK_FACTOR).clamp(shortest, longest) } else { shortest }
+fn full_check_interval(took: Duration) -> Duration {
+    (took * FULL_CHECK_FACTOR).clamp(FULL_CHECK_INTERVAL.0, FULL_CHECK_INTERVAL.1)
 }
 
 async fn watch(
@@ -119,8 +118,9 @@ async fn watch(
         }
         let start = Instant::now();
         let repaired = shared.repair().await;
-        full_check = Instant::now() + full_check_interval(start.elapsed(), repaired.is_ok());
-        broken.report(repaired);
+        let took = repaired.as_ref().copied().unwrap_or_default();
+        full_check = Instant::now() + full_check_interval(took);
+        broken.report(repaired.map(drop));
         sleep(rest(start)).await;
     }
 }
@@ -204,14 +204,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_comparisons_are_rarer_unless_they_fail() {
-        for (millis, succeeded, seconds) in
-            [(10, true, 30), (500, true, 100), (9000, true, 300), (9000, false, 30)]
-        {
-            let interval = full_check_interval(Duration::from_millis(millis), succeeded);
+    fn slow_comparisons_are_rarer() {
+        let seconds = |millis| full_check_interval(Duration::from_millis(millis)).as_secs();
 
-            assert_eq!(interval.as_secs(), seconds, "{millis} ms");
-        }
+        assert_eq!([10, 500, 9000].map(seconds), [30, 100, 300]);
     }
 
     #[test]

@@ -17,8 +17,8 @@ const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
 const TASKS: usize = 2;
 /// How long one answer may take: a wrong rule is to be noticed soon.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Longest wait until everything is right again. Without an event, nodes compare their rules only every
-/// 30 s.
+/// Longest wait until everything is right again. Without an event, nodes compare their rules at most
+/// every 30 s.
 const REPAIRED: Duration = Duration::from_secs(20);
 
 /// A cluster with the network `back`, and a task on it in each node.
