@@ -17,6 +17,8 @@ pub(crate) struct Type {
 }
 
 impl Type {
+    /// A number in this host's byte order.
+    pub(super) const INTEGER: Self = Self { number: 4, length: 4 };
     pub(crate) const ADDRESS: Self = Self { number: 7, length: 4 };
     pub(super) const IPV6_ADDRESS: Self = Self { number: 8, length: 16 };
     /// IPv6 address and port, the port padded to 4 bytes.

@@ -1,7 +1,7 @@
 //! The named map of an [`Expr::Balance`](super::expr::Expr::Balance), from the slots 0, 1, 2 … to
 //! addresses.
 //!
-//! An address keeps its slot, so a changed task costs at most two elements, however many tasks its
+//! An address keeps its slot, so a changed task costs a few elements, however many tasks its
 //! service has. The order of the slots therefore depends on the history, and is read from the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,13 @@ use super::super::message::Message;
 use super::encode::{host_order, octets, type_of};
 use super::inline::PART;
 use super::{DELSET, DELSETELEM, Element, Family, Map, NEWSETELEM, Type, element_list, map_in};
+use crate::names::digest;
 
 /// What the names of all such maps begin with.
 pub(super) const PREFIX: &str = "tasks-";
+
+/// The attribute of a map that only `nft` reads.
+const USERDATA: u16 = 13;
 
 /// A map with the addresses that it should have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,14 +46,15 @@ impl Slots<'_> {
                 Vec::new()
             }
             None => {
-                // `nft` cannot read a named map whose keys are plain integers.
-                let value = Some(type_of(self.addresses));
-                let map = Map { name: self.name, key: Type::MARK, value };
-                changes.push(map_in(self.family, self.table, &map));
+                let value = type_of(self.addresses);
+                let map = Map { name: self.name, key: Type::INTEGER, value: Some(value) };
+                changes.push(map_in(self.family, self.table, &map).attr(USERDATA, &types(value)));
                 Vec::new()
             }
         };
-        let new = arranged(&old, &Vec::from_iter(self.addresses.iter().copied().map(octets)));
+        let wanted = Vec::from_iter(self.addresses.iter().copied().map(octets));
+        let mut new = arranged(&old, &wanted);
+        scatter(&mut new, old.len(), wanted.first().map_or(&[], Vec::as_slice));
         let surplus: Vec<_> = differing(&old, &new).map(|(key, _)| (key, Vec::new())).collect();
         let missing: Vec<_> = differing(&new, &old).collect();
         changes.extend(surplus.chunks(PART).map(|it| element_list(message(DELSETELEM, 0), it)));
@@ -57,6 +62,24 @@ impl Slots<'_> {
         changes.extend(missing.chunks(PART).map(add));
         changes
     }
+}
+
+/// What `nft` 1.0.6 stores for `typeof numgen inc mod 2 : ip daddr`, or `ip6 daddr`. Without it, `nft`
+/// cannot load its own listing of the map.
+fn types(value: Type) -> Vec<u8> {
+    const NUMGEN: u32 = 23;
+    const PAYLOAD: u32 = 7;
+    let field = |kind: u8, bytes: &[u8]| {
+        [&[kind, u8::try_from(bytes.len()).unwrap_or_default()], bytes].concat()
+    };
+    let numbers = |numbers: &[u32]| -> Vec<u8> {
+        (0..).zip(numbers).flat_map(|(kind, it)| field(kind, &it.to_ne_bytes())).collect()
+    };
+    let expression = |kind, values: &[u32]| [numbers(&[kind]), field(1, &numbers(values))].concat();
+    let header_and_field = if value == Type::ADDRESS { [12, 12] } else { [13, 9] };
+    let byte_orders = numbers(&[1, 2]);
+    let key = field(3, &expression(NUMGEN, &[0, 2, 0]));
+    [byte_orders, key, field(4, &expression(PAYLOAD, &header_and_field))].concat()
 }
 
 /// Deletes a map. No rule may use it.
@@ -88,6 +111,15 @@ fn arranged<T: Ord + Clone>(old: &[T], wanted: &[T]) -> Vec<T> {
     slots.into_iter().filter_map(|same| same.or_else(|| others.next()).cloned()).collect()
 }
 
+/// Swaps each slot from `first_new` on with a pseudo-random one (Fisher-Yates). A changed rule starts at
+/// slot 0, so all callers would otherwise begin with the oldest tasks.
+fn scatter<T>(slots: &mut [T], first_new: usize, seed: &[u8]) {
+    for slot in first_new..slots.len() {
+        let random = digest(&[seed, &slot.to_le_bytes()].concat()) >> 32;
+        slots.swap(slot, usize::try_from(random).unwrap_or_default() % (slot + 1));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -107,6 +139,19 @@ mod tests {
 
             assert_eq!(found, expected.as_bytes(), "{old} to {wanted}");
         }
+    }
+
+    #[test]
+    fn callers_begin_with_different_tasks_after_a_scale_up() {
+        let first = |caller: u8| {
+            let mut slots = Vec::from_iter(0..100);
+            scatter(&mut slots, 10, &[10, 0, 0, caller]);
+            slots[0]
+        };
+
+        let firsts = BTreeSet::from_iter((0..100).map(first));
+
+        assert!(firsts.len() > 40, "{firsts:?}");
     }
 
     #[test]
