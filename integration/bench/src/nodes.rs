@@ -3,6 +3,9 @@
 //! `BENCH_NODES` sets the number of nodes, and `BENCH_HEARTBEAT` the heartbeat period. The baseline
 //! for CPU time is the same service on a single node. That node runs only 30 tasks, because a task
 //! costs more on a node with hundreds of tasks.
+//!
+//! With `BENCH_OVERLAY=0`, the service of the many nodes has no overlay and no published port. That shows
+//! what it costs to run all nodes on one kernel.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};
@@ -37,14 +40,14 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Smoke => (5, 1, 1),
     };
     let nodes = usize::try_from(setting("BENCH_NODES", nodes)?.max(5))?;
-    let tasks = nodes * per_node;
+    let (tasks, has_overlay) = (nodes * per_node, setting("BENCH_OVERLAY", 1)? != 0);
     note(format_args!("nodes: {nodes} nodes with {tasks} tasks; one node with {alone}"));
     let (deploy, update) = {
         let one = Rig::up("nodes_one", 1, 0)?;
-        (one.deploy(alone)?, one.update(alone)?)
+        (one.deploy(alone, true)?, one.update(alone)?)
     };
     let rig = Rig::up("nodes", MANAGERS, nodes - MANAGERS)?;
-    figure("nodes_deploy_cpu_to_one_node", rig.deploy(tasks)? / deploy, "ratio");
+    figure("nodes_deploy_cpu_to_one_node", rig.deploy(tasks, has_overlay)? / deploy, "ratio");
     rig.idle()?;
     figure("nodes_update_cpu_to_one_node", rig.update(tasks)? / update, "ratio");
     rig.phase("one_more_task", 1, || {
@@ -97,16 +100,18 @@ impl Rig {
         Ok(each)
     }
 
-    fn deploy(&self, tasks: usize) -> Result<f64> {
+    fn deploy(&self, tasks: usize, has_overlay: bool) -> Result<f64> {
+        let networks = has_overlay.then(|| format!("--network back --publish {PORT}:80"));
+        let networks = networks.unwrap_or_default();
         let line = format!(
-            "service create --detach --name web --replicas {tasks} --network back --publish {PORT}:80 \
+            "service create --detach --name web --replicas {tasks} {networks} \
              --stop-signal SIGKILL --update-monitor 1s --update-parallelism {} busybox:test httpd -f",
             (tasks / 10).max(1)
         );
         self.phase("deploy", tasks, || {
             swarm(&self.cluster, "m1", &line)?;
             self.await_tasks("m1", tasks, |_| true)?;
-            self.await_port()
+            if has_overlay { self.await_port() } else { Ok(()) }
         })
     }
 
