@@ -84,8 +84,8 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         }
         Action::Change(stack) => ownership::check_stack(caller, "objects", stack),
         Action::Define(payload) => {
-            let object = format!("{} {}", payload.id().kind(), payload.annotations().name);
-            ownership::check_stack(caller, &object, payload.stack())
+            let (kind, name) = (payload.id().kind(), &payload.annotations().name);
+            ownership::check_owner(caller, kind, name, payload.stack())
         }
         Action::ChangePayload(payload, state) => {
             Ownership::new(caller, state).check_payload(payload)

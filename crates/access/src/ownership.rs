@@ -43,6 +43,27 @@ pub(crate) fn check_stack(caller: &Caller, object: &str, stack: &str) -> Result<
     }
 }
 
+/// Like [`check_stack`], for a stored object. No grant covers one without a stack, so its refusal says
+/// what to use instead.
+pub(crate) fn check_owner(
+    caller: &Caller,
+    kind: &str,
+    name: &str,
+    stack: &str,
+) -> Result<(), Denied> {
+    let object = format!("{kind} {name}");
+    let advice = match (kind, stack) {
+        ("secret" | "config", "") => {
+            "create another one with --label com.docker.stack.namespace=STACK, and let an admin \
+             make the deploy that switches to it"
+        }
+        ("volume", "") => "use a volume that a service of the stack has created, or ask an admin",
+        ("service", "") => "deploy it as part of a stack, or ask an admin",
+        _ => return check_stack(caller, &object, stack),
+    };
+    Err(caller.deny(format!("change or use {object} outside of its stacks"), Grant::Advice(advice)))
+}
+
 /// Whether the name begins with `STACK_`.
 pub(crate) fn has_prefix(name: &str, stack: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
@@ -179,7 +200,7 @@ impl<'a> Ownership<'a> {
     pub(crate) fn check_payload(&self, payload: &Object) -> Result<(), Denied> {
         let (id, annotations) = (payload.id(), payload.annotations());
         let object = format!("{} {}", id.kind(), annotations.name);
-        check_stack(self.caller, &object, payload.stack())?;
+        check_owner(self.caller, id.kind(), &annotations.name, payload.stack())?;
         if let Some(user) =
             self.with_host_access.iter().find(|it| names_payload(it, id, annotations))
         {
@@ -215,7 +236,7 @@ impl<'a> Ownership<'a> {
     ) -> Result<(), Denied> {
         self.check_unreserved(source)?;
         for volume in self.state.volumes().filter(|it| overlap(source, it.name())) {
-            check_stack(self.caller, &format!("volume {}", volume.name()), &volume.stack)?;
+            check_owner(self.caller, "volume", volume.name(), &volume.stack)?;
         }
         if is_new && self.state.volume_by_name(source).is_none() {
             self.check_name("volume", source, stack)?;
@@ -242,7 +263,7 @@ impl<'a> Ownership<'a> {
     /// track the volume.
     pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
         let stack = stack_of_volume(self.state, name);
-        check_stack(self.caller, &format!("volume {name}"), stack)?;
+        check_owner(self.caller, "volume", name, stack)?;
         self.check_mount(name, stack, false)
     }
 

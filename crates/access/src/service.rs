@@ -15,7 +15,7 @@ use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Principal, Template};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_stack, deploys};
+use crate::ownership::{Ownership, check_owner, check_stack, deploys};
 use crate::{Denied, registry};
 
 /// Checks the spec that a service gets. `old` is its present one, and `after` the state with the
@@ -28,7 +28,7 @@ pub(crate) fn check_write(
 ) -> Result<(), Denied> {
     let (name, stack) = (&new.annotations.name, new.annotations.stack());
     let object = format!("service {name}");
-    check_stack(own.caller, &object, old.unwrap_or(new).annotations.stack())?;
+    check_owner(own.caller, "service", name, old.unwrap_or(new).annotations.stack())?;
     match old {
         Some(old) if is_scaled_or_restarted(old, new) => return Ok(()),
         Some(old) if old.annotations.stack() != stack => {
@@ -133,8 +133,7 @@ pub(crate) fn check_rollback_target(
 
 /// Checks the removal of a service.
 pub(crate) fn check_removal(own: &Ownership<'_>, spec: &ServiceSpec) -> Result<(), Denied> {
-    let object = format!("service {}", spec.annotations.name);
-    check_stack(own.caller, &object, spec.annotations.stack())?;
+    check_owner(own.caller, "service", &spec.annotations.name, spec.annotations.stack())?;
     check_unreserved(own, spec, "remove")
 }
 
@@ -175,7 +174,8 @@ fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> 
 
 /// The command stays with the volume. It would run in each service that an admin later gives the volume.
 pub(crate) fn hook_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
-    own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), ADMIN)
+    let advice = Grant::Advice("let an admin make the deploy that sets or changes this label");
+    own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), advice)
 }
 
 /// The networks of `granted` count as granted.

@@ -15,7 +15,7 @@ use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_stack, deploys};
+use crate::ownership::{Ownership, check_owner, deploys};
 use crate::{Denied, service};
 
 pub(crate) fn check(own: &Ownership<'_>, after: &Snapshot, events: &[Event]) -> Result<(), Denied> {
@@ -42,7 +42,7 @@ fn check_object(
             .caller
             .deny(format!("create {object} without a stack"), Grant::Advice(advice)));
     }
-    check_stack(own.caller, &object, first.stack())?;
+    check_owner(own.caller, first.id().kind(), &first.name(), first.stack())?;
     if new.is_some_and(|new| new.stack() != first.stack()) {
         return Err(own.caller.deny(format!("move {object} to another stack"), ADMIN));
     }
@@ -117,7 +117,7 @@ fn check_payload(
         _ => own.state.config_by_name(base).map(|it| &it.spec.annotations),
     };
     match holder {
-        Some(holder) => check_stack(own.caller, &format!("{kind} {base}"), holder.stack())?,
+        Some(holder) => check_owner(own.caller, kind, base, holder.stack())?,
         None => own.check_name(kind, base, new.stack())?,
     }
     let is_version =

@@ -25,8 +25,13 @@ fn a_spec_names_only_the_deployers_own_data() {
         assert_spec(&world, |it| world.add_secret(it, name), expected, name);
         assert_spec(&world, |it| world.add_config(it, name), expected, name);
     }
+    let (label, own_volume) =
+        ("with --label com.docker.stack.namespace=STACK", "use a volume that");
+    assert_spec(&world, |it| world.add_secret(it, "shop_loose"), label, "secret");
+    assert_spec(&world, |it| world.add_config(it, "shop_loose"), label, "config");
     for (source, expected) in [
         ("", ""),
+        ("shop_loose", own_volume),
         ("shop_new", ""),
         ("shop_cache{{.Task.Slot}}", ""),
         ("new", "begins with shop_"),
@@ -71,6 +76,7 @@ fn only_an_admin_sets_the_command_before_a_backup() {
     world.apply(&[world.update("shop_web", |it| set(it, "dump")), label("dump")]);
 
     assert_spec(&world, |it| set(it, "evil"), BACKUP_BEFORE_LABEL, "spec");
+    assert_spec(&world, |it| set(it, "evil"), "let an admin make the deploy", "advice");
     assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
     let release = world.update("shop_web", |it| container(it).image = "web:2".into());
     assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
