@@ -1,12 +1,12 @@
 //! `swarm doctor`
 //!
 //! Shows the problems that the managers list, and lets all nodes check their hosts and the ways between
-//! them. A worker checks only itself. Fails if there are faults.
+//! them. A worker checks only itself, and only an admin can start the checks. Fails if there are faults.
 
 mod findings;
 mod images;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
@@ -24,7 +24,7 @@ pub(crate) struct Doctor {}
 
 pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let is_text = out.row_template()?.is_none();
-    let facts = gather(client).await?;
+    let facts = gather(client, out).await?;
     let listed = facts.problems.iter().map(Entry::of_problem);
     let mut found: Vec<Entry> =
         listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
@@ -114,7 +114,7 @@ fn summary(nodes: usize, faults: usize, warnings: usize) -> String {
 }
 
 /// Reads the state of the cluster, and lets each node check itself.
-async fn gather(client: &Client) -> Result<Facts, ClientError> {
+async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError> {
     let info = client.info().await?;
     if !info.is_manager || info.state == LocalState::Locked {
         let check = client.check_node(None, &info.manager_addresses).await;
@@ -122,25 +122,28 @@ async fn gather(client: &Client) -> Result<Facts, ClientError> {
         let node = NodeFacts { name: "this node".to_owned(), node: None, check };
         return Ok(Facts { nodes: vec![node], ..Facts::default() });
     }
+    // This call needs the same role as the checks of the nodes.
+    let images = match client.image_copies().await {
+        Err(error) if error.is_denied() => {
+            out.warn("The checks of the nodes need an admin, and were left out.");
+            return Ok(Facts { problems: client.problems().await?, ..Facts::default() });
+        }
+        images => images?,
+    };
     // Stale answers also show a cluster without a leader.
     let nodes = client.nodes(Stale).await?.value;
     let managers = client.managers().await?;
     let addresses: Vec<String> = managers.addrs.values().cloned().collect();
     let addresses = addresses.as_slice();
     let checks = nodes.into_iter().map(|node| async move {
-        let check = match client.check_node(Some(node.id), addresses).await {
-            // A missing right is no fault of the node.
-            Err(error) if error.is_denied() && client.is_remote() => return Err(error),
-            check => check,
-        };
+        let check = client.check_node(Some(node.id), addresses).await;
         let name = match node.description.hostname.as_str() {
             "" => node.id.to_string(),
             hostname => hostname.to_owned(),
         };
-        Ok(NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) })
+        NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) }
     });
-    let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).try_collect().await?;
-    let images = client.image_copies().await?;
+    let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     Ok(Facts { problems: client.problems().await?, nodes, images, managers })
 }
 

@@ -267,7 +267,8 @@ fn deployer_has_its_rights_on_both_apis(manager: &Node, netns: &Netns) {
 
     assert_eq!(dan.swarm("exec shop_echo cat /data/note").ok(), "typed");
     dan.is_refused("user ls", "admin");
-    dan.is_refused("doctor", "admin");
+    let checked = dan.swarm("doctor").to_string();
+    assert!(checked.contains("need an admin") && checked.contains("no nodes checked"), "{checked}");
     let _ = dan.swarm("info").ok();
     assert_eq!(docker("service ls --format {{.Name}}").ok(), "shop_echo");
     let _ = docker("service update -d --label-add by=docker shop_echo").ok();
