@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ImageLookup, ResolveImage};
 use swarm_compose::{Dialect, Stack};
 use swarm_types::Sensitive;
+use swarm_types::compose_labels::ONE_OFF;
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 
 use super::files::{self, Environment};
@@ -83,7 +86,31 @@ pub(crate) async fn prepare(
     };
     let (spec, warnings) = client.prepare_stack(stack, &lookup).await?;
     out.warn_once(&warnings);
+    // If the managers do not answer, the deploy reports that.
+    if let Ok(rows) = client.services(Stale).await
+        && let Some(last) =
+            rows.value.iter().find_map(|row| other_command(&row.service.spec, &spec))
+    {
+        out.warn(format_args!(
+            "stack {} was last deployed with `{last}`, which reads files by other rules: a switch \
+             restarts its services, also if the files are unchanged",
+            spec.name
+        ));
+    }
     Ok(spec)
+}
+
+/// The command that has deployed the service `present`, if `stack` has that service from the other one.
+fn other_command(present: &ServiceSpec, stack: &StackSpec) -> Option<&'static str> {
+    // Only `swarm up` sets this label. The service's label `swarm.volumes` would outlast a switch.
+    let command = |spec: &ServiceSpec| {
+        let is_up = spec.task.container().is_some_and(|it| it.labels.contains_key(ONE_OFF));
+        if is_up { "swarm up" } else { "swarm stack deploy" }
+    };
+    let new =
+        stack.services.iter().find(|it| it.spec.annotations.name == present.annotations.name)?;
+    let last = command(present);
+    (present.annotations.stack() == stack.name && last != command(&new.spec)).then_some(last)
 }
 
 /// Returns the credentials for the registry of each image. Without `--with-registry-auth` the
@@ -107,4 +134,46 @@ async fn logins(
         }
     }
     Ok(logins)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::NAMESPACE_LABEL;
+    use swarm_types::spec::container::ContainerSpec;
+    use swarm_types::spec::stack::StackServiceSpec;
+    use swarm_types::spec::task::TaskRuntime;
+
+    use super::*;
+
+    fn service(name: &str, container_label: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        name.clone_into(&mut spec.annotations.name);
+        spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+        let labels = [(container_label.to_owned(), String::new())].into();
+        let container = ContainerSpec { labels, ..ContainerSpec::default() };
+        spec.task.runtime = TaskRuntime::Container(Box::new(container));
+        spec
+    }
+
+    #[test]
+    fn switch_of_the_command_names_the_last_one() {
+        for (name, present, new, expected) in [
+            ("shop_db", ONE_OFF, "other", Some("swarm up")),
+            ("shop_db", "other", ONE_OFF, Some("swarm stack deploy")),
+            ("shop_db", ONE_OFF, ONE_OFF, None),
+            ("shop_db", "other", "other", None),
+            ("shop_manual", "other", ONE_OFF, None),
+        ] {
+            let new =
+                StackServiceSpec { spec: service("shop_db", new), ..StackServiceSpec::default() };
+            let stack =
+                StackSpec { name: "shop".to_owned(), services: vec![new], ..StackSpec::default() };
+
+            assert_eq!(
+                other_command(&service(name, present), &stack),
+                expected,
+                "{name} {present}"
+            );
+        }
+    }
 }
