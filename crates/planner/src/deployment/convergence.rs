@@ -157,7 +157,8 @@ fn slots(health: &Health<'_>) -> Vec<SlotProgress> {
         let task = tasks.clone().rev().min_by_key(|it| {
             (it.desired, it.status.state > TaskState::Complete, Reverse(it.status.state))
         })?;
-        let error = reasons(tasks).remove(&task.id).unwrap_or_default();
+        let tries = tasks.filter(|it| it.id == task.id || health.has_present_labels(it));
+        let error = reasons(tries).remove(&task.id).unwrap_or_default();
         let node = task.node.filter(|_| task.template.global);
         Some(SlotProgress { number, node, state: task.status.state, error })
     });

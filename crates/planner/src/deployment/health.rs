@@ -274,7 +274,7 @@ impl<'v> Health<'v> {
             return format!("node {} is down, and may still run it", node.description.hostname);
         }
         let late = self.slots.iter().filter(|slot| self.stable_at(slot).is_none());
-        late.filter_map(Slot::delay).next().unwrap_or_default()
+        late.filter_map(|slot| self.delay(slot)).next().unwrap_or_default()
     }
 
     /// The warning of a task that was created since `since`, with its node; empty without one.
@@ -343,16 +343,21 @@ impl<'v> Health<'v> {
     fn monitor(&self) -> Duration {
         jobs::monitor_of(self.service)
     }
-}
 
-impl Slot<'_> {
+    /// Whether the task was created with the present labels of its service. New labels replace no task, but
+    /// they can remove the cause of a failure, as `swarm.https.port` does.
+    pub(super) fn has_present_labels(&self, task: &Task) -> bool {
+        task.template.service_annotations.labels == self.service.spec.annotations.labels
+    }
+
     /// Why the new task of the slot is not ready; `None` if the slot has none.
-    fn delay(&self) -> Option<String> {
-        let new = self.fresh.iter().rfind(|task| !task.status.state.is_terminal() && task.wanted());
+    fn delay(&self, slot: &Slot<'_>) -> Option<String> {
+        let new = slot.fresh.iter().rfind(|task| !task.status.state.is_terminal() && task.wanted());
         if let Some(task) = new.filter(|task| !task.status.err.is_empty()) {
             return Some(task.status.err.replace(char::is_control, " "));
         }
-        let failed = self.fresh.iter().rfind(|task| task.ended_by_itself());
+        let failed =
+            slot.fresh.iter().rfind(|task| task.ended_by_itself() && self.has_present_labels(task));
         let state = new.filter(|task| task.status.state >= TaskState::Assigned).map(|task| {
             match task.status.state {
                 TaskState::Running if task.status.unready => "a task is unhealthy",

@@ -374,3 +374,18 @@ fn rollback_after_a_first_deployment_that_was_repaired_by_hand_removes_no_servic
 
     assert_eq!(rig.running(), ["app:1", "app:1", "worker:1", "worker:1"]);
 }
+
+#[test]
+fn last_try_of_earlier_labels_is_not_shown() {
+    let shows_last_try = |rig: &Rig| rig.newest().services[0].waits_for.starts_with("last try: ");
+    let (mut rig, mut app) = (Rig::new(1), service("app", "app:crash"));
+    rig.submit(&stack([app.clone()]), DeployOptions::default());
+    rig.pass(2);
+    assert!(shows_last_try(&rig), "{:?}", rig.newest());
+
+    app.spec.annotations.labels.insert("corrected".to_owned(), "true".to_owned());
+    rig.submit(&stack([app]), DeployOptions::default());
+    rig.world.settle();
+
+    assert!(!shows_last_try(&rig), "{:?}", rig.newest());
+}
