@@ -47,14 +47,9 @@ impl HostNetwork {
         let mut paths = Vec::new();
         for probe in probes(&self.networks.all(), &self.namespaces) {
             let Some(netns) = netns::find(&probe.file).map_err(failed)? else { continue };
-            let targets: Vec<Ipv4Addr> = probe.targets.values().copied().collect();
+            let targets: Vec<Ipv4Addr> = probe.targets.values().flatten().copied().collect();
             let answered = netns::visit(&netns, || echo(&targets, probe.mtu)).map_err(failed)?;
-            paths.extend(probe.targets.iter().map(|(node, target)| NodePath {
-                node: *node,
-                port: probe.port,
-                answers: answered.contains(&(*target, Size::Small)),
-                takes_large: answered.contains(&(*target, Size::Large)),
-            }));
+            paths.extend(probe.paths(&answered));
         }
         Ok(paths)
     }
@@ -66,8 +61,26 @@ struct Probe {
     file: PathBuf,
     port: u16,
     mtu: usize,
-    /// An address on each node.
-    targets: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The addresses to ask on each host. A host that has joined again also has the ingress address of its
+    /// former node, which never answers, until that node is removed.
+    targets: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
+}
+
+impl Probe {
+    /// A way is open if any address of the host has answered.
+    fn paths(&self, answered: &BTreeSet<(Ipv4Addr, Size)>) -> Vec<NodePath> {
+        let mut paths = Vec::new();
+        for (node, addresses) in &self.targets {
+            let takes = |size: Size| addresses.iter().any(|it| answered.contains(&(*it, size)));
+            paths.push(NodePath {
+                node: *node,
+                port: self.port,
+                answers: takes(Size::Small),
+                takes_large: takes(Size::Large),
+            });
+        }
+        paths
+    }
 }
 
 /// One test for each port. The ingress network comes first, because every node is on it.
@@ -106,7 +119,14 @@ fn probe(network: &ClusterNetwork, namespaces: &Path) -> Option<Probe> {
     };
     let here = network.endpoints.get(&own).map(|it| it.node_addr);
     let others = asked.filter(|(address, it)| **address != own && Some(it.node_addr) != here);
-    let targets: BTreeMap<_, _> = others.map(|(address, it)| (it.node_addr, *address)).collect();
+    let mut targets = BTreeMap::<Ipv4Addr, Vec<Ipv4Addr>>::new();
+    for (address, endpoint) in others {
+        let addresses = targets.entry(endpoint.node_addr).or_default();
+        // One task is enough.
+        if network.ingress || addresses.is_empty() {
+            addresses.push(*address);
+        }
+    }
     (!targets.is_empty()).then(|| Probe {
         file,
         port: network.data_path.port,
@@ -195,7 +215,7 @@ fn reply(packet: &[u8], id: u16) -> Option<Size> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::tests::network;
+    use crate::dns::tests::{add_task, network};
 
     #[test]
     fn this_host_answers_itself() {
@@ -208,5 +228,26 @@ mod tests {
     fn a_network_without_other_nodes_is_not_tested() {
         let alone = Arc::new(network("back", 1));
         assert!(probes(&[alone], Path::new("/nowhere")).is_empty());
+    }
+
+    #[test]
+    fn a_former_node_does_not_hide_the_node_with_its_address() {
+        let mut ingress = network("ingress", 0);
+        let address = |number: u8| Ipv4Addr::new(10, 0, 0, number);
+        (ingress.ingress, ingress.own_address) = (true, Some(address(2)));
+        for (number, host) in [(2, 1), (3, 2), (4, 2)] {
+            add_task(&mut ingress, "", address(number).octets(), false);
+            let endpoint = ingress.endpoints.get_mut(&address(number)).unwrap();
+            (endpoint.task, endpoint.node_addr) = (None, Ipv4Addr::new(192, 0, 2, host));
+        }
+
+        let probe = probe(&ingress, Path::new("/nowhere")).unwrap();
+
+        for (answering, is_open) in [(3, true), (4, true), (5, false)] {
+            let answered = [Size::Small, Size::Large].map(|size| (address(answering), size));
+            let paths = probe.paths(&BTreeSet::from(answered));
+            let found: Vec<_> = paths.iter().map(|it| (it.answers, it.takes_large)).collect();
+            assert_eq!(found, [(is_open, is_open)], "{answering}");
+        }
     }
 }
