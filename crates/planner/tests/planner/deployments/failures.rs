@@ -388,4 +388,9 @@ fn last_try_of_earlier_labels_is_not_shown() {
     rig.world.settle();
 
     assert!(!shows_last_try(&rig), "{:?}", rig.newest());
+    let fails_again = (0..20).any(|_| {
+        rig.pass(1);
+        shows_last_try(&rig)
+    });
+    assert!(fails_again, "{:?}", rig.newest());
 }
