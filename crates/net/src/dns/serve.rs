@@ -260,14 +260,18 @@ fn send(sockets: &Sockets, answer: &[u8], to: SocketAddr) {
     let _ = sockets.udp.send_to(answer, to);
 }
 
-/// Answers the queries of one connection in order.
+/// Answers the queries of one connection in order. After another process has taken over, it closes
+/// the connection once that is idle. A new connection is not idle: its first query is on the way.
 async fn converse(client: Rc<Client>, mut stream: TcpStream) {
     let mut replaced = client.shared.replaced.subscribe();
+    let mut is_new = true;
     loop {
         let query = tokio::select! {
+            biased;
             query = timeout(IDLE_TIMEOUT, read_message(&mut stream)) => query,
-            _ = replaced.changed() => return,
+            _ = replaced.changed(), if !is_new => return,
         };
+        is_new = false;
         let Ok(Ok(query)) = query else { return };
         let answer = match client.reply(&query, Transport::Tcp) {
             Reply::Answer(answer) => Some(answer),

@@ -81,15 +81,23 @@ pub(super) fn flood(count: usize) -> UdpSocket {
 pub(super) fn ask_here(name: &str, transport: Transport) -> io::Result<Answer> {
     match transport {
         Transport::Udp => ask_by(&open_client()?, name),
-        Transport::Tcp => {
-            let mut stream = TcpStream::connect((ADDRESS, 53))?;
-            stream.set_read_timeout(Some(TIMEOUT))?;
-            ask_over(name, |query| {
-                write(&mut stream, query)?;
-                read(&mut stream)
-            })
-        }
+        Transport::Tcp => ask_on(&mut connect()?, name),
     }
+}
+
+/// A connection for queries, in the namespace of the calling thread.
+pub(super) fn connect() -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((ADDRESS, 53))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    Ok(stream)
+}
+
+/// Asks on this connection.
+pub(super) fn ask_on(stream: &mut TcpStream, name: &str) -> io::Result<Answer> {
+    ask_over(name, |query| {
+        write(stream, query)?;
+        read(stream)
+    })
 }
 
 /// A socket for queries, in the namespace of the calling thread.

@@ -2,6 +2,7 @@
 
 mod client;
 
+use std::io::Read;
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -18,8 +19,8 @@ use crate::dns::{
     write_network, write_task,
 };
 use client::{
-    Behaviour, ELSEWHERE, Transport, ask, ask_by, ask_here, flood, namespace, open_client, program,
-    serve, task,
+    Behaviour, ELSEWHERE, Transport, ask, ask_by, ask_here, ask_on, connect, flood, namespace,
+    open_client, program, serve, task,
 };
 
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
@@ -316,6 +317,25 @@ fn another_program_takes_over_without_a_failed_query() {
         assert_ne!(second, first);
         let running = std::fs::read_link(format!("/proc/{second}/exe")).unwrap();
         assert_eq!(running.file_name(), newer.file_name());
+    });
+}
+
+#[test]
+fn connection_from_before_a_hand_over_gets_its_first_answer() {
+    host(|world| async move {
+        let run_dir = start(&world).await;
+        let netns = namespace(&world, "t1");
+        write_task(&run_dir, "t1", &task(&netns)).await.unwrap();
+        let newer = run_dir.join("newer");
+        std::fs::copy(program(), &newer).unwrap();
+        // The resolver accepts connections in this order.
+        let [mut new, mut idle] = within(Some(&netns), || [(); 2].map(|()| connect().unwrap()));
+        ask_on(&mut idle, "web").unwrap();
+
+        ensure_running(&newer, &run_dir).await.unwrap();
+
+        assert_eq!(idle.read(&mut [0]).unwrap(), 0);
+        assert_eq!(ask_on(&mut new, "web").unwrap(), (ResponseCode::NoError, vec![VIP]));
     });
 }
 
