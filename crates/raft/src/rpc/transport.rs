@@ -168,10 +168,11 @@ impl GrpcTransport {
         Ok(answer)
     }
 
-    /// If the certificate of the connection has expired, the next call uses a new connection with
-    /// the renewed one.
+    /// If the member refuses the certificate of the connection, the next call uses a new connection with
+    /// the present one. The old one may have expired, or be the worker's certificate that a manager shows
+    /// for a moment while it changes to a key of its own.
     fn failed(&self, to: &Member, status: Status) -> RpcError {
-        if status.code() == Code::Unauthenticated {
+        if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
             self.channels().retain(|(known, _), _| known != to);
         }
         rpc_error(status)
@@ -249,5 +250,32 @@ pub(crate) fn rpc_error(status: Status) -> RpcError {
         | Code::Unauthenticated
         | Code::Unimplemented => RpcError::Rejected(text),
         _ => RpcError::NoReply(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_state::State;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_with_a_refused_certificate_is_not_used_again() {
+        let to = Member::default();
+        let transport = GrpcTransport {
+            connect: Arc::new(|_, _| Ok(Channel::from_static("http://127.0.0.1:1").connect_lazy())),
+            state: Arc::new(|| State::new().snapshot()),
+            channels: Mutex::default(),
+            streams: Mutex::default(),
+        };
+        for (code, channels) in
+            [(Code::Unauthenticated, 0), (Code::PermissionDenied, 0), (Code::Unavailable, 1)]
+        {
+            transport.client(&to, Purpose::Calls).unwrap();
+
+            transport.failed(&to, Status::new(code, ""));
+
+            assert_eq!(transport.channels().len(), channels, "{code:?}");
+        }
     }
 }
