@@ -40,7 +40,7 @@ fn host_check_reports_findings_and_fixes() {
     elsewhere.env("PATH", "/nowhere");
     let broken = node.run_daemon(elsewhere);
 
-    for word in ["containerd 1.", "runc 1.", "state directory", "kernel"] {
+    for word in ["ok       containerd ", "runc 1.", "state directory", "kernel"] {
         assert!(whole.ok().contains(word), "{word}: {whole}");
     }
     assert_eq!(broken.code, Some(1), "{broken}");
