@@ -5,8 +5,8 @@
 //! [`downtime`] stops the services there meanwhile. [`deployed`] lists the services that the compose
 //! files deploy: other services keep running in the Docker swarm.
 //!
-//! The command has the options, the questions and the order of the steps. It only prints errors
-//! and never tells them apart, so this crate returns `anyhow::Error`.
+//! Options, prompts and the order of the steps are in the crate `swarm`. That caller only prints
+//! errors, so this crate returns `anyhow::Error`.
 
 pub mod deployed;
 pub mod docker;

@@ -10,8 +10,8 @@ use crate::netlink::nft::expr::Expr;
 /// other names: with thousands of maps that takes half a minute.
 const MAX_BACKEND_RULES: u32 = 8;
 
-/// The rules of `chain`, which distributes connections to these distinct tasks. The first
-/// task decides where the round begins.
+/// The round-robin rules of `chain`. `tasks` must be distinct. Their order decides which task gets
+/// the first connection.
 pub(crate) fn rules(chain: &str, tasks: &[IpAddr]) -> Vec<Rule> {
     let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     if count > MAX_BACKEND_RULES {

@@ -93,7 +93,7 @@ fn rest(start: Instant) -> Duration {
     (start.elapsed() * REST_FACTOR).clamp(REST, LONGEST_REST)
 }
 
-/// The time to the next regular comparison, after one that `took` so long.
+/// Returns the delay until the next periodic comparison. `took` is the duration of the last one.
 fn full_check_interval(took: Duration) -> Duration {
     (took * FULL_CHECK_FACTOR).clamp(FULL_CHECK_INTERVAL.0, FULL_CHECK_INTERVAL.1)
 }

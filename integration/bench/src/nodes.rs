@@ -4,8 +4,8 @@
 //! for CPU time is the same service on a single node. That node runs only 30 tasks, because a task
 //! costs more on a node with hundreds of tasks.
 //!
-//! With `BENCH_OVERLAY=0`, the service of the many nodes has no overlay and no published port. That shows
-//! what it costs to run all nodes on one kernel.
+//! `BENCH_OVERLAY=0` is the control run: the large cluster's service gets no overlay and no published
+//! port. It measures the overhead of running all nodes on one kernel.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};

@@ -40,7 +40,8 @@ pub(super) struct Block {
 }
 
 impl Hierarchies {
-    /// Those of this host. They are read once: they stay, and the list of mounts grows with each container.
+    /// Returns the cgroup hierarchies of this host. The result is cached, because they do not move and
+    /// `mountinfo` grows with each container.
     pub(super) fn of_host() -> io::Result<&'static Self> {
         static HOST: OnceLock<Hierarchies> = OnceLock::new();
         if let Some(known) = HOST.get() {

@@ -15,7 +15,7 @@ use super::inline::PART;
 use super::{DELSET, DELSETELEM, Element, Family, Map, NEWSETELEM, Type, element_list, map_in};
 use crate::names::digest;
 
-/// What the names of all such maps begin with.
+/// Prefix of the name of each load balancer map. Unused maps with this prefix are deleted.
 pub(super) const PREFIX: &str = "tasks-";
 
 /// The attribute of a map that only `nft` reads.
@@ -64,8 +64,8 @@ impl Slots<'_> {
     }
 }
 
-/// What `nft` 1.0.6 stores for `typeof numgen inc mod 2 : ip daddr`, or `ip6 daddr`. Without it, `nft`
-/// cannot load its own listing of the map.
+/// The userdata that `nft` 1.0.6 writes for `typeof numgen inc mod 2 : ip daddr`, or `ip6 daddr`.
+/// Without it, `nft` cannot load its own listing of the map.
 fn types(value: Type) -> Vec<u8> {
     const NUMGEN: u32 = 23;
     const PAYLOAD: u32 = 7;

@@ -110,8 +110,8 @@ impl Table {
         [self.message(NEWTABLE, NLM_F_CREATE)].into_iter().chain(sets.iter().map(set)).collect()
     }
 
-    /// Like [`Table::sync`], for a namespace that has the table `before`. If only rules differ, it
-    /// replaces those of the changed chains, and reads only the changed maps.
+    /// Changes the kernel's table from `before` to this one. It reads only the changed maps, which is
+    /// cheaper than [`Table::sync`]. Falls back to that if chains or maps were added or removed.
     pub(crate) fn update(&self, socket: &mut Socket, before: &Self) -> io::Result<()> {
         let (old, mut new) = (before.maps(), self.maps());
         if let Some(rules) = self.replacements(before).filter(|_| old.keys().eq(new.keys())) {

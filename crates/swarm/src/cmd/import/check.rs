@@ -196,8 +196,8 @@ pub(super) async fn reported(copied: &[ImportedVolume], client: &Client) -> anyh
     }
 }
 
-/// Waits until no node reports a listener on `ports`, because managers refuse to publish a port in use.
-/// A timeout is no error: the script can still deploy the other stacks, and then reports the port.
+/// Waits until all nodes report `ports` as free, because managers refuse to publish a port in use.
+/// Returns `Ok` after a timeout too. Only the deploy of the stack with the busy port fails then.
 pub(super) async fn released(ports: &[Port], client: &Client) -> anyhow::Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     let listens = |node: &Node| ports.iter().any(|it| node.description.host.listens(it.0, it.1));

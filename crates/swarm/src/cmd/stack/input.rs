@@ -100,7 +100,8 @@ pub(crate) async fn prepare(
     Ok(spec)
 }
 
-/// The command that has deployed the service `present`, if `stack` has that service from the other one.
+/// Detects a switch between `swarm up` and `swarm stack deploy`. Returns the command that deployed
+/// the stored service `present`, or `None` if `stack` uses the same command or lacks that service.
 fn other_command(present: &ServiceSpec, stack: &StackSpec) -> Option<&'static str> {
     // Only `swarm up` sets this label. The service's label `swarm.volumes` would outlast a switch.
     let command = |spec: &ServiceSpec| {
