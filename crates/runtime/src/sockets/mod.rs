@@ -254,8 +254,11 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     };
     listener.set_nonblocking(true)?;
     fs::set_permissions(path, Permissions::from_mode(MODE))?;
-    if let Some(group) = Group::from_name(GROUP)? {
-        chown(path, None, Some(group.gid))?;
+    match Group::from_name(GROUP) {
+        Ok(Some(group)) => chown(path, None, Some(group.gid))?,
+        // glibc returns ENOENT on a host without `/etc/group`.
+        Ok(None) | Err(nix::Error::ENOENT) => {}
+        Err(error) => return Err(error.into()),
     }
     Ok(listener)
 }
