@@ -109,6 +109,8 @@ fn print_result(founded: &Founded, out: &mut Printer) -> anyhow::Result<()> {
     ))?;
     out.line(Command { role: NodeRole::Worker, token: &founded.worker })?;
     let next = "swarm join-token manager";
-    out.line(format_args!("To add a manager to this swarm, run '{next}' and follow its words."))?;
+    out.line(format_args!(
+        "To add a manager to this swarm, run '{next}' and follow the instructions."
+    ))?;
     Ok(())
 }
