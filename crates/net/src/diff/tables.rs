@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Change, DesiredHost};
-use crate::netlink::nft::{Chain, Element, Family, FoundChain, FoundRule, Rule};
+use crate::netlink::nft::{Chain, Element, Family, FoundChain, FoundRule, PART, Rule};
 use crate::observe::ObservedHost;
 use crate::ruleset;
 
@@ -57,9 +57,6 @@ fn repair(
     changes.extend(added(&missing));
     changes
 }
-
-/// Maximum number of elements in one message: the kernel accepts lists of at most 64 KiB.
-const PART: usize = 1000;
 
 pub(super) fn added(missing: &[Element]) -> Vec<Change> {
     let of = |map: &str| {

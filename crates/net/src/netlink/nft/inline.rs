@@ -7,7 +7,7 @@ use super::super::message::Message;
 use super::{DATA_VALUE, Family, LIST_ELEM, NEWSET, NEWSETELEM};
 
 /// Maximum number of elements in one message: the kernel accepts lists of at most 64 KiB.
-pub(super) const PART: usize = 1000;
+pub(crate) const PART: usize = 1000;
 
 /// The type of a key or value, as `nft` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

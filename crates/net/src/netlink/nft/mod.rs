@@ -19,7 +19,7 @@ use super::message::Message;
 use super::socket::Socket;
 
 pub(crate) use expr::Rule;
-pub(crate) use inline::Type;
+pub(crate) use inline::{PART, Type};
 pub(crate) use read::{
     FoundChain, FoundRule, OwnChains, chains, element, elements, foreign_change, generation,
     names_link, own_rules, rules,
