@@ -154,6 +154,20 @@ mod tests {
         assert!(firsts.len() > 40, "{firsts:?}");
     }
 
+    /// The bytes are from `nft --debug=mnl`, without the last field, which only says "no intervals".
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn ipv6_map_has_the_userdata_that_nft_writes() {
+        let expected: [&[u8]; 4] = [
+            &[0, 4, 1, 0, 0, 0, 1, 4, 2, 0, 0, 0],
+            &[3, 26, 0, 4, 23, 0, 0, 0],
+            &[1, 18, 0, 4, 0, 0, 0, 0, 1, 4, 2, 0, 0, 0, 2, 4, 0, 0, 0, 0],
+            &[4, 20, 0, 4, 7, 0, 0, 0, 1, 12, 0, 4, 13, 0, 0, 0, 1, 4, 9, 0, 0, 0],
+        ];
+
+        assert_eq!(types(type_of(&[IpAddr::from([1_u8; 16])])), expected.concat());
+    }
+
     #[test]
     fn map_with_a_missing_slot_has_no_order() {
         let map =
