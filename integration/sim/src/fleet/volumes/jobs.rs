@@ -84,7 +84,7 @@ impl Fleet {
         job: &VolumeJob,
         stage: Stage,
     ) -> Result<Stage, &'static str> {
-        use OperationKind::{Backup, Failover, Move, Restore, Standby};
+        use OperationKind::{Backup, Cleanup, Failover, Move, Restore, Standby};
         use OperationPhase::{Copying, Finishing};
         let operation = job.volumes[0].operation().unwrap();
         Ok(match (stage, operation.kind, operation.phase) {
@@ -112,7 +112,13 @@ impl Fleet {
                 done(Copying, Vec::new())
             }
             (Stage::Starting, Failover, _) => done(Copying, Vec::new()),
-            // Checks of repositories and cleanups are due only after a week.
+            // Without the agent's own checks: the ledger notices if the managers name a needed copy.
+            (Stage::Starting, Cleanup, _) => {
+                let copies = &mut self.agents[agent].disk.copies;
+                copies.retain(|_, copy| copy.mark.id.as_str() != operation.copy);
+                done(Copying, Vec::new())
+            }
+            // Checks of repositories are due only after a week.
             (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
             (Stage::Sent(phase), ..) => match self.receiver(agent, job) {
                 Some(it) if self.agents[it].disk.is_reported() => done(phase, Vec::new()),
