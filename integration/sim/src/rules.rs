@@ -131,9 +131,7 @@ impl Rules {
                 // A task that only makes the cluster more even costs no serving one.
                 let serves = new.status.state == TaskState::Running;
                 assert!(!stays || !new.is_move || serves, "{old:?} leaves before {new:?} serves");
-                // A global service loses its slot with the node, so the successor takes over nothing.
-                let keeps_slot = stays || !old.template.global;
-                if keeps_slot && new.ran_at == Timestamp::default() {
+                if keeps_slot(step.before, old) && new.ran_at == Timestamp::default() {
                     let exchanged = self.exchanged.entry(service).or_default();
                     let updates = old.spec() != new.spec();
                     if updates {
@@ -160,7 +158,8 @@ impl Rules {
         else {
             return;
         };
-        exchanged.retain(|task, _| view.task(task).is_some_and(|task| !is_away(view, task)));
+        let counts = |task: &Arc<Task>| !is_away(view, task) && keeps_slot(view, task);
+        exchanged.retain(|task, _| view.task(task).is_some_and(counts));
         let spec = &service.spec;
         let limits = [&spec.update, &spec.rollback].map(|it| it.as_ref().map_or(1, parallelism));
         let most = limits.into_iter().max().unwrap_or(u64::MAX);
@@ -171,6 +170,11 @@ impl Rules {
         let found = flying.len() as u64;
         assert!(found <= most, "at most {most} may be exchanged at once: {flying:#?}");
     }
+}
+
+/// A global service loses its slot with the node, so a successor there takes over nothing.
+fn keeps_slot(view: &Snapshot, task: &Task) -> bool {
+    !task.template.global || feasibility::may_stay(view, task)
 }
 
 fn parallelism(config: &UpdateConfig) -> u64 {
