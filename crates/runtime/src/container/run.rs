@@ -28,6 +28,8 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 const SHIM_LOOKS: u32 = 20;
 /// Time between two of these.
 const SHIM_PAUSE: Duration = Duration::from_millis(50);
+/// Retries of a creation, with the same pause. They cover the 5 s that containerd gives its clean-up.
+const CLEANUP_RETRIES: u32 = 100;
 
 impl Runtime {
     /// Starts a container and returns its process id on this host. Does nothing if the container
@@ -303,15 +305,15 @@ impl Runtime {
             options: record.runtime.clone().and_then(|shim| shim.options),
             ..CreateTaskRequest::default()
         };
-        let mut looks = SHIM_LOOKS;
+        let mut retries = CLEANUP_RETRIES;
         loop {
             let request = request.clone();
             let mut tasks = self.link.tasks();
             let call = rpc("create task", CREATE_TIMEOUT, tasks.create(request));
             let created = cgroup_lock::ahead_of(call).await.or_present();
             match created.map_err(|refused| not_started(id, refused)) {
-                Err(Error::NotStarted { why, .. }) if looks > 0 && is_left_behind(id, &why) => {
-                    looks -= 1;
+                Err(Error::NotStarted { why, .. }) if retries > 0 && is_cleanup_race(id, &why) => {
+                    retries -= 1;
                 }
                 created => return Ok(created?.is_some()),
             }
@@ -357,11 +359,16 @@ async fn to_the_end<T: Send + 'static>(
     }
 }
 
-/// Whether a call whose caller died is still being cleaned up by containerd: its directory of the
-/// container goes a moment later.
-fn is_left_behind(id: &str, why: &str) -> bool {
+/// Whether a creation failed because containerd still cleans up after a call whose caller died.
+/// Both calls use the same bundle directory: the old one still exists, or the clean-up has just
+/// removed the new one.
+fn is_cleanup_race(id: &str, why: &str) -> bool {
     // Only containerd 1 begins this message with "failed to start shim".
-    why.contains("mkdir ") && why.contains(&format!("/{id}: file exists"))
+    let has_old_bundle = why.contains("mkdir ") && why.contains(&format!("/{id}: file exists"));
+    let lost_new_bundle = why.contains("failed to start shim")
+        && why.contains("no such file or directory")
+        && !why.contains("resolve runtime path");
+    has_old_bundle || lost_new_bundle
 }
 
 /// Errors of the OCI runtime arrive with an unspecific code.
@@ -384,8 +391,21 @@ mod tests {
     fn leftover_bundle_is_recognized_in_containerd_1_and_2() {
         let mkdir = "mkdir /run/containerd/io.containerd.runtime.v2.task/swarm/web: file exists";
 
-        assert!(is_left_behind("web", &format!("failed to start shim: {mkdir}: unknown")));
-        assert!(is_left_behind("web", mkdir));
-        assert!(!is_left_behind("web", "runc create failed: mkdir /rootfs/data: file exists"));
+        assert!(is_cleanup_race("web", &format!("failed to start shim: {mkdir}: unknown")));
+        assert!(is_cleanup_race("web", mkdir));
+        assert!(!is_cleanup_race("web", "runc create failed: mkdir /rootfs/data: file exists"));
+    }
+
+    #[test]
+    fn removed_bundle_is_retried_but_a_missing_program_is_not() {
+        for (cause, is_retried) in [
+            ("failed to start shim: start failed: io.containerd.runc.v2: getwd", true),
+            ("failed to start shim: failed to resolve runtime path: stat /opt/shim", false),
+            (r#"exec: "/missing": stat /missing"#, false),
+        ] {
+            let why = format!("{cause}: no such file or directory");
+
+            assert_eq!(is_cleanup_race("web", &why), is_retried, "{why}");
+        }
     }
 }
