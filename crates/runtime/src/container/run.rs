@@ -28,7 +28,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 const SHIM_LOOKS: u32 = 20;
 /// Time between two of these.
 const SHIM_PAUSE: Duration = Duration::from_millis(50);
-/// Retries of a creation, with the same pause. They cover the 5 s that containerd gives its clean-up.
+/// Retries of a creation, with the same pause. containerd gives each step of its clean-up 5 s.
 const CLEANUP_RETRIES: u32 = 100;
 
 impl Runtime {
@@ -365,9 +365,12 @@ async fn to_the_end<T: Send + 'static>(
 fn is_cleanup_race(id: &str, why: &str) -> bool {
     // Only containerd 1 begins this message with "failed to start shim".
     let has_old_bundle = why.contains("mkdir ") && why.contains(&format!("/{id}: file exists"));
-    let lost_new_bundle = why.contains("failed to start shim")
-        && why.contains("no such file or directory")
-        && !why.contains("resolve runtime path");
+    // Written before runc runs or the streams are opened: containerd 1.6, `runtime/v2`.
+    let files = ["work", "config.json", "rootfs", "options.json", "runtime"];
+    let names_file = files.iter().any(|file| why.contains(&format!("/{id}/{file}: ")));
+    let is_before_runc = names_file && why.contains("/io.containerd.runtime.v2.task/")
+        || why.contains("failed to start shim") && !why.contains("resolve runtime path");
+    let lost_new_bundle = is_before_runc && why.contains("no such file or directory");
     has_old_bundle || lost_new_bundle
 }
 
@@ -400,6 +403,8 @@ mod tests {
     fn removed_bundle_is_retried_but_a_missing_program_is_not() {
         for (cause, is_retried) in [
             ("failed to start shim: start failed: io.containerd.runc.v2: getwd", true),
+            ("open /run/containerd/io.containerd.runtime.v2.task/swarm/web/options.json", true),
+            ("stat /srv/web/config.json", false),
             ("failed to start shim: failed to resolve runtime path: stat /opt/shim", false),
             (r#"exec: "/missing": stat /missing"#, false),
         ] {
