@@ -172,7 +172,7 @@ impl Rules {
     }
 }
 
-/// A global service loses its slot with the node, so a successor there takes over nothing.
+/// False for a global task on a node that must no longer run the service.
 fn keeps_slot(view: &Snapshot, task: &Task) -> bool {
     !task.template.global || feasibility::may_stay(view, task)
 }
