@@ -118,13 +118,25 @@ need_dockerd() {
     rm -rf "$dir.new"
 }
 
+# install_conda FOLDER PACKAGE...: installs packages from conda-forge.
+install_conda() {
+    command -v micromamba >/dev/null ||
+        die "micromamba is missing, which installs ${*:2}: get it from https://mamba.readthedocs.io"
+    micromamba create -y -q -p "$1" -c conda-forge "${@:2}" >/dev/null
+}
+
+# need_traefik: Debian lacks it.
+need_traefik() {
+    export PATH="$PATH:$TARGET/conda-traefik/bin"
+    command -v traefik >/dev/null || install_conda "$TARGET/conda-traefik" traefik
+}
+
 # need_clients: clients of the Docker API that Debian lacks, from conda-forge and PyPI.
 need_clients() {
     local dir=$TARGET/clients
     export PATH="$dir/conda/bin:$dir/python/bin:$PATH"
     need_packages curl python3-venv
-    [ -e "$dir/conda/bin/tofu" ] || micromamba create -y -q -p "$dir/conda" -c conda-forge \
-        'docker-compose>=5' opentofu terraform-provider-docker traefik >/dev/null
+    [ -e "$dir/conda/bin/tofu" ] || install_conda "$dir/conda" 'docker-compose>=5' opentofu terraform-provider-docker traefik
     [ -e "$dir/python/bin/ansible-playbook" ] || {
         python3 -m venv "$dir/python" && "$dir/python/bin/pip" install --quiet --no-compile ansible requests
     }
@@ -162,8 +174,7 @@ need_mkdocs() {
 need_actionlint() {
     export PATH="$TARGET/actionlint/bin:$PATH"
     [ ! -e "$TARGET/actionlint/bin/actionlint" ] || return 0
-    command -v micromamba >/dev/null || die "micromamba is missing: install it from https://mamba.readthedocs.io"
-    micromamba create -y -q -p "$TARGET/actionlint" -c conda-forge 'actionlint>=1.7.8' shellcheck >/dev/null
+    install_conda "$TARGET/actionlint" 'actionlint>=1.7.8' shellcheck
 }
 
 # need_buf: compares protobuf schemas. Its makers publish it on PyPI.

@@ -1,5 +1,5 @@
-# Checks each change, runs the long suites each night, and releases a tag. Steps only call scripts, which also run
-# without GitHub. After a change, run `scripts/check --workflows`.
+# Checks each change, runs the long suites each night, and releases a tag. Builds and tests are scripts, which also
+# run without GitHub. After a change, run `scripts/check --workflows`.
 name: ci
 
 on:
@@ -54,6 +54,9 @@ jobs:
           - scripts/check --advisories
     steps:
       - *checkout
+      # The suite `https` takes Traefik from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with: {init-shell: none, generate-run-shell: false}
       - run: ${{ matrix.command }}
 
   build:
@@ -69,6 +72,7 @@ jobs:
       - run: scripts/site
         env:
           REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+          SITE_URL: ${{ vars.SITE_URL }}
       - uses: actions/upload-pages-artifact@v3
         with: {path: target/site}
 
@@ -81,7 +85,9 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with: {name: release}
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes ./*
+      - run: >-
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes
+          --prerelease=${{ contains(github.ref_name, '-') }} ./*
         env:
           GH_TOKEN: ${{ github.token }}
 
