@@ -24,5 +24,6 @@
       check_mode: false
     - name: Install the package
       ansible.builtin.import_role: { name: swarm, tasks_from: package }
+      vars: { swarm_is_upgrade: true }
     - name: Wait until the node is ready
       ansible.builtin.import_role: { name: swarm, tasks_from: ready }

@@ -1,6 +1,8 @@
 # Where the files of `swarm_version` are: an address from which the hosts download, or a folder of this machine,
 # relative to the inventory.
 swarm_release: .
+# Whether `swarm_version` may be older than the installed version, whose state it may refuse.
+swarm_allow_downgrade: false
 # Address of this host for the other nodes.
 swarm_address: "{{ ansible_facts.default_ipv4.address }}"
 # Labels for constraints on `node.labels`. Labels that are not named here stay.

@@ -18,6 +18,19 @@
   vars:
     swarm_file: swarm-orchestrator_{{ swarm_version }}_{{ swarm_architecture.stdout }}.deb
   block:
+    # site.yml would restart all managers at once.
+    - name: Leave the nodes of a swarm to upgrade.yml
+      when: swarm_installed.stdout is match('installed,') and not swarm_is_upgrade | default(false)
+      block:
+        - name: Read the state of the node
+          ansible.builtin.include_tasks: info.yml
+        - name: Refuse a node with another version
+          ansible.builtin.fail:
+            msg: >-
+              this node has version {{ swarm_installed.stdout.split(',')[1] }}, not {{ swarm_version }}:
+              set swarm_version to that for site.yml, and change versions with upgrade.yml
+          when: swarm_node.LocalNodeState | default('inactive') != 'inactive'
+
     - name: Read the architecture
       ansible.builtin.command: dpkg --print-architecture
       register: swarm_architecture
@@ -43,6 +56,7 @@
     - name: Install the package
       ansible.builtin.apt:
         deb: /var/cache/apt/archives/{{ swarm_file }}
+        allow_downgrade: "{{ swarm_allow_downgrade }}"
         update_cache: true
         cache_valid_time: 3600
       when: not ansible_check_mode
