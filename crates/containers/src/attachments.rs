@@ -6,7 +6,7 @@ use swarm_net::NetError;
 use swarm_proto::v1;
 use swarm_proto::v1::attachments_server;
 use swarm_types::text::with_causes;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::LocalNode;
 
@@ -83,9 +83,6 @@ fn refused(error: &AttachError) -> Status {
     match error {
         AttachError::Unnamed => Status::invalid_argument(text),
         AttachError::NoManager => Status::unavailable(text),
-        AttachError::Refused(status) if status.code() == Code::Unimplemented => {
-            Status::failed_precondition("the managers have an older version: upgrade them first")
-        }
         AttachError::Refused(status) => Status::new(status.code(), text),
         AttachError::Net(NetError::External { .. }) | AttachError::Failed(_) => {
             Status::failed_precondition(text)
