@@ -27,7 +27,7 @@
         - name: Refuse a node with another version
           ansible.builtin.fail:
             msg: >-
-              this node has version {{ swarm_installed.stdout.split(',')[1] }}, not {{ swarm_version }}:
+              this node has version {{ swarm_installed.stdout.split(',')[1] | replace('~', '-', 1) }}, not {{ swarm_version }}:
               set swarm_version to that for site.yml, and change versions with upgrade.yml
           when: swarm_node.LocalNodeState | default('inactive') != 'inactive'
 
