@@ -2,8 +2,8 @@
 //!
 //! A manager stops at a change or a field that it does not know. While the managers of a cluster have
 //! several versions, the leader therefore writes only what the oldest of them knows: the level of the
-//! cluster says what that is. `/proto/levels` has a file for each level before [`LEVEL`], with the
-//! numbers of all fields of that level. A field that is in no such file belongs to the present level.
+//! cluster says what that is. `/proto/levels` has the numbers of all fields of each level, and of
+//! [`LEVEL`] once it is released. A field that no earlier level has belongs to the present one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
