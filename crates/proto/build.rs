@@ -1,7 +1,9 @@
 //! Generates messages and services from `/proto`, without `protoc`.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use syn::{Item, ItemTrait, ReturnType, TraitItem, parse_quote};
 
 const FILES: [&str; 11] = [
     "ca.proto",
@@ -61,7 +63,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         service.method.iter().map(|method| format!("{}/{}", service.name(), method.name()))
     });
     let calls = format!("&{:?}", calls.collect::<Vec<_>>());
-    std::fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("calls.rs"), calls)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("calls.rs"), calls)?;
     let mut build =
         tonic_prost_build::configure().btree_map(".").skip_debug([".swarm.v1.Sensitive"]);
     for part in BOXED {
@@ -72,5 +75,34 @@ fn main() -> Result<(), Box<dyn Error>> {
         build = build.bytes(format!(".swarm.v1.NetworkUpdate.{part}"));
     }
     build.compile_fds(files)?;
-    Ok(())
+    use_native_async(&out.join("swarm.v1.rs"))
+}
+
+/// Rewrites the server traits in a generated file, so that they are implemented without
+/// `#[async_trait]`. The lifetime bounds of that macro make rustc prove anew for each method that the
+/// server's whole state is `Send`: see `docs/decisions/0050-native-async-servers.md`.
+fn use_native_async(path: &Path) -> Result<(), Box<dyn Error>> {
+    let mut file = syn::parse_file(&std::fs::read_to_string(path)?)?;
+    for item in &mut file.items {
+        let Item::Mod(module) = item else { continue };
+        for item in module.content.iter_mut().flat_map(|(_, items)| items) {
+            if let Item::Trait(server) = item {
+                return_send_futures(server);
+            }
+        }
+    }
+    Ok(std::fs::write(path, prettyplease::unparse(&file))?)
+}
+
+/// Turns each `async fn call(..) -> T` into `fn call(..) -> impl Future<Output = T> + Send`.
+fn return_send_futures(server: &mut ItemTrait) {
+    server.attrs.retain(|attribute| !attribute.path().is_ident("async_trait"));
+    for item in &mut server.items {
+        if let TraitItem::Fn(method) = item
+            && let ReturnType::Type(_, output) = &mut method.sig.output
+            && method.sig.asyncness.take().is_some()
+        {
+            *output = parse_quote!(impl Future<Output = #output> + Send);
+        }
+    }
 }

@@ -32,7 +32,6 @@ impl ContainerAttachments {
     }
 }
 
-#[tonic::async_trait]
 impl attachments_server::Attachments for ContainerAttachments {
     async fn attach(
         &self,

@@ -20,7 +20,6 @@ const MAX_EXEC_ID: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Events(pub(crate) LocalNode, pub(crate) PermitsByRole);
 
-#[tonic::async_trait]
 impl events_server::Events for Events {
     type ListStream = Answers<v1::ListLocalEventsResponse>;
 

@@ -41,7 +41,6 @@ impl Files {
     }
 }
 
-#[tonic::async_trait]
 impl files_server::Files for Files {
     async fn stat(
         &self,

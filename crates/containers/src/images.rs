@@ -32,7 +32,6 @@ const PROGRESS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Store(pub(crate) LocalNode);
 
-#[tonic::async_trait]
 impl Images for Store {
     async fn load(
         &self,

@@ -28,7 +28,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Answers the calls of other nodes.
 pub(crate) struct Peers(LocalNode);
 
-#[tonic::async_trait]
 impl peers_server::Peers for Peers {
     type TransferStream = Answers<v1::TransferResponse>;
 

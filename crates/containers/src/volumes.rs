@@ -27,7 +27,6 @@ const MEASURE_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug)]
 pub(crate) struct Volumes(pub(crate) LocalNode);
 
-#[tonic::async_trait]
 impl volumes_server::Volumes for Volumes {
     async fn create(
         &self,

@@ -160,7 +160,6 @@ fn wanted(snapshot: &Snapshot, id: NodeId) -> Result<(), Status> {
     })
 }
 
-#[tonic::async_trait]
 impl v1::managers_server::Managers for Managers {
     async fn admit(
         &self,

@@ -70,7 +70,6 @@ impl Relay {
     }
 }
 
-#[tonic::async_trait]
 impl v1::relay_server::Relay for Relay {
     type ServeStream = ReceiverStream<Result<v1::RelayDown, Status>>;
 

@@ -30,7 +30,6 @@ const START_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
-#[tonic::async_trait]
 impl containers_server::Containers for Containers {
     async fn create(
         &self,

@@ -212,7 +212,6 @@ impl Tasks {
     }
 }
 
-#[tonic::async_trait]
 impl tasks_server::Tasks for Tasks {
     type LogsStream = Answers<v1::LogsResponse>;
 

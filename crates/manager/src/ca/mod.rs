@@ -73,7 +73,6 @@ impl Ca {
     }
 }
 
-#[tonic::async_trait]
 impl v1::ca_server::Ca for Ca {
     async fn issue_node_certificate(
         &self,

@@ -10,7 +10,6 @@ use crate::audit::Audit;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
 impl v1::control_server::Control for Control {
     async fn create_service(
         &self,

@@ -104,7 +104,6 @@ fn heartbeat_ms(snapshot: &Snapshot) -> u32 {
     u32::try_from(period.as_millis()).unwrap_or(u32::MAX)
 }
 
-#[tonic::async_trait]
 impl v1::dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = ReceiverStream<Result<v1::SessionMessage, Status>>;
     type AssignmentsStream = tokio_stream::Empty<Result<v1::AssignmentsMessage, Status>>;

@@ -35,7 +35,6 @@ struct Fake {
     sent: Arc<watch::Sender<u64>>,
 }
 
-#[tonic::async_trait]
 impl Tasks for Fake {
     type LogsStream = Messages<v1::LogsResponse>;
     type ExecStream = Messages<v1::ExecResponse>;

@@ -43,7 +43,6 @@ pub(crate) struct NodeService {
     pub(crate) lifecycle: Handle,
 }
 
-#[tonic::async_trait]
 impl NodeLocal for NodeService {
     async fn init(
         &self,

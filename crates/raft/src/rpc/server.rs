@@ -270,7 +270,6 @@ fn caller<T>(request: &tonic::Request<T>) -> Result<NodeId, Status> {
     manager.ok_or_else(|| Status::permission_denied("only managers may call raft members"))
 }
 
-#[tonic::async_trait]
 impl raft_server::Raft for RaftService {
     async fn call(
         &self,

@@ -123,7 +123,6 @@ impl Desk {
     }
 }
 
-#[tonic::async_trait]
 impl Dispatcher for Desk {
     type SessionStream = Messages<v1::SessionMessage>;
     type AssignmentsStream = Messages<v1::AssignmentsMessage>;
