@@ -114,6 +114,11 @@ fn run_like_a_service(cluster: &Cluster) {
         left => Err(format!("{left} processes")),
     });
     let _ = cluster.swarm("m1", &["service", "rm", "app"]).ok();
+    // Its task ignores SIGTERM, and `stats` lists it for the grace period.
+    until("the service has stopped", || match cluster.tasks("w1").len() {
+        0 => Ok(()),
+        left => Err(format!("{left} processes")),
+    });
 }
 
 #[test]
