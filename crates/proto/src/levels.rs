@@ -1,9 +1,8 @@
-//! The parts of replicated messages that older versions know.
+//! Keeps replicated messages readable by older managers during a rolling upgrade.
 //!
-//! A manager stops at a change or a field that it does not know. While the managers of a cluster have
-//! several versions, the leader therefore writes only what the oldest of them knows: the level of the
-//! cluster says what that is. `/proto/levels` has the numbers of all fields of each level, and of
-//! [`LEVEL`] once it is released. A field that no earlier level has belongs to the present one.
+//! A manager stops at an unknown change or field, so the leader writes only what the oldest manager
+//! supports. The cluster's level is that schema version. `/proto/levels` lists the field numbers of
+//! each level; the file for [`LEVEL`] is added at its first release.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
