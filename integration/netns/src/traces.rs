@@ -1,6 +1,6 @@
 //! Finds leftovers of a cluster on this machine.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -14,8 +14,9 @@ pub struct Traces {
     files: Vec<PathBuf>,
     /// The link in this namespace and its index: another cluster may get one of that name.
     link: Option<(String, String)>,
-    /// Inodes of its network namespaces.
-    netns: Vec<u64>,
+    /// Its network namespaces. They stay open, because the kernel gives the inode of a freed
+    /// namespace to the next new one, which may belong to another test.
+    netns: Vec<File>,
 }
 
 impl Traces {
@@ -24,9 +25,9 @@ impl Traces {
     pub fn of(cluster: &Cluster) -> Self {
         let dir = cluster.dir();
         let (mut files, mut netns) = (Vec::new(), Vec::new());
-        netns.extend(fs::metadata(dir.join("hub.netns")).map(|it| it.ino()));
+        netns.extend(File::open(dir.join("hub.netns")));
         for node in entries(&dir) {
-            netns.extend(fs::metadata(node.join("netns")).map(|it| it.ino()));
+            netns.extend(File::open(node.join("netns")));
             for bundle in
                 entries(&node.join("containerd-state/io.containerd.runtime.v2.task/swarm"))
             {
@@ -78,6 +79,8 @@ impl Traces {
             let name = dir.file_name().and_then(|name| name.to_str());
             name.is_some_and(|name| name.parse::<u32>().is_ok() && name != me)
         });
+        let inodes: Vec<u64> =
+            self.netns.iter().flat_map(File::metadata).map(|it| it.ino()).collect();
         let names = |dir: &PathBuf| {
             let line = fs::read_to_string(dir.join("cmdline")).unwrap_or_default();
             let group = fs::read_to_string(dir.join("cgroup")).unwrap_or_default();
@@ -90,7 +93,7 @@ impl Traces {
             let ours = line.contains(&format!("/{}/", self.name))
                 || line.split('\0').any(|word| word == self.name)
                 || group.contains(&format!("swarm-dev-{}/", self.name))
-                || netns.is_ok_and(|netns| self.netns.contains(&netns));
+                || netns.is_ok_and(|netns| inodes.contains(&netns));
             ours.then(|| format!("{}: {}", dir.display(), line.replace('\0', " ")))
         };
         pids.filter_map(|dir| names(&dir)).collect()
