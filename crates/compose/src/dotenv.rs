@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ComposeError, Dialect, interpolate};
+use crate::interpolate::{self, Variables};
+use crate::{ComposeError, Dialect};
 
 /// Reads `KEY=VALUE` lines.
 ///
@@ -64,7 +65,8 @@ pub(crate) fn extend(
         let value = if is_literal {
             Ok(value)
         } else {
-            interpolate::text(&value, &known, Dialect::Compose)
+            // No warning names an unset variable here: the name may be a part of a password.
+            interpolate::text(&value, &mut Variables::new(&known, Dialect::Compose))
         };
         variables.insert(key.to_owned(), value.map_err(|reason| fail(line, &reason))?);
         rest = after;

@@ -1,6 +1,8 @@
 //! Variables in values: `$NAME`, `${NAME}`, and the forms with a default, an alternative or an
 //! error. Keys are never changed.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::Dialect;
@@ -9,25 +11,45 @@ use crate::error::{Fault, Path};
 /// Deepest nesting of defaults in defaults.
 const MAX_DEPTH: usize = 16;
 
+/// The values to substitute.
+pub(crate) struct Variables<'a> {
+    lookup: &'a dyn Fn(&str) -> Option<String>,
+    dialect: Dialect,
+    /// Names that became empty text, because they have neither a value nor a default.
+    pub(crate) unset: BTreeSet<String>,
+}
+
+impl<'a> Variables<'a> {
+    pub(crate) fn new(lookup: &'a dyn Fn(&str) -> Option<String>, dialect: Dialect) -> Self {
+        Self { lookup, dialect, unset: BTreeSet::new() }
+    }
+
+    fn or_empty(&mut self, name: &str) -> String {
+        (self.lookup)(name).unwrap_or_else(|| {
+            self.unset.insert(name.to_owned());
+            String::new()
+        })
+    }
+}
+
 /// Substitutes every text below `value`.
 pub(crate) fn interpolate(
     value: &mut Value,
     path: &Path,
-    lookup: &dyn Fn(&str) -> Option<String>,
-    dialect: Dialect,
+    variables: &mut Variables<'_>,
 ) -> Result<(), Fault> {
     match value {
         Value::String(old) if old.contains('$') => {
-            *old = text(old, lookup, dialect).map_err(|reason| path.fault(reason))?;
+            *old = text(old, variables).map_err(|reason| path.fault(reason))?;
         }
         Value::Array(list) => {
             for (index, value) in list.iter_mut().enumerate() {
-                interpolate(value, &path.child(&index.to_string()), lookup, dialect)?;
+                interpolate(value, &path.child(&index.to_string()), variables)?;
             }
         }
         Value::Object(map) => {
             for (key, value) in map.iter_mut() {
-                interpolate(value, &path.child(key), lookup, dialect)?;
+                interpolate(value, &path.child(key), variables)?;
             }
         }
         _ => {}
@@ -36,12 +58,8 @@ pub(crate) fn interpolate(
 }
 
 /// Substitutes the variables in one text. The error is a sentence for the user.
-pub(crate) fn text(
-    text: &str,
-    lookup: &dyn Fn(&str) -> Option<String>,
-    dialect: Dialect,
-) -> Result<String, String> {
-    expand(text, lookup, dialect, MAX_DEPTH).map_err(|error| match error {
+pub(crate) fn text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
+    expand(text, variables, MAX_DEPTH).map_err(|error| match error {
         Error::Malformed => {
             format!("invalid interpolation format in {text:?}; write $$ for a dollar sign")
         }
@@ -54,12 +72,7 @@ enum Error {
     Missing(String),
 }
 
-fn expand(
-    text: &str,
-    lookup: &dyn Fn(&str) -> Option<String>,
-    dialect: Dialect,
-    depth: usize,
-) -> Result<String, Error> {
+fn expand(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, Error> {
     let depth = depth.checked_sub(1).ok_or(Error::Malformed)?;
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
     while let Some((before, after)) = rest.split_once('$') {
@@ -69,15 +82,15 @@ fn expand(
             rest = after;
         } else if let Some(after) = after.strip_prefix('{') {
             let end = closing(after).ok_or(Error::Malformed)?;
-            out.push_str(&braced(&after[..end], lookup, dialect, depth)?);
+            out.push_str(&braced(&after[..end], variables, depth)?);
             rest = &after[end + 1..];
         } else {
             let (name, after) = name(after);
-            match (name, dialect) {
+            match (name, variables.dialect) {
                 ("", Dialect::Stack) => return Err(Error::Malformed),
                 // Compose keeps a dollar sign that begins no name, as in `$(date)` or `$2a$14$`.
                 ("", Dialect::Compose) => out.push('$'),
-                _ => out.push_str(&lookup(name).unwrap_or_default()),
+                _ => out.push_str(&variables.or_empty(name)),
             }
             rest = after;
         }
@@ -87,20 +100,15 @@ fn expand(
 }
 
 /// The inside of `${...}`.
-fn braced(
-    inside: &str,
-    lookup: &dyn Fn(&str) -> Option<String>,
-    dialect: Dialect,
-    depth: usize,
-) -> Result<String, Error> {
+fn braced(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, Error> {
     let (name, operator) = name(inside);
     if name.is_empty() {
         return Err(Error::Malformed);
     }
-    let value = lookup(name);
     if operator.is_empty() {
-        return Ok(value.unwrap_or_default());
+        return Ok(variables.or_empty(name));
     }
+    let value = (variables.lookup)(name);
     let (value, operator) = match operator.strip_prefix(':') {
         Some(operator) => (value.filter(|it| !it.is_empty()), operator),
         None => (value, operator),
@@ -109,10 +117,10 @@ fn braced(
     let (kind, word) = (letters.next(), letters.as_str());
     match (kind, value) {
         (Some('-' | '?'), Some(value)) => Ok(value),
-        (Some('-'), None) | (Some('+'), Some(_)) => expand(word, lookup, dialect, depth),
+        (Some('-'), None) | (Some('+'), Some(_)) => expand(word, variables, depth),
         (Some('+'), None) => Ok(String::new()),
         (Some('?'), None) => {
-            let word = expand(word, lookup, dialect, depth)?;
+            let word = expand(word, variables, depth)?;
             let reason = format!("required variable {name} is missing a value: {word}");
             Err(Error::Missing(reason.trim_end_matches([' ', ':']).to_owned()))
         }
@@ -147,6 +155,7 @@ fn closing(text: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::read_as;
 
     fn expanded(text: &str) -> Result<String, String> {
         let lookup = |name: &str| match name {
@@ -155,9 +164,26 @@ mod tests {
             _ => None,
         };
         let mut value = Value::from(text);
-        interpolate(&mut value, &Path::of(&["x"]), &lookup, Dialect::Stack)
+        interpolate(&mut value, &Path::of(&["x"]), &mut Variables::new(&lookup, Dialect::Stack))
             .map_err(|fault| fault.reason)?;
         Ok(value.as_str().unwrap_or_default().to_owned())
+    }
+
+    /// As Docker Compose does; `docker stack deploy` is silent.
+    #[test]
+    fn compose_warns_once_about_an_unset_variable_without_a_default() {
+        let warning = ["variable TAG is not set, and becomes an empty string"];
+        for (text, expected) in [
+            ("$TAG", &warning[..]),
+            ("${TAG} ${TAG}", &warning),
+            ("${OTHER:-$TAG}", &warning),
+            ("${TAG:-} ${TAG-1} ${TAG+1} $$TAG $EMPTY", &[]),
+        ] {
+            let file = format!("services: {{web: {{image: web, labels: {{a: '{text}'}}}}}}");
+
+            assert_eq!(read_as(&file, Dialect::Compose).unwrap().warnings, expected, "{text}");
+            assert!(read_as(&file, Dialect::Stack).unwrap().warnings.is_empty(), "{text}");
+        }
     }
 
     #[test]

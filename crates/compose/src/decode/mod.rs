@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::error::{self, ComposeError, Fault};
 use crate::fields::{Fields, Item, Read};
-use crate::interpolate::interpolate;
+use crate::interpolate::{Variables, interpolate};
 use crate::model::Config;
 use crate::{ClientHost, Dialect, Source, keys, tags, tree};
 
@@ -77,8 +77,14 @@ impl Context<'_> {
         }
         if self.interpolate {
             let lookup = |name: &str| self.host.variable(name);
-            let filled = interpolate(&mut top.value, &top.path, &lookup, self.dialect);
+            let mut variables = Variables::new(&lookup, self.dialect);
+            let filled = interpolate(&mut top.value, &top.path, &mut variables);
             filled.map_err(|fault| crate::locate(source, fault))?;
+            if self.dialect == Dialect::Compose {
+                for name in variables.unset {
+                    self.warn(format!("variable {name} is not set, and becomes an empty string"));
+                }
+            }
         }
         self.cleared.extend(tags::take(&mut top.value));
         if self.dialect == Dialect::Compose {
