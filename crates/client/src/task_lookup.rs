@@ -22,6 +22,11 @@ pub enum Prefer {
 }
 
 impl Prefer {
+    /// Chooses among tasks with one name; `None` if there is no task.
+    pub fn choose<'a>(self, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a Task> {
+        tasks.into_iter().max_by_key(|task| (self.holds(task), task.meta.created_at))
+    }
+
     fn holds(self, task: &Task) -> bool {
         match self {
             Self::Running => task.status.state == TaskState::Running,
@@ -152,8 +157,7 @@ fn matcher<'a>(
     prefer: Prefer,
 ) -> impl Fn(&&Task) -> Option<Match> + use<'a> {
     let named = tasks.iter().filter(|task| is_named(task, wanted, nodes));
-    let named = named.max_by_key(|task| (prefer.holds(task), task.meta.created_at));
-    let named = match named {
+    let named = match prefer.choose(named) {
         Some(task) => vec![task.id],
         None => with_container_name(tasks, wanted, prefer),
     };

@@ -2,6 +2,9 @@
 
 mod restart;
 
+use std::collections::BTreeSet;
+
+use anyhow::Context;
 use swarm_client::{
     Client, ClientError, Consistency, LocalTask, Prefer, ServiceOrTask, TaskFilter, pick_container,
 };
@@ -33,7 +36,7 @@ pub(super) async fn run(
 /// `instead` is the command that the error suggests for services with several tasks.
 pub(super) async fn find(wanted: &str, instead: &str, client: &Client) -> anyhow::Result<Task> {
     let found = client.service_or_task(wanted, Prefer::Running, Consistency::Linearizable).await?;
-    only_task(found, instead, client).await
+    only_task(found, Prefer::Running, instead, client).await
 }
 
 /// Finds a task by name or id, or all tasks of a service that have not ended. The list is not empty.
@@ -47,6 +50,7 @@ pub(super) async fn find_all(wanted: &str, client: &Client) -> anyhow::Result<Ve
 /// Returns the task, or the single task of the service, as [`find`] does.
 pub(super) async fn only_task(
     found: ServiceOrTask,
+    prefer: Prefer,
     instead: &str,
     client: &Client,
 ) -> anyhow::Result<Task> {
@@ -54,14 +58,16 @@ pub(super) async fn only_task(
         ServiceOrTask::Task(task, _) => return Ok(*task),
         ServiceOrTask::Service(service) => service,
     };
-    let (name, mut tasks) = (&service.spec.annotations.name, live_tasks(&service, client).await?);
-    anyhow::ensure!(
-        tasks.len() == 1,
-        "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
-        tasks.len(),
-        task_table::name(&tasks[0])
-    );
-    Ok(tasks.remove(0))
+    let (name, tasks) = (&service.spec.annotations.name, live_tasks(&service, client).await?);
+    // A task and its replacement have the same name, and count as one.
+    let names: BTreeSet<String> = tasks.iter().map(task_table::name).collect();
+    prefer.choose(&tasks).filter(|_| names.len() == 1).cloned().with_context(|| {
+        format!(
+            "{name} is a service with {} tasks: name one, such as {}, or use `{instead} {name}`",
+            names.len(),
+            task_table::name(&tasks[0])
+        )
+    })
 }
 
 /// Returns the tasks of the service that have not ended. Fails if there is none.

@@ -231,6 +231,9 @@ fn disconnected_node_stops_a_task_on_shared_storage_before_it_is_replaced() {
 
     wrote(other_worker(home));
     rig.shows("service ps db", &format!("volume pg is on {home}, which is down"));
+    let exec = rig.swarm("exec db true");
+    assert!(exec.refusal().contains(&format!("node {home}: it is down")), "{exec}");
+    rig.run("explain db");
     let unforced = rig.swarm("volume reset pg");
     assert!(unforced.refusal().contains("make sure that the host is off"), "{unforced}");
     let _ = rig.cluster.dev(&["heal"]).ok();
