@@ -176,6 +176,7 @@ mod tests {
     use swarm_proto::v1::ca_server::Ca as _;
     use swarm_proto::v1::control_client::ControlClient;
     use swarm_proto::{field, v1};
+    use swarm_types::object::volume_operation::OperationKind;
     use swarm_types::spec::node::NodeRole;
     use swarm_types::{IdSource, RequestId, ServiceId};
     use tonic::Request;
@@ -221,6 +222,16 @@ mod tests {
         let _ = control.rotate_join_token(rotate).await;
         let _ = control.get_join_token(v1::GetJoinTokenRequest { role }).await;
         let _ = control.get_unlock_key(v1::GetUnlockKeyRequest {}).await;
+        for kind in [OperationKind::Backup, OperationKind::Restore, OperationKind::RestoreAs] {
+            let start = v1::StartVolumeOperationRequest {
+                request_id: request_id(),
+                kind: field::put_word(kind),
+                volume: "pg".into(),
+                new_volume: "copy".into(),
+                ..Default::default()
+            };
+            let _ = control.start_volume_operation(start).await;
+        }
 
         for (call, object) in [
             ("UpdateService", service.as_str()),
@@ -232,6 +243,9 @@ mod tests {
             ("UpdateCluster", "cluster"),
             ("RotateUnlockKey", "unlock key"),
             ("RotateJoinToken", "worker"),
+            ("StartVolumeOperation", "backup of pg"),
+            ("StartVolumeOperation", "restore of pg"),
+            ("StartVolumeOperation", "restore of pg as copy"),
         ] {
             let fields = format!("caller=\"local socket\" request=\"{request}\" object={object:?}");
             assert!(was_logged(&format!("call={call:?} {fields}")), "{call}");

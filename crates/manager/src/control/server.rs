@@ -5,7 +5,7 @@ use swarm_types::{Config, ConfigId, NetworkId, Secret, SecretId, ServiceId, User
 use tonic::{Request, Response, Status};
 
 use super::audited_call::{by_id, created, named, request_id};
-use super::{Control, object_id, token, watch};
+use super::{Control, object_id, token, volume_operation, watch};
 use crate::audit::Audit;
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -537,7 +537,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::StartVolumeOperationRequest>,
     ) -> Answer<v1::StartVolumeOperationResponse> {
         let call = self.audit("StartVolumeOperation", request, |it| {
-            named(&it.request_id, it.volume.escape_debug().to_string())
+            named(&it.request_id, volume_operation::describe(it))
         });
         call.run(|id, _, request| self.start_operation(id, request)).await
     }

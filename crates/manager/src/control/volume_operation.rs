@@ -16,6 +16,16 @@ use crate::errors;
 /// How often a decision is made, if the leader keeps changing the volume at the same time.
 const ATTEMPTS: usize = 5;
 
+/// Names an operation for the audit log: `restore of pg`, or `restore of pg as pg-monday`.
+pub(super) fn describe(start: &v1::StartVolumeOperationRequest) -> String {
+    let (volume, new_volume) = (start.volume.escape_debug(), start.new_volume.escape_debug());
+    match field::word(start.kind, "kind") {
+        Ok(OperationKind::RestoreAs) => format!("restore of {volume} as {new_volume}"),
+        Ok(kind) => format!("{} of {volume}", kind.as_str()),
+        Err(_) => volume.to_string(),
+    }
+}
+
 impl Control {
     pub(super) async fn start_operation(
         &self,
