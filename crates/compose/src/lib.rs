@@ -42,6 +42,8 @@ pub use write::{CONFIGS, Objects, file_name};
 
 use decode::Context;
 use error::Fault;
+use fields::Item;
+use interpolate::Variables;
 use model::Config;
 
 /// Files and variables of the client.
@@ -146,13 +148,32 @@ pub fn load(
     Ok(Project { config, dialect, disabled, refused, leaves_out, warnings, sources })
 }
 
-impl Project {
-    /// The name at the top of the files; may be empty.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        &self.config.name
+/// The `name` at the top of the last file that has one; may be empty.
+///
+/// Comes before [`load`], because the other keys may use it as `COMPOSE_PROJECT_NAME`.
+///
+/// # Errors
+///
+/// If a file is no YAML, or its name is no valid text.
+pub fn project_name(sources: &[Source], host: &dyn ClientHost) -> Result<String, ComposeError> {
+    let lookup = |name: &str| host.variable(name);
+    let mut variables = Variables::new(&lookup, Dialect::Compose);
+    for source in sources.iter().rev() {
+        let mut tree = tree::read(&source.name, &source.text)?;
+        tree.retain(|key, _| key == "name");
+        let mut top = Item { path: error::Path::default(), value: tree.into() };
+        tags::take(&mut top.value);
+        let name = interpolate::interpolate(&mut top.value, &top.path, &mut variables)
+            .and_then(|()| top.fields()?.text("name"))
+            .map_err(|fault| locate(source, fault))?;
+        if !name.is_empty() {
+            return Ok(name);
+        }
     }
+    Ok(String::new())
+}
 
+impl Project {
     /// Leaves out services whose profiles are all missing in `chosen`, and the optional dependencies
     /// on them.
     pub fn choose_profiles(&mut self, chosen: &[String]) {

@@ -32,6 +32,9 @@ pub(crate) fn over(
 pub(crate) fn merge(base: &mut Config, mut over: Config, dialect: Dialect) -> Read<()> {
     if dialect == Dialect::Compose {
         compose::objects(base, &mut over).map_err(|it| Path::default().fault(it.to_string()))?;
+        if !over.name.is_empty() {
+            base.name = over.name;
+        }
     }
     for (name, over) in over.services {
         let merged = match base.services.remove(&name) {

@@ -25,11 +25,19 @@ pub(crate) struct Config {
 }
 
 pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
-    let (environment, interpolate) = (Environment::default(), !args.skip_interpolation);
     let (sources, folder) = files::read(&args.files)?;
-    let load =
-        |dialect| swarm_compose::load(sources.clone(), &folder, &environment, dialect, interpolate);
-    let project = match (load(Dialect::Stack), load(Dialect::Compose)) {
+    let load = |environment, dialect| {
+        swarm_compose::load(
+            sources.clone(),
+            &folder,
+            &environment,
+            dialect,
+            !args.skip_interpolation,
+        )
+    };
+    let as_up = files::project_environment(&sources, &folder, None)
+        .and_then(|(_, environment)| Ok(load(environment, Dialect::Compose)?));
+    let project = match (load(Environment::default(), Dialect::Stack), as_up) {
         (Ok(project), _) => project,
         (Err(refusal), Ok(project)) => {
             out.warn(format_args!(

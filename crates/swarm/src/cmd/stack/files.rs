@@ -20,6 +20,8 @@ const MAX_TOTAL_BYTES: u64 = 64 << 20;
 const MIN_FILE_BYTES: u64 = 4 << 10;
 /// The only device that files may mention. It stands for an empty file.
 const EMPTY: &str = "/dev/null";
+/// The variable that names a project, and that gives its files the name which was chosen.
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 /// Default names of compose files, in order of preference.
 const NAMES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -29,13 +31,16 @@ const NAMES: [&str; 4] =
 pub(crate) struct Environment {
     /// Variables of the `.env` file. Variables of the process take precedence.
     dotenv: BTreeMap<String, String>,
+    /// The value of [`PROJECT_NAME`], once it is chosen.
+    project_name: Option<String>,
     /// Number of bytes read so far; see [`MAX_TOTAL_BYTES`].
     read: AtomicU64,
 }
 
 impl ClientHost for Environment {
     fn variable(&self, name: &str) -> Option<String> {
-        std::env::var(name).ok().or_else(|| self.dotenv.get(name).cloned())
+        let chosen = self.project_name.clone().filter(|_| name == PROJECT_NAME);
+        chosen.or_else(|| std::env::var(name).ok()).or_else(|| self.dotenv.get(name).cloned())
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -76,16 +81,6 @@ fn limited(from: impl Read) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Loads compose files.
-pub(crate) fn load(
-    files: &[String],
-    environment: &Environment,
-    dialect: Dialect,
-) -> anyhow::Result<Project> {
-    let (sources, folder) = read(files)?;
-    Ok(swarm_compose::load(sources, &folder, environment, dialect, true)?)
-}
-
 /// Reads compose files; `-` is stdin. Also returns the folder of the first file, to which relative
 /// paths in the files refer.
 pub(crate) fn read(files: &[String]) -> anyhow::Result<(Vec<Source>, PathBuf)> {
@@ -124,23 +119,32 @@ impl ProjectArgs {
 
     /// Reads the project. Also returns its name and its variables.
     pub(crate) fn load(&self) -> anyhow::Result<(Project, String, Environment)> {
-        let files = self.files()?;
-        let folder =
-            files.first().and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
-        let folder = Path::new(".").join(folder);
-        let environment = environment(&folder)?;
-        let project = load(&files, &environment, Dialect::Compose)?;
-        let folder = folder.canonicalize().context("find the folder")?;
-        let folder = folder.file_name().unwrap_or_default().to_string_lossy();
-        let given =
-            self.project_name.clone().or_else(|| environment.variable("COMPOSE_PROJECT_NAME"));
-        let candidates =
-            [given.unwrap_or_default(), project.name().to_owned(), folder.into_owned()];
-        let mut names = candidates.iter().map(|name| normalized(name));
-        let name = names.find(|name| !name.is_empty());
-        let name = name.context("the folder's name has no letters: pass --project-name")?;
+        let (sources, folder) = read(&self.files()?)?;
+        let (name, environment) =
+            project_environment(&sources, &folder, self.project_name.clone())?;
+        anyhow::ensure!(!name.is_empty(), "the folder's name has no letters: pass --project-name");
+        let project = swarm_compose::load(sources, &folder, &environment, Dialect::Compose, true)?;
         Ok((project, name, environment))
     }
+}
+
+/// Returns the name of a project, which may be empty, and the variables that its files see.
+pub(super) fn project_environment(
+    sources: &[Source],
+    folder: &Path,
+    given_name: Option<String>,
+) -> anyhow::Result<(String, Environment)> {
+    let environment = environment(folder)?;
+    let given_name = given_name.or_else(|| environment.variable(PROJECT_NAME));
+    let mut name = normalized(&given_name.unwrap_or_default());
+    if name.is_empty() {
+        name = normalized(&swarm_compose::project_name(sources, &environment)?);
+    }
+    if name.is_empty() {
+        let folder = folder.canonicalize().context("find the folder")?;
+        name = normalized(&folder.file_name().unwrap_or_default().to_string_lossy());
+    }
+    Ok((name.clone(), Environment { project_name: Some(name), ..environment }))
 }
 
 /// Returns the given profiles, or those of `COMPOSE_PROFILES` if none are given.
@@ -199,6 +203,35 @@ mod tests {
         for (folder, expected) in [("My Shop.1", "myshop1"), ("_shop-a_b", "shop-a_b"), ("…", "")]
         {
             assert_eq!(normalized(folder), expected);
+        }
+    }
+
+    /// The names are those of `docker compose config`.
+    #[test]
+    fn files_see_the_project_name() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("shop")).unwrap();
+        for (flag, first, second, expected) in [
+            (None, "", "", "shop"),
+            (None, "name: Top", "", "top"),
+            (None, "name: top", "name: second", "second"),
+            (None, "name: ${COMPOSE_PROJECT_NAME:-default}", "", "default"),
+            (Some("flag"), "name: Top", "", "flag"),
+            (Some("flag"), "name: ${COMPOSE_PROJECT_NAME:?}", "", "flag"),
+        ] {
+            let write = |(file, top)| {
+                let services = "services: {web: {build: ., image: '${COMPOSE_PROJECT_NAME:?}'}}";
+                let file = dir.path().join(file);
+                fs::write(&file, format!("{top}\n{services}")).unwrap();
+                file.display().to_string()
+            };
+            let files = [("shop/a.yaml", first), ("shop/b.yaml", second)].map(write).into();
+            let args = ProjectArgs { files, project_name: flag.map(str::to_owned) };
+
+            let (mut project, name, _) = args.load().unwrap();
+
+            assert_eq!(name, expected);
+            assert_eq!(project.name_builds(&name)[0].image, expected);
         }
     }
 

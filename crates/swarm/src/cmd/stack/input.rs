@@ -54,7 +54,9 @@ impl Files {
     /// Reads the files.
     pub(super) fn load(&self, out: &mut Printer) -> anyhow::Result<Stack> {
         let environment = Environment::default();
-        let mut project = files::load(&self.files, &environment, Dialect::Stack)?;
+        let (sources, folder) = files::read(&self.files)?;
+        let mut project =
+            swarm_compose::load(sources, &folder, &environment, Dialect::Stack, true)?;
         if self.ignore_unsupported {
             project.ignore_unsupported();
         }
