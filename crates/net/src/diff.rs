@@ -320,8 +320,8 @@ fn is_retired(port: &Link) -> bool {
     port.alias == names::RETIRED
 }
 
-/// Whether clients could keep sending to a removed address, as with UDP. TCP connections fail
-/// without help. Listing the kernel's connections takes milliseconds, so avoid it if possible.
+/// Whether clients could keep sending to a removed address, as with UDP. TCP connections are found
+/// by their sockets. Listing the kernel's connections takes milliseconds, so avoid it if possible.
 fn sticks(lease: &Lease) -> bool {
     lease.ports.iter().any(|port| port.protocol != Protocol::Tcp)
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnetwork::Ipv4Network;
-use tracing::info;
+use tracing::{info, warn};
 
 pub(crate) use self::removal::purge;
 use self::removal::{clear, leave_external, remove_networks, strays};
@@ -28,7 +28,9 @@ use crate::netlink::route;
 use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
 use crate::retired::Retired;
-use crate::{datagrams, firewall, host_settings, ipv6, names, netns, ports, ruleset, subnet};
+use crate::{
+    datagrams, firewall, host_settings, ipv6, names, netns, ports, reset, ruleset, subnet,
+};
 
 #[derive(Debug)]
 pub(crate) struct HostNetwork {
@@ -311,16 +313,21 @@ impl HostNetwork {
         let networks = lease.as_ref().map(|lease| lease.networks.clone()).unwrap_or_default();
         let netns = self.namespaces.join(names::netns(id));
         let is_external = lease.as_ref().is_some_and(|lease| lease.external.is_some());
-        let retired = match !is_external && self.is_busy() {
-            true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))?,
-            false => None,
+        let hold_if = |needed: bool| match needed && !is_external {
+            true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source)),
+            false => Ok(None),
         };
+        let retired = hold_if(self.is_busy())?;
+        let published = hold_if(lease.as_ref().is_some_and(|lease| self.is_published(lease)))?;
         self.unlink_task(id, &networks, retired.as_ref())?;
         if is_external {
             leave_external(&netns)?;
         }
         let ending = if retired.is_some() { Ending::Retire } else { Ending::Delete };
         self.with(|kernel| clear(kernel, &self.bridge, id, &netns, lease.as_ref(), ending))?;
+        if let Some(netns) = published {
+            self.forget_clients(id, &netns);
+        }
         self.leases().release(id)?;
         if let Some(netns) = retired {
             self.retired.push(id, netns);
@@ -328,6 +335,22 @@ impl HostNetwork {
         }
         self.sync_ipv6_if_used()?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
+    }
+
+    /// Whether a task has ports on the host or in the routing mesh.
+    fn is_published(&self, lease: &Lease) -> bool {
+        let networks = self.networks.resolve(&lease.networks).unwrap_or_default();
+        !lease.ports.is_empty() || networks.iter().any(|network| network.ingress)
+    }
+
+    /// See [`reset::forget_clients`]. A failure is only logged, because some kernels list no sockets.
+    fn forget_clients(&self, id: &str, netns: &File) {
+        let failed = |source| NetError::kernel("delete conntrack entries", source);
+        let deleted =
+            self.with(|kernel| reset::forget_clients(&mut kernel.nft, netns).map_err(failed));
+        if let Err(error) = deleted {
+            warn!(id, %error, "connections to an ended task stay tracked until they expire");
+        }
     }
 
     /// Whether this host tracks so many connections that a walk of the table is expensive.

@@ -3,6 +3,7 @@
 //! A task that stops normally closes its own connections. But if its node died, clients that only
 //! read would wait forever, because the kernel detects the loss only when they send.
 
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_
 
 use crate::netlink::conntrack::{Connection, Filter, Flow, TCP};
 use crate::netlink::{Socket, conntrack, sockets};
-use crate::peers;
 use crate::scope::{Fate, Named, Search, Stale};
+use crate::{netns, peers};
 
 /// Looking up more sockets takes longer than a walk of the table.
 const MAX_LOOKUPS: usize = 5000;
@@ -105,6 +106,20 @@ pub(crate) fn reset_clients(nft: &mut Socket, ended: &[Connection]) -> io::Resul
             // A process of the host listens on the port. The client gets a reset when it sends.
             Ok(()) | Err(Errno::ADDRINUSE) => {}
             Err(error) => tracing::debug!(%error, ?client, "a client of a lost task is not reset"),
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the host's entries of the connections that still have a socket in the namespace of an ended
+/// task. `nft` is a socket of the host.
+///
+/// A client that closes after the task's end gets no answer, so its entry never reaches TIME_WAIT. The
+/// entry would send the next connection from that client port to the task's address.
+pub(crate) fn forget_clients(nft: &mut Socket, task: &File) -> io::Result<()> {
+    for reply in sockets::flows(&mut netns::visit(task, Socket::open_diag)?)? {
+        if let Some(client) = conntrack::lookup(nft, TCP, reply)?.filter(|it| it.reply == reply) {
+            conntrack::delete(nft, &client)?;
         }
     }
     Ok(())

@@ -1,17 +1,19 @@
 //! Tests that the start and the end of a task make the kernel walk no conntrack table.
 
 use std::io::{ErrorKind, Read};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sys::socket::{setsockopt, sockopt};
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
 use super::cluster::{Lan, Node, endpoint, network, seen_from, service};
-use super::mesh::{Site, TWO};
+use super::mesh::{ONE, Site, TWO};
 use super::world::{
-    TIMEOUT, ask, ask_briefly, balancer, flush_ruleset, links, question, serve, wait_until, within,
+    TIMEOUT, ask, ask_briefly, balancer, connect_from, flush_ruleset, gateway, links, port,
+    question, serve, serve_as, wait_until, within,
 };
 use crate::netlink::Socket;
 use crate::netlink::conntrack::{TCP, UDP};
@@ -131,6 +133,47 @@ fn reuse_address(before_apply: impl FnOnce(&Node, &ClusterNetwork, &Path)) {
 
     assert_eq!(stream.take_error().unwrap().unwrap().kind(), ErrorKind::ConnectionAborted);
     assert_eq!(peers_of(&caller), Some(Vec::new()));
+}
+
+/// The task closes a connection and ends before the client has closed its side.
+#[test]
+fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
+    let cases = [("mesh", false), ("mesh", true), ("host", false), ("host", true)];
+    let answers = cases.map(|(mode, is_busy)| {
+        let mut site = Site::new();
+        let start = |site: &mut Site, name: &'static str| {
+            if mode == "host" {
+                let request = gateway(&[port(Tcp, 80, 8080)]);
+                return site.a.run(|net| async move { net.attach(name, &request).await }).unwrap();
+            }
+            site.add(ONE, name, &[8080]);
+            site.apply(&[]);
+            let task = site.a.attach(name, &[(&site.mesh, ONE)]);
+            site.start_serving(&[]);
+            task
+        };
+        let (client, at_a) = (site.client.clone(), SocketAddr::from((site.a.address, 8080)));
+        let connect = || within(Some(&client), || connect_from(40_000, at_a));
+        let old = start(&mut site, "old").netns;
+        let listener = within(Some(&old), || TcpListener::bind("0.0.0.0:80").unwrap());
+        let mut stream = connect().unwrap();
+        drop((listener.accept().unwrap(), listener));
+        assert_eq!(stream.read(&mut [0; 8]).unwrap(), 0);
+        if is_busy {
+            make_busy(&site.a.netns);
+        }
+
+        site.a.detach("old");
+        // The socket then closes without a packet, like one whose FIN has timed out.
+        setsockopt(&stream, sockopt::TcpRepair, &1).unwrap();
+        drop(stream);
+        serve_as("next", &start(&mut site, "next").netns, Tcp, 80);
+
+        let answer = connect().and_then(|mut stream| question(&mut stream));
+        answer.unwrap_or_else(|error| error.to_string())
+    });
+
+    assert_eq!(answers, ["next"; 4], "{cases:?}");
 }
 
 #[test]
