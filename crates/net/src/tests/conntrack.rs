@@ -159,6 +159,8 @@ fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
         let mut stream = connect().unwrap();
         drop((listener.accept().unwrap(), listener));
         assert_eq!(stream.read(&mut [0; 8]).unwrap(), 0);
+        // A delayed ACK could create a new entry after the task's end.
+        rustix::net::sockopt::set_tcp_quickack(&stream, true).unwrap();
         if is_busy {
             make_busy(&site.a.netns);
         }
