@@ -166,7 +166,7 @@ fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
         }
 
         site.a.detach("old");
-        // The socket then closes without a packet, like one whose FIN has timed out.
+        // TCP_REPAIR frees the port without sending FIN or RST, so conntrack sees no close.
         setsockopt(&stream, sockopt::TcpRepair, &1).unwrap();
         drop(stream);
         serve_as("next", &start(&mut site, "next").netns, Tcp, 80);
