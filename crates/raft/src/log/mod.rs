@@ -176,11 +176,16 @@ impl Log {
         self.shared.state().purge_point(keep)
     }
 
+    /// Bytes of the entries after the current snapshot.
+    pub(crate) fn since_snapshot(&self) -> u64 {
+        self.shared.state().since_snapshot
+    }
+
     /// Resolves once the entries after the current snapshot have more than `bytes`.
     pub(crate) async fn outgrown(&self, bytes: u64) {
         loop {
             let changed = self.changed();
-            if self.shared.state().since_snapshot > bytes {
+            if self.since_snapshot() > bytes {
                 return;
             }
             changed.await;

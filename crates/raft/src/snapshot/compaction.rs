@@ -5,7 +5,8 @@
 //! members that are a little behind, and all entries after a snapshot that is being sent.
 //!
 //! A cluster with few writes would fill that fixed size only after days. So some time after the last
-//! snapshot, a much smaller size applies, and only that much log stays.
+//! snapshot, a much smaller size applies, and only that much log stays. That size also applies at a
+//! start. Otherwise a member that restarts often would replay a longer log each time.
 //!
 //! On a full disk a snapshot is due much sooner, because the log grows into the reserve of its
 //! file. The file of the next snapshot is allocated in advance.
@@ -50,11 +51,17 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Runs until raft ends or the owner drops it.
     pub(crate) async fn run(self) {
+        let mut is_overdue = self.log.since_snapshot() > self.slow_log();
         loop {
             if self.snapshots.allocate_next(None).await.is_err() {
                 return;
             }
-            let keep = self.due().await;
+            let keep = if is_overdue { self.slow_keep() } else { self.due().await };
+            is_overdue = false;
+            // The log may consist of uncommitted entries, which a snapshot of the leader must replace.
+            if self.raft.metrics().wait_for(|now| now.last_applied > now.snapshot).await.is_err() {
+                return;
+            }
             let snapshot_lock = self.snapshot_lock.lock().await;
             match self.snapshots.allocate_next(Some(self.publisher.snapshot())).await {
                 Ok(true) => {}
@@ -79,10 +86,8 @@ impl Compactor {
         let mut free_space = self.log.free_space();
         let mut slow = pin!(async {
             sleep(SLOW_AFTER).await;
-            // A member that is further behind catches up sooner with the snapshot.
-            let size = SLOW_LOG.max(self.snapshots.size());
-            self.log.outgrown(size).await;
-            size.min(self.limits.keep_log)
+            self.log.outgrown(self.slow_log()).await;
+            self.slow_keep()
         });
         loop {
             let usual = self.limits.snapshot_after.max(self.snapshots.size());
@@ -99,10 +104,25 @@ impl Compactor {
         }
     }
 
+    /// Bytes of a slowly growing log after which a snapshot is due.
+    fn slow_log(&self) -> u64 {
+        SLOW_LOG.max(self.snapshots.size())
+    }
+
+    /// Bytes of such a log that stay. A member that is further behind catches up sooner with the
+    /// snapshot.
+    fn slow_keep(&self) -> u64 {
+        self.slow_log().min(self.limits.keep_log)
+    }
+
     /// Returns `None` if raft has ended.
     async fn compact(&self, keep: u64) -> Option<()> {
         let mut metrics = self.raft.metrics();
         let before = metrics.borrow_and_update().snapshot;
+        // A snapshot has arrived meanwhile. The end of an equal one would not show in the metrics.
+        if metrics.borrow().last_applied <= before {
+            return Some(());
+        }
         self.raft.trigger().snapshot().await.ok()?;
         let written = metrics.wait_for(|now| now.snapshot > before || now.running_state.is_err());
         let Ok(written) = timeout(SNAPSHOT_TIMEOUT, written).await else { return Some(()) };

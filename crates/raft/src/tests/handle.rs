@@ -103,6 +103,34 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
+/// Adds 16 KiB to the log, but not to the state.
+async fn grow_log(raft: &Raft, number: usize) {
+    let name = format!("config-{number}");
+    let group = create(&name, &vec![1; 16 << 10]);
+    let swarm_types::Change::CreateConfig(config) = &group.changes[0] else { panic!() };
+    let mut remove = Arc::unwrap_or_clone(create(&format!("{name}-gone"), b""));
+    remove.changes = vec![swarm_types::Change::RemoveConfig(config.id)];
+    raft.propose(Lane::Control, group, soon()).await.unwrap();
+    raft.propose(Lane::Control, remove, soon()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn frequent_restarts_keep_the_log_short() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut raft = found(options(dir.path())).await;
+    for round in 0..3 {
+        let before = raft.info().snapshot;
+        for number in 0..24 {
+            grow_log(&raft, round * 24 + number).await;
+        }
+        assert_eq!(raft.info().snapshot, before, "a running store waits some minutes");
+        raft.shutdown().await;
+        raft = reopen(options(dir.path())).await;
+        eventually("a short log", || raft.info().log_bytes < 300 << 10).await;
+    }
+    raft.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_disk_stays_bounded() {
     let dir = tempfile::tempdir().unwrap();
@@ -112,13 +140,7 @@ async fn the_disk_stays_bounded() {
 
     // 8 MiB go through the log; the state has 16 KiB at most.
     for number in 0..500 {
-        let name = format!("config-{number}");
-        let group = create(&name, &vec![1; 16 << 10]);
-        let swarm_types::Change::CreateConfig(config) = &group.changes[0] else { panic!() };
-        let mut remove = Arc::unwrap_or_clone(create(&format!("{name}-gone"), b""));
-        remove.changes = vec![swarm_types::Change::RemoveConfig(config.id)];
-        raft.propose(Lane::Control, group, soon()).await.unwrap();
-        raft.propose(Lane::Control, remove, soon()).await.unwrap();
+        grow_log(&raft, number).await;
         // The log also grows while a slow snapshot is written.
         if number % 25 == 24 {
             eventually("a short log", is_short).await;

@@ -21,7 +21,7 @@ use crate::records::{hex, put_snapshot, put_vote};
 use crate::rpc::Response;
 use crate::rpc::server::RaftService;
 use crate::types::{SnapshotMeta, Vote};
-use crate::{Limits, Raft, StopReason};
+use crate::{Lane, Limits, ProposeError, Raft, StopReason};
 
 const WRITES: usize = 3;
 
@@ -110,6 +110,34 @@ async fn a_crash_anywhere_while_a_snapshot_is_installed_loses_nothing() {
         }
     }
     assert!(crashes > 3, "only {crashes} crashes");
+    cluster.end().await;
+}
+
+/// The member's log is long enough for a snapshot, but it has nothing to put into one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_long_uncommitted_log_accepts_a_snapshot() {
+    let mut cluster = Cluster::of(3, 19, limits()).await;
+    let old = loop {
+        let leader = cluster.leader().await;
+        cluster.isolate(&[leader]);
+        let deadline = Instant::now() + Duration::from_millis(500);
+        let lost = create("lost", &[9; 20_000]);
+        let proposed = cluster.raft(leader).propose(Lane::Control, lost, deadline).await;
+        // Its lease may have ended before the proposal.
+        if matches!(proposed, Err(ProposeError::Unknown { .. })) {
+            break leader;
+        }
+        cluster.net.heal();
+    };
+    let absent = cluster.raft(old).info().last;
+    // `fill` would wait for this member too.
+    let isolated = cluster.rafts[old].take();
+    fill(&cluster, (old + 1) % 3, 0, absent).await;
+    cluster.rafts[old] = isolated;
+
+    cluster.net.heal();
+    eventually("the snapshot arrived", || cluster.raft(old).info().snapshot > Some(absent)).await;
+    assert_filled(&cluster, old, 1).await;
     cluster.end().await;
 }
 
