@@ -28,8 +28,8 @@ const READY: Duration = Duration::from_secs(180);
 /// Nodes that join at once: as many calls as a connection without a certificate may have.
 const MAX_CONCURRENT_JOINS: usize = 4;
 
-/// Nodes that join over one connection. The manager closes that of a stranger after 30 s.
-const JOINS_PER_CONNECTION: u32 = 100;
+/// How long nodes join over one connection. The manager closes that of a stranger after 30 s.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5);
 /// Time between two reports of a node.
 const REPORT: Duration = Duration::from_secs(1);
 /// Port of the manager's metrics.
@@ -124,7 +124,8 @@ pub(crate) async fn join(
     tally: &Arc<Tally>,
     mut joined: impl FnMut(Arc<Simulated>),
 ) -> Result<(), Failure> {
-    let (mut gate, mut joining) = (Gate::open(token)?, JoinSet::new());
+    let (mut gate, mut opened) = (Gate::open(token)?, Instant::now());
+    let mut joining = JoinSet::new();
     let calls = tunnels::serve();
     let mut start = |node: Simulated| {
         let node = Arc::new(node);
@@ -138,8 +139,8 @@ pub(crate) async fn join(
             let simulated: Result<Simulated, Failure> = simulated?;
             start(simulated?);
         }
-        if number.is_multiple_of(JOINS_PER_CONNECTION) {
-            gate = Gate::open(token)?;
+        if opened.elapsed() > MAX_CONNECTION_AGE {
+            (gate, opened) = (Gate::open(token)?, Instant::now());
         }
         joining.spawn(gate.clone().admit(number, tally.clone()));
     }
