@@ -49,8 +49,8 @@ pub type Service = RaftServer<RaftService>;
 #[derive(Clone, Debug)]
 pub struct RaftService {
     pub(super) raft: Raft,
-    /// Held while a snapshot arrives: only one at a time, and none is made then.
-    pub(super) snapshot_lock: Arc<Mutex<()>>,
+    /// Held while a snapshot arrives: only one at a time.
+    pub(super) receiving: Arc<Mutex<()>>,
     waiting: Arc<Semaphore>,
 }
 
@@ -65,8 +65,11 @@ impl Raft {
 
 impl RaftService {
     pub(crate) fn new(raft: Raft) -> Self {
-        let snapshot_lock = raft.snapshot_lock();
-        Self { raft, snapshot_lock, waiting: Arc::new(Semaphore::new(WAITING_REQUESTS)) }
+        Self {
+            raft,
+            receiving: Arc::default(),
+            waiting: Arc::new(Semaphore::new(WAITING_REQUESTS)),
+        }
     }
 
     /// Answers a request of the manager on node `caller`.

@@ -26,7 +26,7 @@ impl RaftService {
         &self,
         mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Send + Unpin + 'static,
     ) -> Result<RaftResponse, Status> {
-        let lock = self.snapshot_lock.clone().try_lock_owned();
+        let lock = self.receiving.clone().try_lock_owned();
         let lock = lock.map_err(|_| Status::resource_exhausted("another snapshot is arriving"))?;
         let this = self.clone();
         // A task, because it must not be cancelled with the call. It ends when the parts do.
@@ -35,6 +35,10 @@ impl RaftService {
             // elections.
             let _lock = lock;
             let _pause = ElectionPause::begin(&this.raft);
+            // A member that starts far behind often writes a snapshot of its own at this moment.
+            let _snapshot_lock = timeout(PART_TIMEOUT, this.raft.snapshot_lock().lock_owned())
+                .await
+                .map_err(|_| Status::resource_exhausted("another snapshot is being written"))?;
             this.install_parts(&mut parts).await
         });
         done.await.map_err(|_| Status::unavailable("raft was shut down"))?

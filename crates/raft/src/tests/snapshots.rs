@@ -154,9 +154,19 @@ impl Witness for SlowSnapshots {
     }
 }
 
-/// The leader has no other follower, so the member can only continue with this snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_takes_a_snapshot_starts_no_election() {
+    assert_catches_up_without_election(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_first_writes_its_own_snapshot_starts_no_election() {
+    assert_catches_up_without_election(Duration::from_secs(3)).await;
+}
+
+/// The leader has no other follower, so the member can only continue with the leader's snapshot.
+/// After its start, its snapshot lock is held for the time `compaction`.
+async fn assert_catches_up_without_election(compaction: Duration) {
     let mut cluster = Cluster::of(3, 16, limits()).await;
     let leader = cluster.leader().await;
     let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -176,6 +186,11 @@ async fn a_member_that_takes_a_snapshot_starts_no_election() {
     });
 
     cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), behind).await;
+    let lock = cluster.raft(behind).snapshot_lock().lock_owned();
+    let compactor = tokio::spawn(async move {
+        let _lock = lock.await;
+        tokio::time::sleep(compaction).await;
+    });
 
     let droppable = || cluster.raft(leader).snapshots().droppable(u64::MAX);
     eventually("what follows is kept for it", || droppable() < u64::MAX).await;
@@ -183,6 +198,7 @@ async fn a_member_that_takes_a_snapshot_starts_no_election() {
     eventually("the snapshot is taken", || get(&raft.snapshot(), "r0-0").is_some()).await;
     assert_eq!(raft.info().term, term, "it stood meanwhile");
     cluster.put(leader, "after", b"").await;
+    compactor.await.unwrap();
     watch.abort();
     // If the whole machine paused, an election is correct.
     let now = cluster.raft(leader).info().term;
