@@ -15,6 +15,8 @@ FAILED=() FAILED_BESIDE=() FLAKY=()
 # What cargo builds for the wanted suites; the process of each script that runs.
 TARGETS=()
 declare -A STARTED
+# Folder for the output of the scripts.
+LOGS=
 
 suite() {
     SUITES+=("$1")
@@ -85,13 +87,13 @@ run_pool() {
     done < <(results)
 }
 
-# start_beside: starts the wanted scripts, each in a process group of its own.
+# start_beside NAME...: starts those of the scripts that are wanted, each in a process group of its own.
 start_beside() {
     local name
-    LOGS=$(mktemp -d)
+    LOGS=${LOGS:-$(mktemp -d)}
     trap end_beside EXIT
     set -m
-    for name in "${BESIDE[@]}"; do
+    for name in "$@"; do
         is_wanted "$name" || continue
         (
             started=$SECONDS code=0
@@ -154,7 +156,7 @@ print_times() {
             "${BUDGET[$suite]}" $seconds "${COUNT[$suite]}" "$over"
     done
     for suite in "${BESIDE[@]}"; do
-        [ ! -e "$LOGS/$suite.seconds" ] || printf '%-8s %s beside them\n' "$suite" "$(minutes "$(<"$LOGS/$suite.seconds")")"
+        [ ! -e "$LOGS/$suite.seconds" ] || printf '%-8s %s as a script\n' "$suite" "$(minutes "$(<"$LOGS/$suite.seconds")")"
     done
     [ ${#FLAKY[@]} -eq 0 ] || printf 'FLAKY, fix it: %s\n' "${FLAKY[@]}"
 }
