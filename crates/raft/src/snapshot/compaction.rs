@@ -119,7 +119,7 @@ impl Compactor {
     async fn compact(&self, keep: u64) -> Option<()> {
         let mut metrics = self.raft.metrics();
         let before = metrics.borrow_and_update().snapshot;
-        // A snapshot has arrived meanwhile. The end of an equal one would not show in the metrics.
+        // The snapshot already has all applied entries, so the wait below would time out.
         if metrics.borrow().last_applied <= before {
             return Some(());
         }

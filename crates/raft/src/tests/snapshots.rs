@@ -113,7 +113,7 @@ async fn a_crash_anywhere_while_a_snapshot_is_installed_loses_nothing() {
     cluster.end().await;
 }
 
-/// The member's log is long enough for a snapshot, but it has nothing to put into one.
+/// The compactor must not hold the snapshot lock while all new entries are uncommitted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_a_long_uncommitted_log_accepts_a_snapshot() {
     let mut cluster = Cluster::of(3, 19, limits()).await;
