@@ -12,8 +12,7 @@ use tokio::time::timeout;
 use crate::error::StopReason;
 use crate::raft::Raft;
 
-/// Maximum time for a step before it is repeated: openraft ignores a request for a snapshot while
-/// it writes one, and for a purge of entries that it is sending.
+/// Time after which a purge is requested again: openraft ignores it for entries that it is sending.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Raft {
@@ -25,52 +24,34 @@ impl Raft {
     ///
     /// [`StopReason`] when the store has stopped.
     pub async fn reseal(&self, with: &Sealer) -> Result<(), StopReason> {
-        let (log, snapshots) = (&self.0.log, self.snapshots());
-        let sealer = snapshots.sealer();
-        sealer.follow(with);
-        let last = log.reseal().await?;
-        let mut metrics = self.0.raft.metrics();
-        let applied = metrics.wait_for(|now| now.last_applied >= last);
         tokio::select! {
-            applied = applied => drop(applied.map_err(|_| self.0.fault.stopped())?),
-            reason = self.0.fault.raised() => return Err(reason),
-        }
-        loop {
-            // While this lock is held, no snapshot with the old key arrives.
-            let lock = self.snapshot_lock().lock_owned().await;
-            let trigger = self.0.raft.trigger();
-            let (written, dropped) = (snapshots.changed(), log.changed());
-            if !snapshots.reaches(last, sealer.key_id()) {
-                if !snapshots.allocate_next(Some(self.snapshot())).await? {
-                    drop(lock);
-                    self.pause(std::future::pending()).await?;
-                    continue;
-                }
-                let requested = trigger.snapshot().await;
-                requested.map_err(|error| self.0.stopped_by(&error))?;
-                self.pause(written).await?;
-            } else if log.floor() >= last {
-                sealer.forget_older();
-                return Ok(());
-            } else {
-                // openraft purges only entries of a snapshot that it knows, and learns of it later.
-                let known = metrics.wait_for(|now| now.snapshot >= last);
-                self.pause(async { drop(known.await) }).await?;
-                if let Some(to) = last {
-                    let requested = trigger.purge_log(snapshots.droppable(to.index)).await;
-                    requested.map_err(|error| self.0.stopped_by(&error))?;
-                }
-                drop(lock);
-                self.pause(dropped).await?;
+            replaced = self.replace_key(with) => {
+                replaced.map_err(|reason| self.0.fault.reason().unwrap_or(reason))
             }
+            reason = self.0.fault.raised() => Err(reason),
         }
     }
 
-    /// Waits for an event, for a short time.
-    async fn pause(&self, event: impl Future<Output = ()>) -> Result<(), StopReason> {
-        tokio::select! {
-            _ = timeout(RETRY_INTERVAL, event) => Ok(()),
-            reason = self.0.fault.raised() => Err(reason),
+    async fn replace_key(&self, with: &Sealer) -> Result<(), StopReason> {
+        let (log, snapshots) = (&self.0.log, self.snapshots());
+        snapshots.sealer().follow(with);
+        let last = log.reseal().await?;
+        let mut metrics = self.0.raft.metrics();
+        let stopped = |_| StopReason::ShutDown;
+        metrics.wait_for(|now| now.last_applied >= last).await.map_err(stopped)?;
+        // This also waits for a snapshot that began with the old key.
+        self.0.compactor.ensure_snapshot(last).await?;
+        // openraft purges only entries of a snapshot that it knows, and learns of it later.
+        metrics.wait_for(|now| now.snapshot >= last).await.map_err(stopped)?;
+        loop {
+            let purged = log.changed();
+            let Some(to) = last.filter(|_| log.floor() < last) else { break };
+            let requested = self.0.raft.trigger().purge_log(snapshots.droppable(to.index)).await;
+            requested.map_err(|error| self.0.stopped_by(&error))?;
+            // The next round checks the result.
+            let _ = timeout(RETRY_INTERVAL, purged).await;
         }
+        snapshots.sealer().forget_older();
+        Ok(())
     }
 }

@@ -23,7 +23,7 @@ use crate::log::Log;
 use crate::proposals::queue::ProposalQueue;
 use crate::reads::shared::{LeaderContact, PendingRead};
 use crate::rpc::peers::Peers;
-use crate::snapshot::Snapshots;
+use crate::snapshot::{Compactor, Snapshots};
 use crate::state_machine::publisher::{Publisher, Watch};
 use crate::types::{Member, MemberId, Members, Types};
 
@@ -62,8 +62,7 @@ pub(crate) struct Inner {
     /// Whether the store can be opened again: its cluster was completely made, or this is a member.
     pub(crate) complete: Arc<AtomicBool>,
     pub(crate) leader_contact: LeaderContact,
-    /// Held while a snapshot is made or arrives.
-    pub(crate) snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) compactor: Compactor,
     /// Dropping the set stops the tasks.
     pub(crate) tasks: Mutex<JoinSet<()>>,
 }
@@ -235,10 +234,6 @@ impl Raft {
 
     pub(crate) fn snapshots(&self) -> &Snapshots {
         &self.0.snapshots
-    }
-
-    pub(crate) fn snapshot_lock(&self) -> Arc<tokio::sync::Mutex<()>> {
-        self.0.snapshot_lock.clone()
     }
 
     /// Runs a task that ends with the store at the latest. The receiver fails then.

@@ -98,14 +98,12 @@ impl Raft {
             leadership: leadership.clone(),
             leader_contact: leader_contact.clone(),
         };
-        let snapshot_lock = Arc::default();
         let compactor = Compactor {
             raft: raft.clone(),
             log: log.clone(),
             snapshots: snapshots.clone(),
             publisher: publisher.clone(),
             limits,
-            snapshot_lock: Arc::clone(&snapshot_lock),
         };
         let incarnation = rand::random();
         let watcher = LeadershipWatcher {
@@ -134,7 +132,7 @@ impl Raft {
         tasks.spawn(watcher.run());
         tasks.spawn(proposer.run(queue.clone(), leadership.clone()));
         tasks.spawn(batcher.run());
-        tasks.spawn(compactor.run());
+        tasks.spawn(compactor.clone().run());
         tasks.spawn(log.clone().watch_free_space());
         let (changed, led) = (raft.clone(), leadership.clone());
         tasks.spawn(finish_interrupted_changes(changed, led, fault.clone()));
@@ -160,7 +158,7 @@ impl Raft {
             membership_lock: tokio::sync::Mutex::default(),
             waiting_changes: Semaphore::new(WAITING_CHANGES),
             leader_contact,
-            snapshot_lock,
+            compactor,
             tasks: Mutex::new(tasks),
         };
         let this = Self(Arc::new(inner));

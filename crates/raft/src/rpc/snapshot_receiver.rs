@@ -36,7 +36,7 @@ impl RaftService {
             let _lock = lock;
             let _pause = ElectionPause::begin(&this.raft);
             // A member that starts far behind often writes a snapshot of its own at this moment.
-            let _snapshot_lock = timeout(PART_TIMEOUT, this.raft.snapshot_lock().lock_owned())
+            let _snapshot_lock = timeout(PART_TIMEOUT, this.raft.snapshots().lock())
                 .await
                 .map_err(|_| Status::resource_exhausted("another snapshot is being written"))?;
             this.install_parts(&mut parts).await

@@ -16,17 +16,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_disk::FreeSpace;
-use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use crate::error::StopReason;
 use crate::log::Log;
 use crate::options::Limits;
 use crate::snapshot::Snapshots;
 use crate::state_machine::publisher::Publisher;
-use crate::types::Types;
+use crate::types::{LogId, Types};
 
-/// Maximum time for a snapshot. openraft ignores a second request while it writes one.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time after which a request for a snapshot is repeated: openraft ignores it during a build.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// On a full disk: size of the log after which a snapshot is due, and that stays after it.
 const SHORT_LOG: u64 = 4 << 20;
@@ -38,14 +38,13 @@ const SLOW_LOG: u64 = 256 << 10;
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Keeps the log bounded.
+#[derive(Clone)]
 pub(crate) struct Compactor {
     pub(crate) raft: openraft::Raft<Types>,
     pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) limits: Limits,
-    /// Held while a snapshot is made or received. openraft cannot distinguish the end of the two.
-    pub(crate) snapshot_lock: Arc<Mutex<()>>,
 }
 
 impl Compactor {
@@ -58,26 +57,32 @@ impl Compactor {
             }
             let keep = if is_overdue { self.slow_keep() } else { self.due().await };
             is_overdue = false;
-            // The log may consist of uncommitted entries, which a snapshot of the leader must replace.
-            if self.raft.metrics().wait_for(|now| now.last_applied > now.snapshot).await.is_err() {
-                return;
-            }
-            let snapshot_lock = self.snapshot_lock.lock().await;
-            match self.snapshots.allocate_next(Some(self.publisher.snapshot())).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    tracing::warn!(
-                        "the disk has no space for a snapshot: the log continues to grow"
-                    );
-                    drop(snapshot_lock);
-                    sleep(PAUSE).await;
-                    continue;
-                }
-                Err(_) => return,
-            }
             if self.compact(keep).await.is_none() {
                 return;
             }
+        }
+    }
+
+    /// Returns once the current snapshot has the newest key and the entry `last`, which must be
+    /// applied. On a full disk it waits for space.
+    pub(crate) async fn ensure_snapshot(&self, last: Option<LogId>) -> Result<(), StopReason> {
+        loop {
+            let lock = self.snapshots.lock().await;
+            if self.snapshots.reaches(last, self.snapshots.sealer().key_id()) {
+                return Ok(());
+            }
+            let changed = self.snapshots.changed();
+            let pause = if self.snapshots.allocate_next(Some(self.publisher.snapshot())).await? {
+                let requested = self.raft.trigger().snapshot().await;
+                requested.map_err(|error| StopReason::Raft(error.to_string()))?;
+                RETRY_INTERVAL
+            } else {
+                tracing::warn!("the disk has no space for a snapshot: the log continues to grow");
+                PAUSE
+            };
+            drop(lock);
+            // The next round checks the result.
+            let _ = timeout(pause, changed).await;
         }
     }
 
@@ -118,15 +123,10 @@ impl Compactor {
     /// Returns `None` if raft has ended.
     async fn compact(&self, keep: u64) -> Option<()> {
         let mut metrics = self.raft.metrics();
-        let before = metrics.borrow_and_update().snapshot;
-        // The snapshot already has all applied entries, so the wait below would time out.
-        if metrics.borrow().last_applied <= before {
-            return Some(());
-        }
-        self.raft.trigger().snapshot().await.ok()?;
-        let written = metrics.wait_for(|now| now.snapshot > before || now.running_state.is_err());
-        let Ok(written) = timeout(SNAPSHOT_TIMEOUT, written).await else { return Some(()) };
-        let reaches = written.ok().filter(|now| now.running_state.is_ok())?.snapshot?.index;
+        // The log may consist of uncommitted entries, which no snapshot can contain.
+        let last = metrics.wait_for(|now| now.last_applied > now.snapshot).await.ok()?.last_applied;
+        self.ensure_snapshot(last).await.ok()?;
+        let reaches = metrics.wait_for(|now| now.snapshot >= last).await.ok()?.snapshot?.index;
         let keep = match *self.log.free_space().borrow() {
             FreeSpace::Enough => keep,
             FreeSpace::Short | FreeSpace::None => keep.min(SHORT_LOG),

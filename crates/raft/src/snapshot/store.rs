@@ -11,7 +11,7 @@ use std::time::Instant;
 use swarm_crypto::seal::Sealer;
 use swarm_state::{Snapshot, State};
 use tokio::sync::futures::Notified;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -42,6 +42,8 @@ struct Inner {
     seal: Seal,
     log: Log,
     current: Mutex<Option<Current>>,
+    /// See [`Snapshots::lock`].
+    lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while the current snapshot is replaced.
     adopting: tokio::sync::Mutex<()>,
     /// Index of the last entry in each snapshot that is being sent.
@@ -79,6 +81,7 @@ impl Snapshots {
             seal,
             log,
             current: Mutex::default(),
+            lock: Arc::default(),
             adopting: tokio::sync::Mutex::default(),
             sending: Mutex::default(),
             partial: Mutex::default(),
@@ -110,6 +113,12 @@ impl Snapshots {
 
     fn current(&self) -> MutexGuard<'_, Option<Current>> {
         self.0.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Held while a snapshot is built or received. openraft can lose the result of an installation
+    /// if a build ends at the same time.
+    pub(crate) fn lock(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
+        self.0.lock.clone().lock_owned()
     }
 
     /// The current snapshot.
@@ -147,12 +156,14 @@ impl Snapshots {
         self.partial().take();
     }
 
-    /// Writes a snapshot on a thread of its own. It then is the current one.
+    /// Writes a snapshot on a thread of its own. It then is the current one, unless a newer one
+    /// was received before this got the lock.
     pub(crate) async fn build(
         &self,
         mut meta: SnapshotMeta,
         state: Snapshot,
     ) -> Result<(SnapshotMeta, SnapshotFile), StopReason> {
+        let _lock = self.lock().await;
         meta.snapshot_id = hex(&rand::random::<[u8; 16]>());
         let temporary = self.temporary(&meta.snapshot_id);
         let (this, target, described) = (self.clone(), temporary.clone(), meta.clone());
@@ -271,7 +282,7 @@ impl Snapshots {
         if let Some(newer) =
             self.get().filter(|(current, _)| current.last_log_id > meta.last_log_id)
         {
-            // A newer snapshot was received while this one was written.
+            // A newer snapshot was received since this one was requested.
             self.remove(temporary).await?;
             return Ok(newer);
         }

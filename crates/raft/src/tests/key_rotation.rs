@@ -16,7 +16,7 @@ fn next() -> Sealer {
 }
 
 /// As a key file gives it while one runs.
-fn rotating() -> Sealer {
+pub(super) fn rotating() -> Sealer {
     next().also_opening(&Key::new([7; 32]), 1)
 }
 

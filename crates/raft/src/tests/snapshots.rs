@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use swarm_proto::v1::snapshot_part::Part;
 use swarm_proto::v1::{SnapshotOffer, SnapshotPart, SnapshotPiece};
 use swarm_types::Change;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::cluster::Cluster;
+use super::key_rotation::rotating;
 use super::{Crash, create, eventually, get, sealer, soon, until};
 use crate::disk::{Disk, Step, Witness, parent};
 use crate::log::manifest::ManifestFile;
@@ -117,7 +118,9 @@ async fn a_crash_anywhere_while_a_snapshot_is_installed_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_a_long_uncommitted_log_accepts_a_snapshot() {
     let mut cluster = Cluster::of(3, 19, limits()).await;
+    let give_up = soon();
     let old = loop {
+        assert!(Instant::now() < give_up, "no leader accepts the proposal");
         let leader = cluster.leader().await;
         cluster.isolate(&[leader]);
         let deadline = Instant::now() + Duration::from_millis(500);
@@ -186,7 +189,7 @@ async fn assert_catches_up_without_election(compaction: Duration) {
     });
 
     cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), behind).await;
-    let lock = cluster.raft(behind).snapshot_lock().lock_owned();
+    let lock = cluster.raft(behind).snapshots().lock();
     let compactor = tokio::spawn(async move {
         let _lock = lock.await;
         tokio::time::sleep(compaction).await;
@@ -203,6 +206,56 @@ async fn assert_catches_up_without_election(compaction: Duration) {
     // If the whole machine paused, an election is correct.
     let now = cluster.raft(leader).info().term;
     assert!(now == term || stood_still.load(Ordering::Relaxed), "it stood afterwards");
+    cluster.end().await;
+}
+
+/// An arriving snapshot takes the same lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_rotation_writes_its_whole_snapshot_under_the_lock() {
+    for is_cancelled in [false, true] {
+        let mut cluster = Cluster::of(1, 21, Limits::default()).await;
+        cluster.kill(0).await;
+        cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), 0).await;
+        cluster.put(0, "before", b"1").await;
+        let raft = cluster.raft(0).clone();
+        let rotation = tokio::spawn(async move { raft.reseal(&rotating()).await });
+        let files = cluster.dir(0).join("snapshots");
+        eventually("the file exists", || files.read_dir().unwrap().next().is_some()).await;
+        if is_cancelled {
+            rotation.abort();
+        }
+
+        let snapshots = cluster.raft(0).snapshots();
+        let lock = cluster.raft(0).snapshots().lock().await;
+
+        assert!(snapshots.get().is_some(), "still written; cancelled: {is_cancelled}");
+        drop(lock);
+        assert!(rotation.await.map_or(is_cancelled, |result| result.is_ok()));
+        cluster.end().await;
+    }
+}
+
+/// openraft ignores the compactor's request during that snapshot, and does not report its end.
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_continues_after_a_snapshot_of_the_same_entries() {
+    let limits = Limits { snapshot_after: 10_000, ..limits() };
+    let mut cluster = Cluster::of(1, 22, limits).await;
+    cluster.kill(0).await;
+    cluster.start_on(Disk::seen_by(Arc::new(SlowSnapshots)), 0).await;
+    cluster.put(0, "before", b"1").await;
+    let raft = cluster.raft(0);
+    raft.reseal(&sealer()).await.unwrap();
+    let (before, files) = (raft.info().snapshot, cluster.dir(0).join("snapshots"));
+
+    let new_key = rotating();
+    let (rotated, ()) = tokio::join!(raft.reseal(&new_key), async {
+        let is_written = || raft.snapshots().reaches(None, new_key.key_id());
+        eventually("it begins", || files.read_dir().unwrap().count() > 1 || is_written()).await;
+        cluster.put(0, "large", &[7; 20_000]).await;
+        eventually("the log is compacted", || raft.info().snapshot > before).await;
+    });
+
+    rotated.unwrap();
     cluster.end().await;
 }
 
@@ -237,7 +290,7 @@ async fn a_snapshot_in_the_manifest_survives_a_disk_error() {
     cluster.start_on(Disk::seen_by(Arc::new(FailsOnce::default())), behind).await;
     let raft = cluster.raft(behind).clone();
     until(raft.stopped(), Option::is_some).await;
-    eventually("the transfer ended", || raft.snapshot_lock().try_lock().is_ok()).await;
+    eventually("the transfer ended", || raft.snapshots().lock().now_or_never().is_some()).await;
     cluster.kill(behind).await;
 
     cluster.start(behind).await;
@@ -338,7 +391,7 @@ async fn interrupted_transfers_leave_one_file() {
 
         let received = || raft.snapshots().received_chunks(&meta.snapshot_id);
         eventually("kept", || received() == chunks && files() == chunks as usize).await;
-        eventually("ended", || raft.snapshot_lock().try_lock().is_ok()).await;
+        eventually("ended", || raft.snapshots().lock().now_or_never().is_some()).await;
     }
     assert!(RaftService::new(raft.clone()).receive(futures::stream::empty()).await.is_err());
     cluster.end().await;
