@@ -199,12 +199,11 @@ impl Read for Cursor {
 /// Passes the decrypted chunks of a snapshot to `each`, without the description.
 pub(super) fn chunks(
     file: &SnapshotFile,
-    seal: &Seal,
     meta: &SnapshotMeta,
     mut each: impl FnMut(Vec<u8>) -> io::Result<()>,
 ) -> Result<(), ReadError> {
     let id = snapshot_id(&meta.snapshot_id)?;
-    let (_, mut chunks) = begin(Cursor { file: file.file.clone(), at: 0 }, seal, &id, meta)?;
+    let (_, mut chunks) = begin(Cursor { file: file.file.clone(), at: 0 }, &file.seal, &id, meta)?;
     while let Some(clear) = chunks.take()? {
         each(clear)?;
     }

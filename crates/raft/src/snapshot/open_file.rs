@@ -6,11 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use swarm_state::State;
 
+use crate::log::Seal;
+
 /// An open snapshot file. It can still be read after it was replaced.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<File>,
+    /// Decrypts the file.
+    pub(crate) seal: Seal,
     /// The state in the file, if it was read before. Can be taken once.
     pub(crate) state: Restored,
 }

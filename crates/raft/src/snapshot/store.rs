@@ -121,9 +121,12 @@ impl Snapshots {
         self.0.lock.clone().lock_owned()
     }
 
-    /// The current snapshot.
+    /// The current snapshot. The handle has a copy of the keys, so it outlasts a key rotation.
     pub(crate) fn get(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
-        self.current().as_ref().map(|current| (current.meta.clone(), current.file.clone()))
+        let current = self.current();
+        let Current { meta, mut file, .. } = current.clone()?;
+        file.seal.sealer = file.seal.sealer.as_it_is();
+        Some((meta, file))
     }
 
     /// Size of the current snapshot; 0 without one.
@@ -246,7 +249,8 @@ impl Snapshots {
     pub(crate) fn receive(&self) -> Result<SnapshotFile, StopReason> {
         let path = self.temporary(&hex(&rand::random::<[u8; 16]>()));
         let file = self.0.disk.create(&path).map_err(StopReason::disk("create", &path))?;
-        Ok(SnapshotFile { path, file: Arc::new(file), state: Restored::default() })
+        let seal = self.0.seal.clone();
+        Ok(SnapshotFile { path, file: Arc::new(file), seal, state: Restored::default() })
     }
 
     /// Makes a received snapshot the current one. Reads and checks it unless that was done before.
@@ -315,7 +319,8 @@ impl Snapshots {
     fn hold(&self, path: PathBuf, meta: SnapshotMeta) -> io::Result<Current> {
         let file = Arc::new(File::open(&path)?);
         let (size, key) = (file.metadata()?.len(), file::key_of(&file)?);
-        let file = SnapshotFile { path, file, state: Restored::default() };
+        let file =
+            SnapshotFile { path, file, seal: self.0.seal.clone(), state: Restored::default() };
         Ok(Current { meta, file, size, key })
     }
 

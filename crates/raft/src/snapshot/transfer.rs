@@ -59,7 +59,7 @@ impl Snapshots {
         skipped: u32,
         to: mpsc::Sender<Part>,
     ) -> Result<(), StopReason> {
-        let (seal, path) = (self.parts().1.clone(), file.path.clone());
+        let path = file.path.clone();
         let read = self.run_on_thread(move || {
             let send = |part| {
                 let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
@@ -72,7 +72,7 @@ impl Snapshots {
                 skipped_chunks: skipped,
             }))?;
             let mut left = skipped;
-            file::chunks(&file, &seal, &meta, |clear| {
+            file::chunks(&file, &meta, |clear| {
                 digest.update(&clear);
                 if left > 0 {
                     left -= 1;
@@ -206,14 +206,14 @@ impl IncomingSnapshot {
             let renamed = disk.rename(&source, &target);
             renamed.map_err(StopReason::disk("rename", &target))?;
             let file = std::fs::File::open(&target).map_err(StopReason::disk("open", &target))?;
-            Ok::<_, TransferError>((Arc::new(file), state))
+            Ok::<_, TransferError>((Arc::new(file), seal, state))
         });
-        let (file, state) = finished.await??;
+        let (file, seal, state) = finished.await??;
         partial.path.clone_from(&to);
         log.expect_snapshot(Some(SnapshotRef { id, last }));
         let restored = Restored::default();
         restored.put(state);
-        Ok(SnapshotFile { path: to, file, state: restored })
+        Ok(SnapshotFile { path: to, file, seal, state: restored })
     }
 
     /// Keeps the complete chunks, so that the sender can continue after them.

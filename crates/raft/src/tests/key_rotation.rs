@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
 use super::{Crash, create, eventually, found, get, options, put, sealer, soon, until};
+use crate::types::Vote;
 use crate::{Leadership, Limits, OpenError, Options, Raft};
 
 /// As a key file gives it after a rotation.
@@ -117,6 +118,22 @@ async fn a_member_that_is_sent_a_snapshot_can_change_its_key_meanwhile() {
     cluster.serve(1, raft);
     assert_eq!(get(&cluster.read(1).await, "big-0").map(|data| data.len()), Some(450_000));
     cluster.end().await;
+}
+
+/// A snapshot that cannot be read stops the store.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
+    let home = TempDir::new().unwrap();
+    let raft = found(options(home.path())).await;
+    raft.reseal(&sealer()).await.unwrap();
+    let (meta, file) = raft.snapshots().get().unwrap();
+
+    raft.reseal(&rotating()).await.unwrap();
+
+    let (sender, _parts) = tokio::sync::mpsc::channel(64);
+    let vote = Vote::new_committed(1, raft.peers().me());
+    raft.snapshots().send(vote, meta, file, 0, sender).await.unwrap();
+    raft.shutdown().await;
 }
 
 /// After a crash at any step, the store opens with both keys and has every acknowledged entry, and
