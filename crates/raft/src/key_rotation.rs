@@ -42,10 +42,11 @@ impl Raft {
         // This also waits for a snapshot that began with the old key.
         self.0.compactor.ensure_snapshot(last).await?;
         // openraft purges only entries of a snapshot that it knows, and learns of it later.
-        metrics.wait_for(|now| now.snapshot >= last).await.map_err(stopped)?;
+        let known = metrics.wait_for(|now| now.snapshot >= last).await.map_err(stopped)?.snapshot;
         loop {
             let purged = log.changed();
-            let Some(to) = last.filter(|_| log.floor() < last) else { break };
+            // Not only up to `last`: an entry of an earlier term may have replaced it.
+            let Some(to) = known.filter(|_| log.floor() < last) else { break };
             let requested = self.0.raft.trigger().purge_log(snapshots.droppable(to.index)).await;
             requested.map_err(|error| self.0.stopped_by(&error))?;
             // The next round checks the result.

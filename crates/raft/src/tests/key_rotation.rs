@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use openraft::entry::RaftEntry;
+use openraft::raft::AppendEntriesRequest;
 use swarm_crypto::seal::{Key, Sealer};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
 use super::{Crash, create, eventually, found, get, options, put, sealer, soon, until};
-use crate::types::Vote;
+use crate::types::{LeaderId, LogId, Vote};
 use crate::{Leadership, Limits, OpenError, Options, Raft};
 
 /// As a key file gives it after a rotation.
@@ -134,6 +136,37 @@ async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
     let vote = Vote::new_committed(1, raft.peers().me());
     raft.snapshots().send(vote, meta, file, 0, sender).await.unwrap();
     raft.shutdown().await;
+}
+
+/// Figure 8 of the Raft paper: a leader replaces an uncommitted entry with one of an earlier term.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotation_ends_if_its_last_entry_is_replaced() {
+    let mut cluster = Cluster::of(2, 53, Limits::default()).await;
+    let metrics = cluster.raft(1).openraft().metrics();
+    let applied = || metrics.borrow().last_applied;
+    let is_last = |id: LogId| id.index == cluster.raft(0).info().last;
+    eventually("all entries are applied", || applied().is_some_and(is_last)).await;
+    let leader = cluster.raft(0).peers().me();
+    cluster.kill(0).await;
+    let (raft, applied) = (cluster.raft(1), applied());
+    let id = |term, ahead| LogId::new(LeaderId::new(term, leader), applied.unwrap().index + ahead);
+    let append = async |term, ids: &[LogId], leader_commit| {
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term, leader),
+            prev_log_id: applied,
+            entries: ids.iter().copied().map(RaftEntry::new_blank).collect(),
+            leader_commit,
+        };
+        assert!(raft.openraft().append_entries(request).await.unwrap().is_success());
+    };
+    append(200, &[id(200, 1)], applied).await;
+
+    let (new_key, replacement) = (rotating(), [id(100, 1), id(300, 2)]);
+    let rotation = tokio::time::timeout_at(soon().into(), raft.reseal(&new_key));
+    let (rotated, ()) = tokio::join!(rotation, append(300, &replacement, Some(id(300, 2))));
+
+    rotated.unwrap().unwrap();
+    cluster.end().await;
 }
 
 /// After a crash at any step, the store opens with both keys and has every acknowledged entry, and
