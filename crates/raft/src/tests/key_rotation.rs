@@ -138,7 +138,7 @@ async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
     raft.shutdown().await;
 }
 
-/// Figure 8 of the Raft paper: a leader replaces an uncommitted entry with one of an earlier term.
+/// A new leader can overwrite an uncommitted entry with an entry that has a lower term.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rotation_ends_if_its_last_entry_is_replaced() {
     let mut cluster = Cluster::of(2, 53, Limits::default()).await;
