@@ -22,7 +22,7 @@ use crate::volumes::placement::TaskVolumes;
 #[derive(Clone, Copy)]
 struct Share<'t> {
     reserved: &'t Reservations,
-    /// Whether it only starts after the remaining tasks have ended, or never.
+    /// Whether it only starts after the remaining tasks have ended.
     waits: bool,
     wanted: bool,
 }

@@ -281,8 +281,8 @@ fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u64>, key: K, sign: i64) {
     }
 }
 
-/// True for a task that waits for its predecessors, or that was stopped before it started.
+/// True for a task that waits for its predecessors. A stopped task does not wait: its node may have
+/// started it, and the report may be late.
 pub(crate) fn waits(task: &Task) -> bool {
-    let starts = matches!(task.desired, TaskState::Running | TaskState::Complete);
-    task.replaces.is_some() && task.may_run() && task.status.state < TaskState::Starting && !starts
+    task.replaces.is_some() && task.may_run() && task.desired < TaskState::Running
 }

@@ -369,6 +369,46 @@ fn successor_gets_resources_that_predecessor_will_free() {
 }
 
 #[test]
+fn task_stopped_before_its_start_is_reported_keeps_its_reservation() {
+    let reserves: [fn(&mut ServiceSpec); 2] = [
+        |spec| spec.task.resources.reservations.memory_bytes = 3 << 30,
+        |spec| spec.task.resources.reservations.nano_cpus = 1_500_000_000,
+    ];
+    for (case, reserve) in reserves.into_iter().enumerate() {
+        for global in [false, true] {
+            let mut world = World::new(1);
+            let web = world.service_of(1, |spec| {
+                if global {
+                    spec.mode = ServiceMode::Global;
+                }
+                spec.task.restart.delay = Duration::ZERO;
+                spec.update = Some(UpdateConfig::default());
+                reserve(spec);
+            });
+            world.run();
+            world.report(world.wanted(web)[0].id, TaskState::Failed);
+            world.settle();
+            let unreported = world.wanted(web)[0].id;
+            assert_eq!(world.task(unreported).desired, TaskState::Running);
+            world.roll(web, "web:2");
+            world.settle();
+            world.report(world.wanted(web)[0].id, TaskState::Ready);
+            world.pass(61 * SECOND);
+            world.settle();
+            assert_eq!(world.wanted(web)[0].desired, TaskState::Running, "{case} {global}");
+
+            let other = world.service_of(1, reserve);
+            world.settle();
+
+            assert_eq!(world.wanted_in(other, 1).node, None, "{case} {global}: only two fit");
+            world.report(unreported, TaskState::Shutdown);
+            world.settle();
+            assert!(world.wanted_in(other, 1).node.is_some(), "{case} {global}");
+        }
+    }
+}
+
+#[test]
 fn a_slot_that_cannot_be_placed_does_not_hold_up_the_others() {
     let mut world = World::new(5);
     let web = world.service_of(5, |spec| {
