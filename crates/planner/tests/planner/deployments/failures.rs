@@ -25,6 +25,13 @@ fn release(app: &str, worker: &str, edit: Edit) -> StackSpec {
     stack([service("app", app), worker])
 }
 
+/// Makes it one task that writes to a `single` volume.
+fn database(service: &mut StackServiceSpec) {
+    let (source, target) = ("pg".to_owned(), "/data".to_owned());
+    container(&mut service.spec).mounts = vec![Mount { source, target, ..Mount::default() }];
+    service.spec.mode = ServiceMode::Replicated { replicas: 1 };
+}
+
 fn name_action(service: &mut StackServiceSpec, action: FailureAction) {
     service.spec.update.get_or_insert_default().failure_action = action;
     service.names_failure_action = true;
@@ -285,14 +292,9 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
 
 #[test]
 fn rollback_completes_a_partial_one_whose_service_was_returned_by_hand() {
-    let writes: Edit = |it| {
-        let (source, target) = ("pg".to_owned(), "/data".to_owned());
-        container(&mut it.spec).mounts = vec![Mount { source, target, ..Mount::default() }];
-        it.spec.mode = ServiceMode::Replicated { replicas: 1 };
-    };
     let mut rig = Rig::new(1);
-    rig.deploy(&release("app:7", "db:16", writes));
-    assert_eq!(rig.deploy(&release("app:7", "db:crash", writes)), RolledBack);
+    rig.deploy(&release("app:7", "db:16", database));
+    assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), RolledBack);
     assert_eq!(rig.state_of("worker"), RolloutState::Retained);
     rig.world.update(rig.service("worker").id, |it| container(it).image = "db:16".into());
     rig.pass(60);
@@ -342,6 +344,29 @@ fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
 
         assert!(!rig.newest().failures.is_empty(), "{lag}");
         assert_eq!(rig.state_of("app") == RolloutState::Retained, may_have_written, "{lag}");
+    }
+}
+
+#[test]
+fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back() {
+    // The number of rounds between the order to start and the loss of the node.
+    for lag in 0..3 {
+        let mut rig = Rig::new(1);
+        rig.deploy(&release("app:7", "db:16", database));
+        rig.submit(&release("app:7", "db:17", database), DeployOptions::default());
+        let ordered = (0..20).find_map(|_| {
+            rig.run_agents();
+            rig.world.try_step();
+            let view = rig.world.view();
+            view.tasks().find(|it| image(it) == "db:17" && it.may_have_started()).cloned()
+        });
+        (0..lag).for_each(|_| _ = rig.world.try_step());
+
+        rig.world.down(ordered.unwrap().node.unwrap());
+        rig.finish();
+
+        assert_eq!(rig.state_of("worker"), RolloutState::Retained, "{lag}");
+        assert_eq!(rig.service("worker").spec.image(), "db:17", "{lag}");
     }
 }
 

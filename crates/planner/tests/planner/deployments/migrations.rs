@@ -233,3 +233,30 @@ fn migration_is_not_started_elsewhere_while_its_node_is_down_or_drained() {
         }
     }
 }
+
+#[test]
+fn deploy_waits_for_a_migration_whose_node_went_down_before_it_reported_the_start() {
+    for mode in MIGRATION_MODES {
+        for state in [TaskState::Assigned, TaskState::Ready, TaskState::Running] {
+            let mut rig = Rig::new(1);
+            rig.submit(&with_migration(mode, "m:1", "app:1"), DeployOptions::default());
+            rig.world.settle();
+            let task = rig.world.tasks(rig.service("migrate").id).remove(0);
+            if state > task.status.state {
+                rig.world.report(task.id, state);
+            }
+            rig.world.node();
+            rig.world.down(task.node.unwrap());
+            let next = with_migration(mode, "m:2-ends", "app:2");
+
+            // Before and after the progress deadline.
+            for seconds in [5, 700] {
+                rig.pass(seconds);
+
+                let blocked = rig.plan(&next, DeployOptions::default()).unwrap().blocked_by;
+                let waits = blocked.is_some_and(|it| it.contains("may still run"));
+                assert!(waits, "{mode:?} {state:?} {seconds}");
+            }
+        }
+    }
+}
