@@ -97,7 +97,7 @@ pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
     for (name, service) in services.filter(|(_, service)| is_migration(view, service)) {
         expect.push(Expect { object: ObjectId::Service(service.id), what: Expected::Idle });
         let mut tasks = view.tasks_of_service(&service.id);
-        if let Some(task) = tasks.find(|task| task.may_run() && task.may_have_started()) {
+        if let Some(task) = tasks.find(|task| task.may_have_process()) {
             let node = task.node.and_then(|node| view.node(&node));
             let host = node.map_or("a removed node", |node| &node.description.hostname);
             return Err(match node.filter(|_| view.is_lost(task)) {

@@ -43,12 +43,12 @@ impl Txn {
         self.remove::<Deployment>(id)
     }
 
-    /// Refuses while a task of the service runs or has the order to start.
+    /// Refuses while a task of the service may have a process.
     pub(super) fn need_idle(&self, object: ObjectId) -> Result<(), Refusal> {
         let ObjectId::Service(id) = object else { return invalid("only a service can be idle") };
         let rows = self.tables.in_slots(id, 0, u64::MAX);
         let mut tasks = self.tables.tasks.at_rows(rows);
-        match tasks.find(|task| task.may_run() && task.may_have_started()) {
+        match tasks.find(|task| task.may_have_process()) {
             Some(task) => Err(Refusal::InUse { object, user: format!("task {}", task.name()) }),
             None => Ok(()),
         }

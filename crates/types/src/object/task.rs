@@ -219,6 +219,13 @@ impl Task {
         self.status.state >= TaskState::Assigned && !self.status.state.is_terminal()
     }
 
+    /// True while its process may run, or may start without a further decision of the managers. This
+    /// includes a stopped task until its node reports the end: the report of its start may be late.
+    #[must_use]
+    pub fn may_have_process(&self) -> bool {
+        self.may_run() && self.desired > TaskState::Ready
+    }
+
     /// True if its process has started, or may start without a further decision of the managers.
     #[must_use]
     pub fn may_have_started(&self) -> bool {

@@ -8,7 +8,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::DeployOptions;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, Expected, Group, Refusal, TaskState};
+use swarm_types::{Change, Expected, Group, Reason, Refusal, TaskState};
 
 use super::{MIGRATION_MODES, Rig, SECOND, service, stack, with_migration, with_secret};
 
@@ -257,6 +257,27 @@ fn deploy_waits_for_a_migration_whose_node_went_down_before_it_reported_the_star
                 let waits = blocked.is_some_and(|it| it.contains("may still run"));
                 assert!(waits, "{mode:?} {state:?} {seconds}");
             }
+        }
+    }
+}
+
+#[test]
+fn deploy_waits_for_a_migration_that_was_stopped_before_it_reported_the_start() {
+    for mode in MIGRATION_MODES {
+        for desired in [TaskState::Shutdown, TaskState::Remove] {
+            let mut rig = Rig::new(1);
+            rig.submit(&with_migration(mode, "m:1", "app:1"), DeployOptions::default());
+            rig.world.settle();
+            let task = rig.world.tasks(rig.service("migrate").id).remove(0).id;
+            let next = with_migration(mode, "m:2-ends", "app:2");
+
+            rig.world.change(Change::SetDesired { task, desired, reason: Reason::Updated });
+
+            let blocked = rig.plan(&next, DeployOptions::default()).unwrap().blocked_by;
+            assert!(blocked.is_some(), "{mode:?} {desired:?}");
+            rig.world.report(task, TaskState::Shutdown);
+            let blocked = rig.plan(&next, DeployOptions::default()).unwrap().blocked_by;
+            assert_eq!(blocked, None, "{mode:?} {desired:?}");
         }
     }
 }
