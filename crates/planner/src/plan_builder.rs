@@ -101,6 +101,7 @@ pub(crate) struct PlanBuilder<'a> {
     why: Vec<Why>,
     waiting: Vec<PendingTask>,
     touched: BTreeSet<TaskId>,
+    started: BTreeSet<TaskId>,
     wakes: BTreeMap<ServiceId, Timestamp>,
     left: BTreeSet<TaskId>,
     evicted: BTreeSet<TaskId>,
@@ -131,6 +132,7 @@ impl<'a> PlanBuilder<'a> {
             why: Vec::new(),
             waiting: Vec::new(),
             touched: BTreeSet::new(),
+            started: BTreeSet::new(),
             wakes: BTreeMap::new(),
             left: BTreeSet::new(),
             evicted: BTreeSet::new(),
@@ -331,8 +333,15 @@ impl<'a> PlanBuilder<'a> {
     pub(crate) fn start(&mut self, task: &Task, desired: TaskState, expect: Vec<Expect>) {
         if !must_not_start(self.view, &task.template, task.job_iteration) {
             let start = Change::SetDesired { task: task.id, desired, reason: Reason::MayStart };
-            self.decide_on(task, Reason::MayStart, expect, vec![start]);
+            if self.decide_on(task, Reason::MayStart, expect, vec![start]).is_some() {
+                self.started.insert(task.id);
+            }
         }
+    }
+
+    /// True if this plan orders the task to start.
+    pub(crate) fn starts(&self, task: TaskId) -> bool {
+        self.started.contains(&task)
     }
 
     /// Passes a task to the scheduler, unless it [`must_not_start`].

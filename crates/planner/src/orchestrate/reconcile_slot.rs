@@ -161,7 +161,7 @@ fn order(
         // The sidecars of a slot can serve only one of the two tasks.
         _ if sidecars::has_sidecars(builder.view, desired.service) => UpdateOrder::StopFirst,
         _ if new.is_move => UpdateOrder::StartFirst,
-        UpdateOrder::StartFirst if shares && !schedule::has_capacity(builder.view, new) => {
+        UpdateOrder::StartFirst if shares && !schedule::has_capacity(builder, new) => {
             UpdateOrder::StopFirst
         }
         // The order has changed since the new task was started, and that task is not prepared yet.
@@ -298,7 +298,7 @@ fn start(
     }
     // A predecessor that does not stop may still use the ports and resources of the node.
     let shares = before.iter().any(|other| other.may_run() && other.node == task.node);
-    if shares && task.node.is_some() && !schedule::has_capacity(builder.view, task) {
+    if shares && task.node.is_some() && !schedule::has_capacity(builder, task) {
         return;
     }
     let mut expect = restart_delay::not_waited_for(builder, &before);

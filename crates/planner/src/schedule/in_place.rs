@@ -16,6 +16,7 @@ use super::generic::may_use;
 use super::node_info::{NodeInfo, Overlap, host_ports, used, waits};
 use super::requirements::Requirements;
 use super::{PendingTask, given};
+use crate::plan_builder::PlanBuilder;
 use crate::volumes::placement::TaskVolumes;
 
 /// The data of a task for computing the overlap.
@@ -29,12 +30,12 @@ struct Share<'t> {
 
 impl Overlap {
     /// The overlap in the slot of a waiting task, on its node.
-    pub(super) fn of(view: &Snapshot, task: &Task) -> Self {
+    pub(super) fn of(builder: &PlanBuilder<'_>, task: &Task) -> Self {
         let (Some(service), Some(node)) = (task.service(), task.node) else {
             return Self::default();
         };
-        let tasks = in_slot(view, service, task.slot, node);
-        Self::between(service, tasks.iter().map(|task| share(task)))
+        let tasks = in_slot(builder.view, service, task.slot, node);
+        Self::between(service, tasks.iter().map(|task| share(builder, task)))
     }
 
     fn between<'t>(service: ServiceId, shares: impl Iterator<Item = Share<'t>>) -> Self {
@@ -55,10 +56,11 @@ impl Overlap {
     }
 }
 
-fn share(task: &Task) -> Share<'_> {
+/// The share of a task once the plan is applied.
+fn share<'t>(builder: &PlanBuilder<'_>, task: &'t Task) -> Share<'t> {
     Share {
         reserved: &task.spec().resources.reservations,
-        waits: waits(task),
+        waits: waits(task) && !builder.starts(task.id),
         wanted: task.wanted(),
     }
 }
@@ -81,11 +83,12 @@ pub(super) struct InPlace<'v> {
 /// Finds a node that has enough resources for the task after its predecessors there have ended.
 /// `info` returns the resources in use on a node.
 pub(super) fn find<'v>(
-    view: &'v Snapshot,
+    builder: &PlanBuilder<'v>,
     waiting: &PendingTask,
     volumes: &TaskVolumes,
     info: impl Fn(NodeId) -> NodeInfo,
 ) -> Option<InPlace<'v>> {
+    let view = builder.view;
     let service = waiting.template.service.filter(|_| waiting.is_held)?;
     let nodes: BTreeSet<NodeId> = match waiting.node {
         Some(preset) => [preset].into(),
@@ -100,7 +103,7 @@ pub(super) fn find<'v>(
         if before.is_empty() {
             return None;
         }
-        let overlap = Overlap::between(service, before.iter().map(|task| share(task)));
+        let overlap = Overlap::between(service, before.iter().map(|task| share(builder, task)));
         let mut info = info(id);
         info.correct(overlap, 1);
         before.iter().for_each(|task| info.remove_task(used(task)));
@@ -116,7 +119,7 @@ pub(super) fn find<'v>(
         let generic = given(&requirements, node, &info)?;
         let reserved = &waiting.template.spec.resources.reservations;
         let new = Share { reserved, waits: true, wanted: true };
-        let after = before.iter().map(|task| share(task)).chain([new]);
+        let after = before.iter().map(|task| share(builder, task)).chain([new]);
         let overlaps = [overlap, Overlap::between(service, after)];
         Some(InPlace { node, generic, overlaps })
     })
@@ -124,7 +127,8 @@ pub(super) fn find<'v>(
 
 /// True if the node has enough resources for the task in addition to all present ones, so that it
 /// can start before its predecessors have ended.
-pub(crate) fn has_capacity(view: &Snapshot, task: &Task) -> bool {
+pub(crate) fn has_capacity(builder: &PlanBuilder<'_>, task: &Task) -> bool {
+    let view = builder.view;
     let Some(node) = task.node.and_then(|node| view.node(&node)) else { return false };
     let mut info = NodeInfo::default();
     let mut slots = BTreeSet::new();
@@ -132,7 +136,7 @@ pub(crate) fn has_capacity(view: &Snapshot, task: &Task) -> bool {
         info.add_task(used(other));
         let slot = (other.service(), other.slot);
         if waits(other) && slot != (task.service(), task.slot) && slots.insert(slot) {
-            info.correct(Overlap::of(view, other), -1);
+            info.correct(Overlap::of(builder, other), -1);
         }
     }
     let requirements = Requirements::of(&task.template, view);

@@ -25,7 +25,6 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, Template};
 
@@ -81,7 +80,7 @@ pub(crate) fn place(
         sidecars::bind(builder, waiting).into_iter().partition(|waiting| waiting.node.is_some());
     let mut charges =
         Charges { node_set: context.node_set, made: Vec::new(), corrected: Vec::new() };
-    charges.correct_waiting(builder.view);
+    charges.correct_waiting(builder);
     let (view, failures) = (builder.view, context.failures);
     for group in preset.into_iter().map(|waiting| vec![waiting]).chain(groups(open)) {
         let Some(first) = group.first() else { continue };
@@ -153,15 +152,15 @@ impl Charges<'_> {
 
     /// Subtracts resources that the node set counts twice, for tasks that wait for their
     /// predecessors.
-    fn correct_waiting(&mut self, view: &Snapshot) {
+    fn correct_waiting(&mut self, builder: &PlanBuilder<'_>) {
         let waiting: Vec<&Arc<Task>> =
-            self.node_set.waiting().filter_map(|task| view.task(task)).collect();
+            self.node_set.waiting().filter_map(|task| builder.view.task(task)).collect();
         let mut slots = BTreeSet::new();
         for task in waiting {
             if let Some(node) =
                 task.node.filter(|node| slots.insert((task.service(), task.slot, *node)))
             {
-                self.correct(node, Overlap::of(view, task), -1);
+                self.correct(node, Overlap::of(builder, task), -1);
             }
         }
     }
@@ -199,7 +198,7 @@ fn take_over(
     message: &str,
 ) -> bool {
     let info = |node| charges.node_set.info(node).clone();
-    let place = in_place::find(builder.view, waiting, requirements.volumes, info);
+    let place = in_place::find(builder, waiting, requirements.volumes, info);
     let Some(InPlace { node, generic, overlaps: [before, after] }) = place else { return false };
     if builder.assign(waiting, node, generic.clone(), &requirements.volumes.mounts, message) {
         charges.add(node.id, &waiting.template, generic);
