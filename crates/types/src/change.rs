@@ -139,7 +139,7 @@ pub enum Expected {
     SpecVersion(u64),
     /// No manager's decision wrote it since. What a plan states.
     Decided(u64),
-    /// The object is a service, and none of its tasks runs or has the order to start.
+    /// The object is a service, and none of its tasks may have a process.
     Idle,
 }
 
