@@ -25,6 +25,7 @@ mod reap;
 mod rebalance;
 mod replaced;
 mod replicated;
+mod reservations;
 mod restart;
 mod rotation;
 mod route_status;
