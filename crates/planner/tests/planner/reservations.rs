@@ -83,10 +83,18 @@ const THREE_FIT: [fn(&mut ServiceSpec); 2] = [
     |spec| spec.task.resources.reservations.nano_cpus = 1_200_000_000,
 ];
 
+const ONE_REPLICA: ServiceMode = ServiceMode::Replicated { replicas: 1 };
+const TWO_REPLICAS: ServiceMode = ServiceMode::Replicated { replicas: 2 };
+
 /// A running service whose update starts all new tasks first.
-fn starting_first(world: &mut World, replicas: u64, reserve: fn(&mut ServiceSpec)) -> ServiceId {
+fn starting_first(
+    world: &mut World,
+    mode: ServiceMode,
+    reserve: fn(&mut ServiceSpec),
+) -> ServiceId {
     let order = UpdateOrder::StartFirst;
-    let service = world.service_of(replicas, |spec| {
+    let service = world.service_of(1, |spec| {
+        spec.mode = mode;
         spec.update = Some(UpdateConfig { order, parallelism: 0, ..UpdateConfig::default() });
         reserve(spec);
     });
@@ -94,50 +102,57 @@ fn starting_first(world: &mut World, replicas: u64, reserve: fn(&mut ServiceSpec
     service
 }
 
-/// The number of tasks that have a node and the order to start, and have not ended.
-fn started(world: &World) -> usize {
+/// The largest number of tasks that may have a process now.
+fn max_processes(world: &World) -> usize {
     world.view().tasks().filter(|it| it.may_have_process()).count()
 }
 
 #[test]
-fn only_one_of_two_successors_starts_first_in_the_last_free_room() {
+fn only_one_of_two_successors_starts_first_in_the_last_free_capacity() {
     for (case, reserve) in THREE_FIT.into_iter().enumerate() {
-        for replicas in [&[2][..], &[1, 1]] {
+        for modes in [
+            &[TWO_REPLICAS][..],
+            &[ONE_REPLICA; 2],
+            &[ServiceMode::Global; 2],
+            &[ONE_REPLICA, ServiceMode::Global],
+        ] {
             let mut world = World::new(1);
             let services: Vec<ServiceId> =
-                replicas.iter().map(|it| starting_first(&mut world, *it, reserve)).collect();
+                modes.iter().map(|it| starting_first(&mut world, *it, reserve)).collect();
 
             services.iter().for_each(|it| world.roll(*it, "web:2"));
             world.settle();
 
-            assert_eq!(started(&world), 3, "{case} {replicas:?}");
+            assert_eq!(max_processes(&world), 3, "{case} {modes:?}");
             for service in services {
                 let end = world.finish(service);
-                assert_eq!(end, Some(UpdateState::Completed), "{case} {replicas:?}");
+                assert_eq!(end, Some(UpdateState::Completed), "{case} {modes:?}");
             }
         }
     }
 }
 
 #[test]
-fn pending_task_does_not_get_the_room_in_which_a_successor_starts_first() {
+fn pending_task_does_not_get_the_capacity_in_which_a_successor_starts_first() {
     for (case, reserve) in THREE_FIT.into_iter().enumerate() {
-        let mut world = World::new(1);
-        let web = starting_first(&mut world, 1, reserve);
-        let other = starting_first(&mut world, 2, reserve);
-        let pending = world.service_of(1, reserve);
-        world.roll(web, "web:2");
-        world.scale(other, 1);
-        world.settle();
-        let leaving = world.tasks(other).into_iter().find(|it| !it.wanted()).unwrap();
+        for mode in [ONE_REPLICA, ServiceMode::Global] {
+            let mut world = World::new(1);
+            let web = starting_first(&mut world, mode, reserve);
+            let other = starting_first(&mut world, TWO_REPLICAS, reserve);
+            let pending = world.service_of(1, reserve);
+            world.roll(web, "web:2");
+            world.scale(other, 1);
+            world.settle();
+            let leaving = world.tasks(other).into_iter().find(|it| !it.wanted()).unwrap();
 
-        world.report(leaving.id, TaskState::Shutdown);
-        world.report(world.of(web, "web:2")[0].id, TaskState::Ready);
-        world.settle();
+            world.report(leaving.id, TaskState::Shutdown);
+            world.report(world.of(web, "web:2")[0].id, TaskState::Ready);
+            world.settle();
 
-        assert_eq!(started(&world), 3, "{case}");
-        assert_eq!(world.finish(web), Some(UpdateState::Completed), "{case}");
-        world.run();
-        assert!(world.wanted_in(pending, 1).node.is_some(), "{case}");
+            assert_eq!(max_processes(&world), 3, "{case} {mode:?}");
+            assert_eq!(world.finish(web), Some(UpdateState::Completed), "{case} {mode:?}");
+            world.run();
+            assert!(world.wanted_in(pending, 1).node.is_some(), "{case} {mode:?}");
+        }
     }
 }
