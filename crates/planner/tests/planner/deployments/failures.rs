@@ -1,5 +1,7 @@
 //! When a deployment fails, and what it does then.
 
+use std::ops::Range;
+
 use swarm_types::object::deployment::DeploymentState::{
     Completed, Failed, RolledBack, Running, Superseded,
 };
@@ -8,14 +10,16 @@ use swarm_types::object::deployment::FailureReason::{
 };
 use swarm_types::object::deployment::RolloutState;
 use swarm_types::spec::mount::Mount;
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateOrder};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, TaskState};
+use swarm_types::{Change, Reason, Task, TaskState};
 
 use super::{
     MIGRATION_MODES, Rig, SECOND, container, image, service, stack, with_migration, with_secret,
 };
+use crate::world::World;
 
 type Edit = fn(&mut StackServiceSpec);
 
@@ -349,24 +353,46 @@ fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
 
 #[test]
 fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back() {
-    // The number of rounds between the order to start and the loss of the node.
-    for lag in 0..3 {
-        let mut rig = Rig::new(1);
-        rig.deploy(&release("app:7", "db:16", database));
-        rig.submit(&release("app:7", "db:17", database), DeployOptions::default());
-        let ordered = (0..20).find_map(|_| {
-            rig.run_agents();
-            rig.world.try_step();
-            let view = rig.world.view();
-            view.tasks().find(|it| image(it) == "db:17" && it.may_have_started()).cloned()
-        });
-        (0..lag).for_each(|_| _ = rig.world.try_step());
+    type Stop = fn(&mut World, &Task);
+    // The numbers are rounds of the planner between the order to start and the stop.
+    let stops: [(&str, Range<u8>, Stop); 4] = [
+        ("not stopped", 0..3, |_, _| {}),
+        ("drain", 0..3, |world, task| {
+            world.set_availability(task.node.unwrap(), Availability::Drain)
+        }),
+        ("scale to 0 and back", 0..3, |world, task| {
+            world.scale(task.service().unwrap(), 0);
+            world.try_step();
+            world.scale(task.service().unwrap(), 1);
+        }),
+        // Lag 0 is a known limit: see docs/guides/deploy-from-ci.md. The deployment records the
+        // start one round after the order, and misses a task that a user has restarted by then.
+        ("task restart", 1..3, |world, task| {
+            let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+            world.change(Change::SetDesired { task: task.id, desired, reason });
+        }),
+    ];
+    for (case, lags, stop) in stops {
+        for lag in lags {
+            let mut rig = Rig::new(1);
+            rig.deploy(&release("app:7", "db:16", database));
+            rig.submit(&release("app:7", "db:17", database), DeployOptions::default());
+            let ordered = (0..20).find_map(|_| {
+                rig.run_agents();
+                rig.world.try_step();
+                let view = rig.world.view();
+                view.tasks().find(|it| image(it) == "db:17" && it.may_have_started()).cloned()
+            });
+            let ordered = ordered.unwrap();
+            (0..lag).for_each(|_| _ = rig.world.try_step());
 
-        rig.world.down(ordered.unwrap().node.unwrap());
-        rig.finish();
+            stop(&mut rig.world, &ordered);
+            rig.world.down(ordered.node.unwrap());
+            rig.finish();
 
-        assert_eq!(rig.state_of("worker"), RolloutState::Retained, "{lag}");
-        assert_eq!(rig.service("worker").spec.image(), "db:17", "{lag}");
+            assert_eq!(rig.state_of("worker"), RolloutState::Retained, "{case} {lag}");
+            assert_eq!(rig.service("worker").spec.image(), "db:17", "{case} {lag}");
+        }
     }
 }
 
