@@ -50,13 +50,14 @@ find_host() {
     esac
     [ -n "$kind" ] || if has apt-get && has dpkg; then kind=package; else kind=tarball; fi
     [ -z "$bin_dir" ] || [ "$kind" = client ] || die "--bin-dir is only for --client"
+    tarball_pattern="swarm_.*_${system}_${arch}[.]tar[.]gz"
     case $kind in
         package)
             pattern="swarm-orchestrator_.*_${arch}[.]deb"
             [ ! -e /usr/local/lib/systemd/system/swarm.service ] ||
                 die "Swarm was installed from the tarball here: upgrade it with --tarball" ;;
         tarball)
-            pattern="swarm_.*_linux_${arch}[.]tar[.]gz"
+            pattern=$tarball_pattern
             [ ! -e /usr/lib/systemd/system/swarm.service ] ||
                 die "Swarm was installed from the package here: upgrade it without --tarball"
             [ -d /run/systemd/system ] || die "systemd does not run here: unpack the tarball by hand, or use --client"
@@ -86,10 +87,15 @@ download() {
     fi || die "cannot download $url/$1: check the address, or give another with --url"
 }
 
+# checksum_line PATTERN: prints the first line of SHA256SUMS whose file name matches, or nothing.
+checksum_line() { grep -E "^[0-9a-f]{64}  $1\$" "$work/SHA256SUMS" | grep -v / | head -n 1; }
+
 # download_release: sets `file` to the path of the download, whose checksum is right.
 download_release() {
     download SHA256SUMS
-    line=$(grep -E "^[0-9a-f]{64}  $pattern\$" "$work/SHA256SUMS" | grep -v / | head -n 1)
+    line=$(checksum_line "$pattern")
+    # A release may have only the files for hosts, whose program is the client too.
+    [ -n "$line" ] || [ "$kind" != client ] || line=$(checksum_line "$tarball_pattern")
     [ -n "$line" ] || die "the release at $url has no $kind for $system on $arch: see its SHA256SUMS"
     name=${line#*  }
     file=$work/$name
@@ -154,10 +160,14 @@ install_client() {
     bin_dir=${bin_dir:-/usr/local/bin}
     [ "$bin_dir" != /usr/local/bin ] || [ ! -e /etc/swarm/daemon.toml ] ||
         die "this host has the daemon, whose program is the client too: choose another folder with --bin-dir"
-    tar -xzf "$file" -C "$work" swarm
+    case ${file##*/} in
+        swarm-client_*) program=swarm ;;
+        *) program=bin/swarm ;;
+    esac
+    tar -xzf "$file" -C "$work" "$program"
     if mkdir -p "$bin_dir" 2>/dev/null && [ -w "$bin_dir" ]; then run='env'; else need_root; run=as_root; fi
     $run mkdir -p "$bin_dir"
-    $run install -m 755 "$work/swarm" "$bin_dir/swarm"
+    $run install -m 755 "$work/$program" "$bin_dir/swarm"
     version=$("$bin_dir/swarm" --version)
     say "Installed $version in $bin_dir. Next, on a manager:"
     say "  swarm user create NAME --role admin    # prints the command for this machine"
