@@ -365,8 +365,8 @@ fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back
             world.try_step();
             world.scale(task.service().unwrap(), 1);
         }),
-        // Lag 0 is a known limit: see docs/guides/deploy-from-ci.md. The deployment records the
-        // start one round after the order, and misses a task that a user has restarted by then.
+        // Known limit at lag 0: the deployment misses the start of the restarted task.
+        // See "A bad release" in docs/guides/deploy-from-ci.md.
         ("task restart", 1..3, |world, task| {
             let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
             world.change(Change::SetDesired { task: task.id, desired, reason });
