@@ -104,7 +104,8 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
 #[tokio::test]
 async fn replicate_of_fresh_files_without_writers_reads_them_once() {
     let (folders, progress) = (Folders::new(), Progress::default());
-    sh(&folders.source, "head -c 1M /dev/urandom > data");
+    // As in a clone by `cp --archive`, the top folder changes last.
+    sh(&folders.source, "head -c 1M /dev/urandom > data; touch .");
     let target = Box::new(Folder(folders.target.clone()));
     let mirror =
         Mirror::new(folders.source.clone(), target, Baseline::Unknown, None, progress.clone());
