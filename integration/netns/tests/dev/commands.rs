@@ -114,7 +114,7 @@ fn a_terminal(cluster: &Cluster) {
     shell.shows("/dev/pts/");
     shell.shows("33 77");
     std::fs::write(cluster.dir().join("resize"), "").unwrap();
-    shell.types("until stty size | grep '44 99'; do usleep 50000; done\n");
+    shell.types("until stty size | grep '44 ''99'; do usleep 50000; done\n");
     shell.shows("44 99");
     shell.types("echo be''gun; sleep 4801\n");
     shell.shows("begun");
