@@ -42,7 +42,8 @@ nextest() {
     # Not in CARGO_TARGET_DIR.
     JUNIT=$ROOT/target/nextest/$profile/junit.xml
     rm -f "$JUNIT"
-    cargo nextest run --workspace "${TARGETS[@]}" --profile "$profile" "$@" || code=$?
+    # Tests would inherit the signals that the caller ignores or blocks, as `perf record` does.
+    env --default-signal cargo nextest run --workspace "${TARGETS[@]}" --profile "$profile" "$@" || code=$?
     # 100: some tests failed.
     sweep
     [ $code = 0 ] || { [ $code = 100 ] && [ -e "$JUNIT" ]; } || die "cargo nextest ended with $code"
