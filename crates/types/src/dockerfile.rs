@@ -90,6 +90,20 @@ impl Dockerfile {
         Some(images)
     }
 
+    /// Whether a step has a bind mount or a here-document. buildah's cache ignores the content of both.
+    #[must_use]
+    pub fn has_untracked_input(&self) -> bool {
+        self.instructions.iter().any(|instruction| {
+            let line = instruction.line.to_ascii_lowercase().replace(['"', '\'', '\\'], "");
+            let mut mounts = line.split_whitespace().filter_map(|it| it.strip_prefix("--mount="));
+            // In `1<<2`, the shell shifts a number.
+            let is_name = |rest: &str| rest.trim_start().starts_with(|it: char| !it.is_numeric());
+            mounts.any(may_bind)
+                || !instruction.body.is_empty()
+                || line.split("<<").skip(1).any(is_name)
+        })
+    }
+
     /// The file with ids in place of the names of images. `ids` has them by name. Names of stages are in
     /// lower case, because Docker ignores their case and buildah does not.
     #[must_use]
@@ -168,6 +182,13 @@ impl Dockerfile {
         stage.images.push(BaseImage { name: name.clone(), platform });
         Reference { name, is_image: true, ..Reference::default() }
     }
+}
+
+/// Whether the options of `--mount` may bring in files. `bind` is the default type.
+fn may_bind(options: &str) -> bool {
+    let value = |key| options.rsplit(',').find_map(|it: &str| it.strip_prefix(key));
+    value("from=").is_some()
+        || !matches!(value("type="), Some("cache" | "tmpfs" | "secret" | "ssh"))
 }
 
 /// The position of a whole word that follows a blank.
@@ -297,6 +318,24 @@ mod tests {
             assert_eq!(names.join(" "), expected, "{text}");
         }
         assert_eq!((parse("FROM a").images("b"), parse("# empty").images("")), (None, None));
+    }
+
+    #[test]
+    fn bind_mounts_and_here_documents_are_untracked_in_every_spelling() {
+        for (step, expected) in [
+            ("RUN --mount=type=bind,target=/s x", true),
+            ("run --mount=target=/s x", true),
+            ("RUN --network=none \\\n# why\n\t--mou\\\r\nnt=\"dst=/s,Type=BIND\" x", true),
+            ("RUN --mount=type=cache,target=/c --mount=type=$KIND,target=/s x", true),
+            ("RUN --mount=type=cache,from=b,target=/c x", true),
+            ("RUN <<1\nx\n1", true),
+            ("COPY <<-'END' /x\n\tx\n\tEND", true),
+            ("RUN cat << END>/x\nx\nEND", true),
+            ("RUN --mount=target=/c,type=cache --mount=type=tmpfs,target=/t x", false),
+            ("# RUN --mount=target=/s <<END\nRUN echo $((1 << 2))", false),
+        ] {
+            assert_eq!(parse(&format!("FROM a\n{step}")).has_untracked_input(), expected, "{step}");
+        }
     }
 
     #[test]

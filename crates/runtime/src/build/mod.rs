@@ -156,9 +156,12 @@ impl Build {
         let probes = &self.runtime.build_probes;
         probes.restore(self.dir.path()).map_err(Error::io("make a directory for the build"))?;
         let (mut ids, mut bases) = (BTreeMap::new(), Vec::new());
+        let mut skips_cache = self.dockerfile.has_untracked_input();
         for BaseImage { name, .. } in &self.bases {
             let image = self.base(name, output).await?;
             ids.insert(name.clone(), self.provide(&image, &buildah).await?);
+            let config = self.runtime.image_document(&image.digest).await?;
+            skips_cache |= triggers(&config).has_untracked_input();
             bases.push(image.digest);
         }
         let written = tokio::fs::write(self.path("Dockerfile"), self.dockerfile.with_ids(&ids));
@@ -171,7 +174,13 @@ impl Build {
         written.await.map_err(Error::io("write the list of ignored files"))?;
         let with_names =
             |line: String| ids.iter().fold(line, |line, (name, id)| line.replace(id, name));
-        buildah.run(self.command(&buildah, netns), with_names, output).await?;
+        let mut options = self.options.clone();
+        if skips_cache {
+            options.no_cache = true;
+            let note = "Building without the cache: a step has a bind mount or a here-document\n";
+            let _ = output.send(note.to_owned()).await;
+        }
+        buildah.run(self.command(&buildah, &options, netns), with_names, output).await?;
         probes.save(self.dir.path());
         let id = tokio::fs::read_to_string(self.path("id")).await;
         let id = id.map_err(Error::io("read the id of the built image"))?;
@@ -181,11 +190,16 @@ impl Build {
         Ok(self.runtime.store_built(&config, &bases, layer, &self.options.tags).await?)
     }
 
-    fn command(&self, buildah: &Buildah, netns: Option<&Path>) -> tokio::process::Command {
+    fn command(
+        &self,
+        buildah: &Buildah,
+        options: &BuildOptions,
+        netns: Option<&Path>,
+    ) -> tokio::process::Command {
         let context = self.path(context::DIR);
         let name = self.dir.path().file_name().unwrap_or_default().to_string_lossy();
         let mut command = buildah.command();
-        command.arg("build").args(self.options.arguments());
+        command.arg("build").args(options.arguments());
         // buildah's own bridge would change the firewall of the host.
         command.arg("--network").arg(netns.unwrap_or(Path::new("host")));
         command.arg(format!("--cgroup-parent={}/{name}", self.runtime.options.cgroup_parent));
@@ -243,6 +257,14 @@ impl Build {
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
+}
+
+/// The `ONBUILD` steps in the configuration of a base image.
+fn triggers(config: &[u8]) -> Dockerfile {
+    let config: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+    let steps = config["config"]["OnBuild"].as_array().into_iter().flatten();
+    let steps: Vec<&str> = steps.filter_map(serde_json::Value::as_str).collect();
+    Dockerfile::parse(&steps.join("\n"), &BTreeMap::new(), "")
 }
 
 /// The history of an image is optional, but buildah needs one entry for each layer. Returns the configuration

@@ -53,6 +53,53 @@ fn node_builds_images_and_keeps_nothing_of_ended_builds() {
     assert_eq!(entries(&node.dir().join("state/build")), [""; 0]);
 }
 
+#[test]
+fn step_with_a_bind_mount_gets_the_present_files_of_its_own_context() {
+    const STEP: &str = "RUN --mount=type=bind,target=/src cp /src/main /server";
+    let node = Node::ready();
+    let docker = Docker::at(&node.dir().join("run/docker.sock"));
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    };
+    let run = |mut command: std::process::Command| {
+        let output = command.current_dir(&dir).env("DOCKER_BUILDKIT", "0").output().unwrap();
+        let _ = Ran::new(format!("{command:?}"), &output).ok();
+    };
+    let compose = format!(
+        "services:
+  a: {{build: a, deploy: {{replicas: 0}}}}
+  b: {{build: {{context: b, dockerfile_inline: \"FROM busybox:test\\n{STEP}\"}}, deploy: {{replicas: 0}}}}"
+    );
+    write("compose.yaml", &compose);
+    write("a/Dockerfile", &format!("FROM busybox:test\n{STEP}"));
+    write("base/Dockerfile", &format!("FROM busybox:test\nONBUILD {STEP}"));
+    write("c/Dockerfile", "FROM base");
+    run(docker.command(&["build", "-t", "base", "base"]));
+
+    for version in 1..=2 {
+        for name in ["a", "b", "c"] {
+            write(&format!("{name}/main"), &format!("{name}{version}"));
+        }
+        run(node.command(&["up", "--build", "--detach", "-p", "s"]));
+        run(docker.command(&["build", "-t", "s-c", "c"]));
+
+        for name in ["a", "b", "c"] {
+            let seen = docker.run(&[
+                "run",
+                "--rm",
+                "--network=none",
+                &format!("s-{name}"),
+                "cat",
+                "/server",
+            ]);
+            assert_eq!(seen.ok(), format!("{name}{version}"));
+        }
+    }
+}
+
 fn by_docker(docker: &Docker, app: &Path) {
     let build = |config: &Path, variables: &[(&str, &str)], words: &str| {
         let line = format!(
