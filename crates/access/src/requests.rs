@@ -2,7 +2,7 @@
 //! the manager checks their effect.
 
 use swarm_proto::{field, v1};
-use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
 use swarm_types::{Object, Stacks};
 
 use crate::denied::ADMIN;
@@ -113,5 +113,15 @@ pub(crate) fn infer_stack(cx: &Context<'_>, object: Option<&mut v1::Annotations>
     // The last match is the longest.
     if let Some(stack) = stacks.iter().rfind(|stack| has_prefix(&object.name, stack)) {
         object.labels.entry(NAMESPACE_LABEL.to_owned()).or_insert_with(|| stack.clone());
+    }
+}
+
+/// [`infer_stack`] for a network, secret or config. A deploy always names its stack, so an object without
+/// one was made by hand, and outlives the stack.
+pub(crate) fn infer_external(cx: &Context<'_>, object: Option<&mut v1::Annotations>) {
+    let Some(object) = object.filter(|it| !it.labels.contains_key(NAMESPACE_LABEL)) else { return };
+    infer_stack(cx, Some(object));
+    if object.labels.contains_key(NAMESPACE_LABEL) {
+        object.labels.entry(EXTERNAL_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
     }
 }

@@ -90,7 +90,7 @@ pub static CALLS: &[Call] = &[
     // Secrets, configs and networks.
     Call::new("Control/CreateSecret", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::CreateSecretRequest| {
-            requests::infer_stack(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
+            requests::infer_external(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
         }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::CreateSecretResponse| {
             one(cx, &mut it.secret, answers::secret)
@@ -120,7 +120,7 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Control/CreateConfig", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::CreateConfigRequest| {
-            requests::infer_stack(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
+            requests::infer_external(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
         }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::CreateConfigResponse| {
             one(cx, &mut it.config, answers::config)
@@ -150,7 +150,7 @@ pub static CALLS: &[Call] = &[
         })),
     Call::new("Control/CreateNetwork", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::CreateNetworkRequest| {
-            requests::infer_stack(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
+            requests::infer_external(cx, it.spec.as_mut().and_then(|it| it.annotations.as_mut()))
         }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::CreateNetworkResponse| {
             one(cx, &mut it.network, answers::network)

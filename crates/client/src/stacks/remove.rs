@@ -8,7 +8,7 @@ use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::Annotations;
+use swarm_types::spec::{Annotations, is_external};
 use swarm_types::{Config, Node, Secret, ServiceId, Task};
 use tokio::time::Instant;
 
@@ -72,7 +72,7 @@ impl Removal<'_> {
 
 impl Client {
     /// Removes a stack: first its services, and after the end of their tasks its networks, secrets
-    /// and configs. Volumes stay. Returns false if the stack did not exist.
+    /// and configs. Volumes and external objects stay. Returns false if the stack did not exist.
     ///
     /// # Errors
     ///
@@ -203,9 +203,9 @@ fn patience(task: &Task) -> Duration {
     grace.unwrap_or_default().saturating_add(STOP_MARGIN)
 }
 
-/// Names and ids of the objects of the stack, by name.
+/// Names and ids of the objects that are removed with the stack, by name.
 fn of<T>(stack: &str, all: impl Iterator<Item = (Annotations, T)>) -> Vec<(String, T)> {
-    let own = all.filter(|(annotations, _)| is_of(annotations, stack));
+    let own = all.filter(|(it, _)| is_of(it, stack) && !is_external(&it.labels));
     let mut own: Vec<(String, T)> = own.map(|(annotations, id)| (annotations.name, id)).collect();
     own.sort_by(|a, b| a.0.cmp(&b.0));
     own

@@ -17,12 +17,13 @@ pub(crate) mod system;
 pub(crate) mod tasks;
 pub(crate) mod volumes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::Extension;
 use serde::Serialize;
 use swarm_client::Client;
-use swarm_types::spec::Annotations;
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL, is_external};
 use swarm_types::{Principal, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -71,6 +72,12 @@ pub(crate) type Shared = Extension<Arc<Api>>;
 
 fn list_of(items: impl Iterator<Item = impl Serialize>) -> Outcome {
     reply::json(&items.collect::<Vec<_>>())
+}
+
+/// Whether a list of a stack's objects leaves this one out. `docker stack rm` removes all of that list.
+fn outlives_stack(labels: &BTreeMap<String, String>, filters: &Filters) -> bool {
+    let mut keys = filters.values("label").filter_map(|it| it.split_once('='));
+    is_external(labels) && keys.any(|(key, _)| key == NAMESPACE_LABEL)
 }
 
 /// Whether the filters of a list hold for an object with a name and labels.

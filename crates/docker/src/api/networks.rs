@@ -91,6 +91,7 @@ pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version)
             && names.matches(&it.name)
             && ids.matches(&it.id)
             && matches(it, &filters)
+            && !it.labels.as_ref().is_some_and(|it| super::outlives_stack(it, &filters))
     });
     reply::json(&networks.map(|it| answer(it, version)).collect::<Vec<_>>())
 }

@@ -6,7 +6,7 @@ use swarm_client::{Client, Consistency, PayloadApi};
 use swarm_types::spec::secret::PayloadSpec;
 use swarm_types::{Config, Secret};
 
-use super::{Shared, annotated, list_of};
+use super::{Shared, annotated, list_of, outlives_stack};
 use crate::http::ApiError;
 use crate::http::body::Json;
 use crate::http::query::Query;
@@ -44,7 +44,9 @@ pub(crate) async fn list<P: Resource>(Extension(api): Shared, query: Query) -> O
     let filters = query.filters(P::FILTERS)?;
     let mut all = P::list(&api.client, Consistency::Linearizable).await?.value;
     all.retain(|it| {
-        !it.is_internal() && annotated(&it.id().to_string(), it.spec().annotations(), &filters)
+        !it.is_internal()
+            && annotated(&it.id().to_string(), it.spec().annotations(), &filters)
+            && !outlives_stack(&it.spec().annotations().labels, &filters)
     });
     if P::LISTS_DATA {
         for listed in std::mem::take(&mut all) {

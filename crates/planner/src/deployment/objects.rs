@@ -7,7 +7,7 @@ use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
-use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
+use swarm_types::spec::{Annotations, EXTERNAL_LABEL, VERSION_OF_LABEL};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
 use super::DeployError;
@@ -56,7 +56,32 @@ impl ObjectChanges {
             let new = (ObjectId::Config(config.id), Change::CreateConfig(Box::new(config)));
             this.payload(view, &spec.annotations, has_data, new)?;
         }
+        this.mark_external(view, stack);
         Ok(this)
+    }
+
+    /// Marks the stack's secrets and configs that the files use and do not define. The files could not
+    /// create them again after a removal of the stack.
+    fn mark_external(&mut self, view: &Snapshot, stack: &StackSpec) {
+        let containers = || stack.services.iter().filter_map(|it| it.spec.task.container());
+        let secrets = containers()
+            .flat_map(|it| &it.secrets)
+            .filter(|it| stack.secrets.iter().all(|own| own.annotations.name != it.name))
+            .filter_map(|it| view.secret_by_name(&it.name))
+            .map(|it| (ObjectId::Secret(it.id), &it.spec.annotations));
+        let configs = containers()
+            .flat_map(|it| &it.configs)
+            .filter(|it| stack.configs.iter().all(|own| own.annotations.name != it.name))
+            .filter_map(|it| view.config_by_name(&it.name))
+            .map(|it| (ObjectId::Config(it.id), &it.spec.annotations));
+        for (id, present) in BTreeMap::from_iter(secrets.chain(configs)) {
+            let mut marked = present.clone();
+            marked.mark_external();
+            if marked != *present && present.stack() == stack.name && present.version_of().is_none()
+            {
+                self.changes.push(rename(id, marked));
+            }
+        }
     }
 
     /// Gives names back to the versions that had them before these changes, which come newest first.
@@ -104,7 +129,12 @@ impl ObjectChanges {
                     return Err(DeployError::NameTaken { kind, name });
                 }
                 (Some(found), false) => {
-                    self.warnings.extend((found.spec != network.spec).then(|| {
+                    let [present, wanted] = [&found.spec, &network.spec].map(|spec| {
+                        let mut spec = spec.clone();
+                        spec.annotations.labels.remove(EXTERNAL_LABEL);
+                        spec
+                    });
+                    self.warnings.extend((present != wanted).then(|| {
                         format!(
                             "network {name} keeps its settings, which differ from the file: \
                              remove the stack to change them"

@@ -134,7 +134,9 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         Command::Create(args) => {
-            let created = client.create_network(&spec(args)?).await?;
+            let mut spec = spec(args)?;
+            spec.annotations.mark_external();
+            let created = client.create_network(&spec).await?;
             created.warnings.iter().for_each(|warning| out.warn(warning));
             Ok(out.line(created.network.id)?)
         }

@@ -137,7 +137,9 @@ pub(crate) struct Rm {
 impl Create {
     fn annotations(&self) -> Annotations {
         let labels = self.label.iter().cloned().collect();
-        Annotations { name: self.name.clone(), labels }
+        let mut annotations = Annotations { name: self.name.clone(), labels };
+        annotations.mark_external();
+        annotations
     }
 
     fn templating(&self) -> Option<Driver> {

@@ -18,6 +18,15 @@ use std::collections::BTreeMap;
 /// Label of every object of a stack; its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
+/// Label of a network, secret or config that its stack may use, but that is not removed with the stack.
+pub const EXTERNAL_LABEL: &str = "swarm.stack.external";
+
+/// Whether these labels have [`EXTERNAL_LABEL`] with the value `true`.
+#[must_use]
+pub fn is_external(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(EXTERNAL_LABEL).is_some_and(|it| it == "true")
+}
+
 /// Label of a task's container; its value is the id of the service.
 pub const SERVICE_ID_LABEL: &str = "com.docker.swarm.service.id";
 
@@ -48,6 +57,13 @@ impl Annotations {
     #[must_use]
     pub fn version_of(&self) -> Option<&str> {
         self.labels.get(VERSION_OF_LABEL).map(String::as_str)
+    }
+
+    /// Adds [`EXTERNAL_LABEL`] if the object has a stack.
+    pub fn mark_external(&mut self) {
+        if !self.stack().is_empty() {
+            self.labels.entry(EXTERNAL_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
+        }
     }
 
     /// Name of the stack that the object is part of; empty without one.

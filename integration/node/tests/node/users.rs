@@ -1,5 +1,6 @@
 //! Users on other machines: contexts, ssh and OIDC, against one cluster of three managers.
 
+mod external;
 mod oidc;
 mod roles;
 mod ssh;

@@ -50,7 +50,7 @@ configs: {{page: {{content: page{version}}}, script: {{content: {PASSWORD}}}}}"
 }
 
 /// Runs `docker` with the laptop's certificate.
-fn docker<'a>(laptop: &'a Laptop<'_>) -> impl Fn(&str) -> Ran + 'a {
+pub(super) fn docker<'a>(laptop: &'a Laptop<'_>) -> impl Fn(&str) -> Ran + 'a {
     let variables = laptop.swarm("context export --docker prod").ok().to_owned();
     move |line| {
         let mut shell = laptop.command(Path::new("sh"), "-c");
