@@ -195,8 +195,11 @@ impl Containerd {
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
         let image_id = image_id.map_err(|error| read("prepare", error))?;
         let image = self.runtime.image_config_of(task.id.as_str()).await;
-        let exposed_ports =
-            exposed_tcp_ports(&image.map_err(|error| read("prepare", error))?.exposed);
+        let image = image.map_err(|error| read("prepare", error))?;
+        if let Some(volumes) = self.volumes.as_ref().filter(|_| spec.attached) {
+            self.refuse_second_server(volumes, task, &image).await?;
+        }
+        let exposed_ports = exposed_tcp_ports(&image.exposed);
         // The proxy could not reach this task. It must not replace a task that serves.
         let routes = Route::parse(&task.template.service_annotations.labels).unwrap_or_default();
         if let Some(Err(error)) = routes.first().map(|it| it.port_among(&exposed_ports)) {
@@ -266,6 +269,7 @@ impl Executor for Containerd {
         self.watch_primary(task).await?;
         if let Some(volumes) = &self.volumes {
             let config = config::container(task, &self.node)?;
+            self.await_removed_writers(volumes, task).await?;
             volumes.before_start(task, &config, self.others.as_ref()).await?;
         }
         if config::has_fixed_ports(task) {

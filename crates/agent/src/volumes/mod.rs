@@ -45,7 +45,7 @@ pub struct NodeVolumes {
     session: watch::Receiver<Option<SessionStreams>>,
     /// Session id and content of the last committed report. The lock keeps the reports in order.
     last_report: Arc<Mutex<Option<Report>>>,
-    tasks: LocalTasks,
+    pub(crate) tasks: LocalTasks,
     started: task::Started,
     jobs: Arc<Jobs>,
 }

@@ -179,14 +179,15 @@ impl NodeVolumes {
                 let is_stopping =
                     self.tasks.subscribe().borrow().get(&other).is_none_or(is_stopping);
                 if is_task && is_stopping {
-                    self.await_end(other, volume).await?;
+                    self.await_end(other, &format!("volume {volume}")).await?;
                 }
             }
         }
         Ok(())
     }
 
-    async fn await_end(&self, other: TaskId, volume: &str) -> Result<(), ExecError> {
+    /// Waits until the task has no process. `data` names what it writes to.
+    pub(crate) async fn await_end(&self, other: TaskId, data: &str) -> Result<(), ExecError> {
         match self.runtime.status(other.as_str()).await {
             Ok(Status::Running { .. } | Status::Paused { .. }) => {}
             Ok(_) | Err(Error::NotFound { .. }) => return Ok(()),
@@ -195,7 +196,7 @@ impl NodeVolumes {
         match timeout(WRITER_TIMEOUT, self.runtime.wait(other.as_str())).await {
             Ok(Ok(_) | Err(Error::NotFound { .. } | Error::NoProcess { .. })) => Ok(()),
             Ok(Err(error)) => Err(failed(error)),
-            Err(_) => Err(ExecError::Waits(format!("task {other} still uses volume {volume}"))),
+            Err(_) => Err(ExecError::Waits(format!("task {other} still uses {data}"))),
         }
     }
 

@@ -16,6 +16,7 @@ use swarm_types::{Change, IdSource, Service, Timestamp};
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
+use super::writers::added_writer;
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, newest, services_of,
 };
@@ -53,6 +54,7 @@ pub fn plan_deploy(
     }
     let progress_deadline = options.progress_deadline;
     let mut plan = release.finish(Header { origin, target_revision: None, progress_deadline })?;
+    check_left_over(view, &view.after(&plan.changes)?, stack)?;
     if may_interrupt_migration(view, &stack.name, &plan) {
         match jobs::no_migration_runs(view, &stack.name) {
             Ok(expect) => plan.expect.extend(expect),
@@ -64,6 +66,34 @@ pub fn plan_deploy(
         plan.warnings.extend(services.filter_map(|it| shortage(view, it, now)));
     }
     Ok(plan)
+}
+
+/// Refuses a service that would begin to write to the data of one that the files no longer define.
+fn check_left_over(
+    view: &Snapshot,
+    after: &Snapshot,
+    stack: &StackSpec,
+) -> Result<(), DeployError> {
+    let mut left = services_of(after, &stack.name);
+    let names = stack.services.iter().map(|it| it.spec.annotations.name.as_str());
+    let defined: Vec<_> = names.filter_map(|name| left.remove_entry(name)).collect();
+    // The job of `swarm run --like` comes from no deploy.
+    left.retain(|name, service| {
+        !stack.inactive_services.iter().any(|it| it == name)
+            && service.spec.task.container().is_some_and(|it| !it.attached)
+    });
+    for (other, running) in left {
+        for &(name, new) in &defined {
+            let old = view.service(&new.id).map(AsRef::as_ref);
+            let Some(data) = added_writer(view, running, old, new) else { continue };
+            let message = format!(
+                "{data} would have two writers: service {other} still uses it, and is not in the \
+                 files; add --prune to remove {other} first, or define both services"
+            );
+            return Err(DeployError::Placement { service: name.to_owned(), message });
+        }
+    }
+    Ok(())
 }
 
 /// The warning for a service that is short of healthy tasks. In a crash loop, a task runs for moments.

@@ -17,6 +17,7 @@ mod release;
 mod rollback;
 pub(crate) mod rollback_rules;
 mod view;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ pub enum DeployError {
         /// The part that may not change.
         reason: NotUpdatable,
     },
-    /// The tasks of a service could never run where their data or their primary is.
+    /// The tasks of a service cannot run, or not safely, where their data or their primary is.
     #[error("service {service}: {message}")]
     Placement {
         /// Its name.

@@ -21,6 +21,7 @@ use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
 use super::rollback_rules::rewrites_data;
+use super::writers::added_writer;
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release, jobs,
     service_of, services_of,
@@ -154,7 +155,34 @@ pub(super) fn after_failure(
             }
         }
     }
-    Ok(release.check()?.0)
+    let (plan, after) = release.check()?;
+    check_retained(view, &after, deployment, status)?;
+    Ok(plan)
+}
+
+/// Refuses to bring a pruned service back to data that a service with its new spec has taken over.
+fn check_retained(
+    view: &Snapshot,
+    after: &Snapshot,
+    deployment: &Deployment,
+    status: &DeploymentStatus,
+) -> Result<(), DeployError> {
+    let mut returning = services_of(after, deployment.stack());
+    returning.retain(|_, it| view.service(&it.id).is_none());
+    let entries = deployment.services.iter().zip(&status.services);
+    for (entry, _) in entries.filter(|(_, it)| it.state == RolloutState::Retained) {
+        let Some(new) = service_of(view, deployment.stack(), &entry.name) else { continue };
+        let old = entry.before.clone().map(|spec| Service::new(new.id, spec));
+        for (&name, pruned) in &returning {
+            let Some(data) = added_writer(after, pruned, old.as_ref(), new) else { continue };
+            let message = format!(
+                "{data} would have two writers: service {} keeps its new image, and uses it",
+                entry.name
+            );
+            return Err(DeployError::Placement { service: name.to_owned(), message });
+        }
+    }
+    Ok(())
 }
 
 /// Pauses the update of a service if one runs.

@@ -226,7 +226,7 @@ pub(crate) fn is_anonymous(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && mount.source.is_empty() && !is_external(mount)
 }
 
-fn is_external(mount: &Mount) -> bool {
+pub(crate) fn is_external(mount: &Mount) -> bool {
     let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
     driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
 }

@@ -44,3 +44,4 @@ mod users;
 mod versions;
 mod volumes;
 mod workers;
+mod writers;

@@ -5,6 +5,7 @@ mod deploy;
 mod failures;
 mod migrations;
 mod rollback;
+mod writers;
 
 use std::sync::Arc;
 use std::time::Duration;

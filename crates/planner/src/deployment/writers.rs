@@ -1,0 +1,73 @@
+//! Finds a second writer that no compose file declares, as after the rename of a database's service.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::image::ImageRef;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::spec::mount::{Mount, MountKind};
+
+use super::health::Health;
+use crate::volumes::mounts::{Mounter, concurrency, is_external};
+
+/// Maximum number of slots whose volumes are compared.
+const MAX_SLOTS: u64 = 64;
+
+/// The data of the `running` service to which `new` would begin to write, such as `volume pg`. `old` is
+/// the state of `new` before.
+pub(super) fn added_writer(
+    view: &Snapshot,
+    running: &Service,
+    old: Option<&Service>,
+    new: &Service,
+) -> Option<String> {
+    let known = old.map(|old| shared_data(view, running, old)).unwrap_or_default();
+    let added = shared_data(view, running, new).into_iter().find(|it| !known.contains(it));
+    added.filter(|_| !has_ended(view, running))
+}
+
+/// Whether the service starts no further task by itself, as a migration that has completed.
+fn has_ended(view: &Snapshot, service: &Service) -> bool {
+    let health = Health::of(view, service);
+    let ended = health.ready().max(health.exhausted().count() as u64);
+    !service.spec.is_scheduled()
+        && ended >= health.desired
+        && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
+}
+
+fn shared_data(view: &Snapshot, one: &Service, other: &Service) -> BTreeSet<String> {
+    let volumes = &single_volumes(view, one) & &single_volumes(view, other);
+    let mut shared: BTreeSet<_> = volumes.iter().map(|name| format!("volume {name}")).collect();
+    // Unrelated services often share a path of the host, so only the same image counts there.
+    let repository =
+        |it: &Service| it.spec.image().parse().ok().map(|it: ImageRef| it.repository());
+    if repository(one) == repository(other)
+        && concurrency(&one.spec) == Some(1)
+        && concurrency(&other.spec) != Some(0)
+    {
+        shared.extend(&untracked(one) & &untracked(other));
+    }
+    shared
+}
+
+/// The `single` volumes to which the service writes, including those that no task has created yet.
+fn single_volumes(view: &Snapshot, service: &Service) -> BTreeSet<String> {
+    let slots = 1..=concurrency(&service.spec).unwrap_or(0).min(MAX_SLOTS);
+    let mounts = slots.flat_map(|slot| Mounter::of_service(service).in_slot(view, slot));
+    let is_single =
+        |name: &String| view.volume_by_name(name).is_none_or(|it| it.scope == VolumeScope::Single);
+    mounts.filter(|it| !it.read_only).map(|it| it.name).filter(is_single).collect()
+}
+
+/// The paths of the host, and the volumes with options, to which the service writes.
+fn untracked(service: &Service) -> BTreeSet<String> {
+    let mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    let is_fixed = |it: &&Mount| !it.source.is_empty() && !it.source.contains("{{");
+    let describe = |it: &Mount| match it.kind {
+        MountKind::Bind if !it.source.ends_with(".sock") => Some(it.source.clone()),
+        MountKind::Volume if is_external(it) => Some(format!("volume {}", it.source)),
+        _ => None,
+    };
+    mounts.filter(|it| !it.read_only).filter(is_fixed).filter_map(describe).collect()
+}

@@ -1,0 +1,78 @@
+//! Ordinary commands start no second server on the data of a database.
+
+use std::fs;
+
+use node_test::{Node, Ran};
+use testbed::{Config, Layers};
+
+/// Holds a lock until 3 s after its stop signal, and records each start.
+const SERVER: &str = "mkdir /data/lock || echo second >> /data/log; echo start >> /data/log; \
+                      trap 'sleep 3; rmdir /data/lock; exit' TERM; sleep 100 & wait";
+const COMMON: &str =
+    "network_mode: none, deploy: {update_config: {monitor: 2s}, rollback_config: {monitor: 1ms}}";
+
+fn node() -> Node {
+    let node = Node::founded();
+    let cmd = ["sh", "-c", SERVER].map(str::to_owned).to_vec();
+    node.load(&testbed::busybox("db:1", &Config { cmd, ..Config::default() }, Layers::Plain));
+    node
+}
+
+fn server(name: &str, mount: &str) -> String {
+    format!("{name}: {{image: 'db:1', volumes: ['{mount}'], {COMMON}}}")
+}
+
+fn deploy(node: &Node, services: &str, line: &str) -> Ran {
+    let text = format!("services: {{{services}}}\nvolumes: {{data: }}");
+    fs::write(node.dir().join("compose.yaml"), text).unwrap();
+    let mut command = node.command(&Vec::from_iter(line.split(' ')));
+    Ran::new(line.to_owned(), &command.current_dir(node.dir()).output().unwrap())
+}
+
+#[test]
+fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
+    let node = node();
+    for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
+        let (up, renamed) = (format!("up -p {stack}"), server("pg", mount));
+        let _ = deploy(&node, &server("db", mount), &up).ok();
+
+        for line in [&up, &format!("stack deploy -c compose.yaml {stack}")] {
+            let ran = deploy(&node, &renamed, line);
+            assert!(ran.refusal().contains(&format!("--prune to remove {stack}_db")), "{ran}");
+        }
+        let bad = format!(
+            "{renamed}, bad: {{image: 'db:1', command: 'false', depends_on: [pg], {COMMON}}}"
+        );
+        let failed = deploy(&node, &bad, &format!("{up} --prune"));
+        assert!(failed.refusal().contains("rolled back"), "{failed}");
+        let _ = deploy(&node, &renamed, &format!("{up} --prune")).ok();
+
+        let log = node.inside(&format!("{stack}_pg"), "cat /data/log");
+        assert_eq!(log.ok(), ["start"; 4].join("\n"), "{mount}");
+    }
+}
+
+#[test]
+fn run_like_refuses_the_command_of_a_running_writer() {
+    let node = node();
+    let reader = format!(
+        "reader: {{image: 'db:1', volumes: ['data:/data:ro'], command: [sh, -c, 'sleep $$T'], environment: [T=100], {COMMON}}}"
+    );
+    let services = [server("db", "data:/data"), server("host", "./folder:/data"), reader];
+    let _ = deploy(&node, &services.join(","), "up -p s").ok();
+    let run = |service, words: &[&str]| node.swarm(&[&["run", "--like", service], words].concat());
+
+    for (service, words) in [
+        ("s_db", &[][..]),
+        ("s_db", &["sh", "-c", SERVER]),
+        ("s_db", &["--entrypoint", "/bin/sh", "--", "-c", SERVER]),
+        ("s_host", &[]),
+    ] {
+        let ran = run(service, words);
+        assert!(ran.refusal().contains(&format!("two writers: service {service}")), "{ran}");
+    }
+
+    assert_eq!(run("s_db", &["cat", "/data/log"]).ok(), "start");
+    let _ = run("s_reader", &["-e", "T=0"]).ok();
+    assert_eq!(node.swarm(&["service", "ls", "-q"]).ok().lines().count(), 3);
+}
