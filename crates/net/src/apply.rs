@@ -67,6 +67,7 @@ fn step(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
         | Op::AddAddress(_)
         | Op::DeleteAddress(_)
         | Op::LinkUp
+        | Op::RouteMtu(..)
         | Op::DefaultRoute(_) => within(inside(kernel)?, scope.inside, op),
         _ => on_host(kernel, scope, op),
     }
@@ -81,7 +82,11 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
         Op::Enslave(link) => route::enslave(link, bridge(kernel, scope)?),
         Op::Isolate(link) => {
             if Path::new("/proc/sys/net/ipv6").exists() {
-                kernel.route.send([route::without_ipv6(link)])?;
+                match kernel.route.send([route::without_ipv6(link)]) {
+                    // A link with an MTU below 1280 has no IPv6.
+                    Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => {}
+                    other => other?,
+                }
             }
             route::isolate(link)
         }
@@ -127,6 +132,10 @@ fn within(inside: &mut Inside, link: &str, op: &Op) -> io::Result<()> {
         Op::AddAddress(network) => route::add_address(index(route, link)?, *network),
         Op::DeleteAddress(network) => route::delete_address(index(route, link)?, *network),
         Op::DefaultRoute(gateway) => route::default_route(index(route, link)?, *gateway),
+        Op::RouteMtu(gateway, mtu) => {
+            let messages = route::routes_with_mtu(index(route, link)?, *gateway, *mtu);
+            return route.send(messages);
+        }
         _ => route::set_up(link),
     };
     route.send([message])

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnetwork::Ipv4Network;
+use swarm_types::defaults::IPV6_MTU;
 use swarm_types::spec::service::Protocol;
 
 pub(crate) use self::tables::guests;
@@ -53,11 +54,23 @@ pub(crate) enum Op {
     DeleteAddress(Ipv4Network),
     LinkUp,
     DefaultRoute(Ipv4Addr),
+    /// Limits the size of packets to the gateway's subnet and through the gateway.
+    RouteMtu(Ipv4Network, u32),
     /// Waits until the bridge forwards frames of this port, so that no first packet is lost.
     AwaitPort(String),
     /// Forgets the connections that this address answers.
     Forget(Ipv4Addr),
     RemoveNetns,
+}
+
+impl Op {
+    /// The task's port that this step repairs.
+    pub(crate) fn port(&self) -> Option<&str> {
+        match self {
+            Self::Enslave(link) | Self::Isolate(link) | Self::Pin(link, ..) => Some(link),
+            _ => None,
+        }
+    }
 }
 
 /// One change of a table.
@@ -255,7 +268,8 @@ fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task)
         for (name, value) in LINK_DEFAULTS {
             ops.push(Op::Set(name.to_owned(), value));
         }
-        ops.push(Op::CreatePair(mac, desired.mtu));
+        // The bridge takes the smallest MTU of its ports, and below 1280 all tasks would lose IPv6.
+        ops.push(Op::CreatePair(mac, desired.mtu.map(|mtu| mtu.max(IPV6_MTU))));
     }
     let created = Link { name: link_of(desired.id), master: seen.bridge, ..Link::default() };
     let end = seen.port.as_ref().filter(|_| whole).unwrap_or(&created);
@@ -269,6 +283,9 @@ fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task)
     }
     if seen.gateway != Some(desired.gateway.ip()) {
         ops.push(Op::DefaultRoute(desired.gateway.ip()));
+    }
+    if let Some(mtu) = desired.mtu.filter(|mtu| *mtu < IPV6_MTU) {
+        ops.push(Op::RouteMtu(desired.gateway, mtu));
     }
     if !end.forwarding {
         ops.push(Op::AwaitPort(end.name.clone()));

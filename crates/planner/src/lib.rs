@@ -41,6 +41,7 @@ mod sidecars;
 mod versions;
 mod volumes;
 
+pub use allocate::default_mtu;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
     deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,

@@ -97,6 +97,7 @@ pub(super) fn check_hosts(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec
         return Ok(Vec::new());
     }
     check_port(snapshot, spec)?;
+    check_ipv6(snapshot, spec)?;
     let mut warnings = host_conflicts::check_subnets(snapshot, spec)?;
     warnings.extend(host_conflicts::kernels(snapshot, spec));
     Ok(warnings)
@@ -128,6 +129,19 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
     })
 }
 
+/// Rejects a network with IPv6 whose MTU is too small for it.
+fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
+    let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
+    let mtu = mtu.unwrap_or_else(|| swarm_planner::default_mtu(snapshot, spec));
+    if !spec.ipv6 || mtu >= defaults::IPV6_MTU {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "IPv6 needs an MTU of at least 1280, and this network would have {mtu}: create it without \
+         IPv6, or with a larger {MTU} if the links between the nodes allow that"
+    )))
+}
+
 /// Rejects an encrypted network if a service publishes the port that its packets use.
 fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
     let cluster = snapshot.cluster().filter(|_| spec.is_encrypted());
@@ -143,9 +157,8 @@ fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
 /// The first unsupported field of the spec, by its name in Docker's API.
 fn unsupported(spec: &NetworkSpec) -> Option<String> {
     let ipam = spec.ipam.as_ref();
-    let smallest_mtu = if spec.ipv6 { defaults::IPV6_MTU } else { 576 };
     let is_served = |key: &str, value: &str| match key {
-        MTU => value.parse::<u16>().is_ok_and(|mtu| u32::from(mtu) >= smallest_mtu),
+        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
         _ => key == ENCRYPTED || spec.is_macvlan(),
     };
     let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));

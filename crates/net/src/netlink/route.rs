@@ -19,7 +19,7 @@ use rtnetlink::packet_route::link::{
 };
 use rtnetlink::packet_route::nsid::{NsidAttribute, NsidMessage};
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{
@@ -236,6 +236,17 @@ pub(crate) fn default_route(link: u32, gateway: Ipv4Addr) -> Message {
     let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).output_interface(link);
     let route = RouteNetlinkMessage::NewRoute(route.build());
     question(route, NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE)
+}
+
+/// Replaces the route to the subnet of `gateway`, and the default route, by routes with this MTU.
+pub(crate) fn routes_with_mtu(link: u32, gateway: Ipv4Network, mtu: u32) -> [Message; 2] {
+    let new = || RouteMessageBuilder::<Ipv4Addr>::new().output_interface(link);
+    let subnet = new().destination_prefix(gateway.network(), gateway.prefix());
+    [subnet.scope(RouteScope::Link), new().gateway(gateway.ip())].map(|route| {
+        let mut route = route.build();
+        route.attributes.push(RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)]));
+        question(RouteNetlinkMessage::NewRoute(route), NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE)
+    })
 }
 
 /// The default route of a table. The kernel needs no separate route to the gateway.

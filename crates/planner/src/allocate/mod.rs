@@ -12,6 +12,7 @@ mod node;
 mod service;
 mod task;
 
+pub use network::default_mtu;
 pub(crate) use network::network;
 pub(crate) use node::node;
 pub(crate) use service::{Allocated, service};

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
+use swarm_state::Snapshot;
 use swarm_types::defaults::INGRESS_SIZE;
 use swarm_types::object::host_facts::MIN_UNDERLAY_MTU;
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::network::{IpamConfig, MTU, largest_mtu};
+use swarm_types::spec::network::{IpamConfig, MTU, NetworkSpec, largest_mtu};
 use swarm_types::{Change, Cluster, Expect, Expected, Network, ObjectId, Reason};
 
 use crate::plan_builder::PlanBuilder;
@@ -28,7 +29,7 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     ipam.extend(network.spec.ipv6_subnet(network.id));
     let Some(vni) = free_vni(builder, &cluster) else { return };
     let mtu = network.spec.driver.options.get(MTU).cloned();
-    let mtu = mtu.unwrap_or_else(|| default_mtu(builder, network).to_string());
+    let mtu = mtu.unwrap_or_else(|| default_mtu(builder.view, &network.spec).to_string());
     let about = ObjectId::Network(network.id);
     let unchanged = Expect { object: about, what: Expected::Version(network.meta.version) };
     let change = Change::SetNetwork {
@@ -165,12 +166,13 @@ fn free_vni(builder: &mut PlanBuilder<'_>, cluster: &Cluster) -> Option<u32> {
 
 /// The largest MTU that all nodes support. The ingress network is created while there is only one
 /// node, so it gets at most the default MTU, which later nodes will support.
-fn default_mtu(builder: &PlanBuilder<'_>, network: &Network) -> u32 {
-    let nodes = builder.view.nodes().filter(|node| node.status.state != NodeState::Down);
+#[must_use]
+pub fn default_mtu(view: &Snapshot, spec: &NetworkSpec) -> u32 {
+    let nodes = view.nodes().filter(|node| node.status.state != NodeState::Down);
     let reported = nodes.map(|node| node.description.underlay_mtu);
     let lowest = reported.filter(|mtu| *mtu >= MIN_UNDERLAY_MTU).min().unwrap_or(DEFAULT_MTU);
-    let underlay = if network.spec.ingress { lowest.min(DEFAULT_MTU) } else { lowest };
-    largest_mtu(underlay, network.spec.is_encrypted())
+    let underlay = if spec.ingress { lowest.min(DEFAULT_MTU) } else { lowest };
+    largest_mtu(underlay, spec.is_encrypted())
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ mod joins;
 mod leftovers;
 mod locked;
 mod managers;
+mod mtu;
 mod options;
 mod output;
 mod page;
