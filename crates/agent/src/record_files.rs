@@ -36,7 +36,7 @@ impl<T: Message + Default> RecordFiles<T> {
                 fs::remove_file(path)?;
                 continue;
             }
-            match T::decode(&*fs::read(&path)?) {
+            match fs::read(&path).and_then(|bytes| T::decode(&*bytes).map_err(io::Error::other)) {
                 Ok(record) => records.push(record),
                 Err(error) => tracing::error!(?path, %error, "cannot read a record"),
             }

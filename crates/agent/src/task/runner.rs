@@ -32,6 +32,10 @@ use crate::store::{Change, Store, StoreError};
 
 /// Longest pause before a failed step is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long a step is retried before the task shows its error. Short waits are part of a normal start.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Maximum number of reported errors of one step. Each report restarts the managers' timeouts.
+const MAX_REPORTS: u32 = 5;
 
 /// How a piece of work ended.
 enum Done {
@@ -81,6 +85,8 @@ pub(crate) struct Life {
 struct Retry {
     backoff: Backoff,
     logged: String,
+    first_failure: Option<Instant>,
+    reports: u32,
 }
 
 impl<E: Executor> Runner<E> {
@@ -126,6 +132,9 @@ impl<E: Executor> Runner<E> {
                     Ok(())
                 }
                 Some(Done::Again(verb, error)) => {
+                    if fenced(self.report_retry(&work, &error), fence).await.is_err() {
+                        return false;
+                    }
                     self.again(verb, &error, targets).await;
                     continue;
                 }
@@ -355,7 +364,10 @@ impl<E: Executor> Runner<E> {
     async fn start(&self, task: &Task) -> Result<Done, ExecError> {
         client::arrived(&*self.executor, task).await?;
         let pid = self.executor.start(task).await?;
-        let note = |status: &mut TaskStatus| status.container = Some(self.container(pid));
+        let note = |status: &mut TaskStatus| {
+            status.container = Some(self.container(pid));
+            status.err.clear();
+        };
         Ok(match self.executor.check(task).await? {
             // An earlier call has started the process, and the process has ended since.
             Some(_) if pid == 0 => self.ended(task, self.executor.wait(task).await?),
@@ -431,6 +443,29 @@ impl<E: Executor> Runner<E> {
         }
         warn!(task = %self.task, verb, error = error.in_full(), "task cannot go on");
         Done::Failing(FailureReason::Refused(error.in_full()))
+    }
+
+    /// Shows a retried error in the task's status, until the step succeeds.
+    async fn report_retry(&mut self, work: &Work, error: &ExecError) -> Result<(), StoreError> {
+        // A wait that works again has no result that could clear the error.
+        let is_shown = matches!(
+            work,
+            Work::Pursue(
+                _,
+                TaskAction::Fail(_)
+                    | TaskAction::Step(Step::Call(Call::Prepare | Call::Start | Call::Stop))
+            )
+        );
+        let (retry, err) = (&mut self.life.retry, error.in_full());
+        let is_due = retry.first_failure.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY;
+        if !is_shown || !is_due || retry.reports >= MAX_REPORTS || err == self.status.err {
+            return Ok(());
+        }
+        retry.reports += 1;
+        let revision = self.status.revision.saturating_add(1);
+        // Later reports of a starting task count on from this revision, so it must survive a crash.
+        let passing = self.status.state != TaskState::Starting;
+        self.enter(TaskStatus { err, revision, ..self.status.clone() }, passing).await
     }
 
     /// Waits before the next try, or for a new target. Logs each reason once, not at each try.

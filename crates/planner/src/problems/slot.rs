@@ -119,7 +119,10 @@ impl<'v> Slot<'v> {
             true => status.applied_at,
             false => task.meta.created_at.max(task.start_after),
         };
-        let why = format!("a task stays in the state {}", status.state.as_str());
+        let mut why = format!("a task stays in the state {}", status.state.as_str());
+        if status.state >= TaskState::Assigned && !status.unhealthy && !status.err.is_empty() {
+            why.extend([": ", &status.err]);
+        }
         Some(Gap { since, why, is_starting: true })
     }
 }

@@ -321,7 +321,8 @@ pub struct TaskStatus {
     /// True while its health check fails and its node lets it run, see [`crate::health`]. `err` has the
     /// output of the check. A task that has never passed its check is still STARTING.
     pub unhealthy: bool,
-    /// Number of reports that did not change the state: the start of the process, and changes of health.
+    /// Number of reports that did not change the state: the start of the process, changes of health,
+    /// and errors that the node retries.
     pub revision: u64,
     /// A problem that did not stop the task, for people; empty without one.
     pub warning: String,

@@ -40,6 +40,7 @@ mod services;
 mod sidecars;
 mod storms;
 mod story;
+mod stuck;
 mod tasks;
 mod users;
 mod versions;
