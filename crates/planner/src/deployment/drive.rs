@@ -26,6 +26,7 @@ use swarm_types::{
 
 use super::health::{Health, Verdict};
 use super::rollback_rules::rewrites_data;
+use super::writers::predecessors;
 use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
@@ -168,7 +169,9 @@ impl<'v> Step<'v> {
                 Some(before) if !service.spec.mode.is_job() => {
                     rewrites_data(self.view, service, before)
                 }
-                _ => false,
+                Some(_) => false,
+                None => predecessors(self.view, self.deployment, service)
+                    .any(|before| rewrites_data(self.view, service, before)),
             };
         }
         let verdict = health.verdict(&status.failed_tasks, since, self.now);

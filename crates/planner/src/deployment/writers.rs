@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::image::ImageRef;
+use swarm_types::object::deployment::{DeployAction, Deployment};
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
 use crate::volumes::mounts::{Mounter, concurrency, is_external};
@@ -25,6 +27,17 @@ pub(super) fn added_writer(
     let known = old.map(|old| shared_data(view, running, old)).unwrap_or_default();
     let added = shared_data(view, running, new).into_iter().find(|it| !known.contains(it));
     added.filter(|_| !has_ended(view, running))
+}
+
+/// The specs of the services that a deployment prunes, and whose data its `new` service takes over.
+pub(super) fn predecessors<'a>(
+    view: &'a Snapshot,
+    deployment: &'a Deployment,
+    new: &'a Service,
+) -> impl Iterator<Item = &'a ServiceSpec> {
+    let pruned = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
+    let specs = pruned.filter_map(|it| it.before.as_ref());
+    specs.filter(|&it| !shared_data(view, &Service::new(new.id, it.clone()), new).is_empty())
 }
 
 /// Whether the service starts no further task by itself, as a migration that has completed.

@@ -51,13 +51,16 @@ fn new_writer_is_refused_only_beside_a_left_over_writer() {
 
 #[test]
 fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
-    let mut rig = Rig::new(1);
-    rig.deploy(&stack([writer("db", "db:1", "pg"), writer("new", "db:1", "other")]));
+    let db = || writer("db", "db:1", "pg");
+    for before in [stack([db()]), stack([db(), writer("new", "db:1", "other")])] {
+        let mut rig = Rig::new(1);
+        rig.deploy(&before);
 
-    let prune = DeployOptions { prune: true, ..DeployOptions::default() };
-    rig.submit(&stack([writer("new", "db:crash", "pg")]), prune);
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+        rig.submit(&stack([writer("new", "db:crash", "pg")]), prune);
 
-    assert_eq!(rig.finish(), DeploymentState::Failed);
-    assert!(rig.newest().failures.iter().any(|it| it.message.contains("two writers")));
-    assert!(rig.world.view().service_by_name("db").is_none());
+        assert_eq!(rig.finish(), DeploymentState::Failed);
+        assert!(rig.newest().failures.iter().any(|it| it.message.contains("two writers")));
+        assert!(rig.world.view().service_by_name("db").is_none());
+    }
 }
