@@ -34,12 +34,16 @@ impl Containerd {
         image: &ImageConfig,
     ) -> Result<(), ExecError> {
         let Some(own) = task.spec().container() else { return Ok(()) };
-        let is_wanted = |it: &LocalTask| !it.is_leaving && it.task.wanted();
-        for (other, data) in self.other_writers(volumes, task, is_wanted).await {
+
+        for (other, data) in self.other_writers(volumes, task, |_| true).await {
             let Some(spec) = other.spec().container().filter(|it| !it.attached) else { continue };
             // The other task may have no container yet.
             let found = self.runtime.image_config_of(other.id.as_str()).await;
-            let server = command_line(spec, found.as_ref().unwrap_or(image));
+            let Some(found) = found.as_ref().ok().or((spec.image == own.image).then_some(image))
+            else {
+                continue;
+            };
+            let server = command_line(spec, found);
             if is_same_program(command_line(own, image), server) {
                 let service = &other.template.service_annotations.name;
                 let why = format!(

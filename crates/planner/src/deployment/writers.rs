@@ -1,6 +1,7 @@
 //! Finds a second writer that no compose file declares, as after the rename of a database's service.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
@@ -53,15 +54,30 @@ fn shared_data(view: &Snapshot, one: &Service, other: &Service) -> BTreeSet<Stri
     let volumes = &single_volumes(view, one) & &single_volumes(view, other);
     let mut shared: BTreeSet<_> = volumes.iter().map(|name| format!("volume {name}")).collect();
     // Unrelated services often share a path of the host, so only the same image counts there.
-    let repository =
-        |it: &Service| it.spec.image().parse().ok().map(|it: ImageRef| it.repository());
-    if repository(one) == repository(other)
+    if is_same_program(one, other)
         && concurrency(&one.spec) == Some(1)
         && concurrency(&other.spec) != Some(0)
     {
         shared.extend(&untracked(one) & &untracked(other));
     }
     shared
+}
+
+/// Both images have one repository, or both are builds, which are named after their service.
+fn is_same_program(one: &Service, other: &Service) -> bool {
+    let repository =
+        |it: &Service| it.spec.image().parse().ok().map(|it: ImageRef| it.repository());
+    let is_built = |it: &Service| {
+        let name = it.spec.annotations.name.to_lowercase().replace('_', "-");
+        repository(it).is_some_and(|it| it.replace('_', "-").ends_with(&name))
+    };
+    repository(one) == repository(other) || (is_built(one) && is_built(other))
+}
+
+/// Sockets, devices and the time zone are often mounted without `:ro`, and hold no data.
+fn is_system_path(path: &str) -> bool {
+    let system = ["/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
+    path.ends_with(".sock") || system.iter().any(|it| Path::new(path).starts_with(it))
 }
 
 /// The `single` volumes to which the service writes, including those that no task has created yet.
@@ -78,7 +94,7 @@ fn untracked(service: &Service) -> BTreeSet<String> {
     let mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
     let is_fixed = |it: &&Mount| !it.source.is_empty() && !it.source.contains("{{");
     let describe = |it: &Mount| match it.kind {
-        MountKind::Bind if !it.source.ends_with(".sock") => Some(it.source.clone()),
+        MountKind::Bind if !is_system_path(&it.source) => Some(it.source.clone()),
         MountKind::Volume if is_external(it) => Some(format!("volume {}", it.source)),
         _ => None,
     };

@@ -1,6 +1,6 @@
 //! A deploy adds no writer beside a service that its files have left over.
 
-use swarm_types::spec::mount::Mount;
+use swarm_types::spec::mount::{Mount, MountKind};
 
 use super::*;
 
@@ -62,5 +62,27 @@ fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
         assert_eq!(rig.finish(), DeploymentState::Failed);
         assert!(rig.newest().failures.iter().any(|it| it.message.contains("two writers")));
         assert!(rig.world.view().service_by_name("db").is_none());
+    }
+}
+
+#[test]
+fn host_folder_is_guarded_between_services_of_one_program() {
+    for (images, source, is_refused) in [
+        (["pg:1", "pg:2"], "/srv/data", true),
+        (["shop-db:1", "shop-new:1"], "/srv/data", true),
+        (["pg:1", "backup:1"], "/srv/data", false),
+        (["pg:1", "pg:1"], "/etc/localtime", false),
+    ] {
+        let [before, after] = [("db", images[0]), ("new", images[1])].map(|(name, image)| {
+            let mut it = writer(name, image, source);
+            container(&mut it.spec).mounts[0].kind = MountKind::Bind;
+            stack([it])
+        });
+        let mut rig = Rig::new(1);
+        rig.deploy(&before);
+
+        let plan = rig.plan(&after, DeployOptions::default());
+
+        assert_eq!(plan.is_err(), is_refused, "{images:?} on {source}");
     }
 }
