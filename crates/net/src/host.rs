@@ -103,13 +103,7 @@ impl HostNetwork {
             underlay_mtu: AtomicU32::new(0),
             _in_use: in_use,
         };
-        if let Err(error) = host.repair() {
-            if host.leases().all().is_empty() {
-                return Err(error);
-            }
-            // The cause may be one task, which only a running daemon can remove. The watch retries.
-            warn!(?error, "the gateway network is not whole; the daemon starts anyway");
-        }
+        host.repair()?;
         // The settings of conntrack may exist only now: the first rule loads its module.
         host_settings::enlarge_tables(&host.state)?;
         Ok(host)
@@ -168,11 +162,12 @@ impl HostNetwork {
         }
         let scope = self.scope("", Path::new(""), "");
         apply(kernel, scope, &diff::abandoned(&seen, &self.retired.links()))?;
-        // A broken port must not keep the other ports and the rules from their repair.
-        let mut ports = Ok(());
+        // A broken port concerns one task. It must not stop the daemon, or the repair of the others.
         for steps in ops.chunk_by(|a, b| a.port() == b.port()) {
             match apply(kernel, scope, steps) {
-                result if steps.iter().all(|op| op.port().is_some()) => ports = ports.and(result),
+                Err(error) if steps.iter().all(|op| op.port().is_some()) => {
+                    warn!(?error, "cannot repair the link of a container");
+                }
                 result => result?,
             }
         }
@@ -180,7 +175,7 @@ impl HostNetwork {
             return Ok(());
         }
         let receivers = datagrams::receivers(self.leases().all().values());
-        ports.and(datagrams::redirect(kernel, &receivers))
+        datagrams::redirect(kernel, &receivers)
     }
 
     /// A new route of this host that overlaps the bridge's subnet.

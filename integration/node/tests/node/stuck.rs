@@ -45,5 +45,5 @@ fn daemon_starts_despite_broken_links_and_records_of_containers() {
 
     node.serve("web", &["-p", "8080:80"], &SERVER);
     until("another service answers", || node.page(8080, "/").map_err(|it| it.to_string()));
-    assert!(node.log().contains("the daemon starts anyway"), "{}", node.log());
+    assert!(node.log().contains("cannot repair the link"), "{}", node.log());
 }
