@@ -7,7 +7,7 @@ use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
-use swarm_types::spec::{Annotations, EXTERNAL_LABEL, VERSION_OF_LABEL};
+use swarm_types::spec::{Annotations, EXTERNAL_LABEL, VERSION_OF_LABEL, is_external};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
 use super::DeployError;
@@ -124,7 +124,17 @@ impl ObjectChanges {
             let (kind, name) = ("network", network.spec.annotations.name.clone());
             let id = match (view.network_by_name(&name), network.is_external) {
                 (None, true) => return Err(DeployError::Missing { kind, name }),
-                (Some(found), true) => found.id,
+                (Some(found), true) => {
+                    // The labels of a network cannot change.
+                    let annotations = &found.spec.annotations;
+                    if annotations.stack() == stack.name && !is_external(&annotations.labels) {
+                        self.warnings.push(format!(
+                            "external network {name} has the label of this stack, and is removed \
+                             with it: to keep it, create it with the label {EXTERNAL_LABEL}=true"
+                        ));
+                    }
+                    found.id
+                }
                 (Some(found), false) if found.spec.annotations.stack() != stack.name => {
                     return Err(DeployError::NameTaken { kind, name });
                 }
@@ -135,9 +145,14 @@ impl ObjectChanges {
                         spec
                     });
                     self.warnings.extend((present != wanted).then(|| {
+                        let also = if is_external(&found.spec.annotations.labels) {
+                            " and the network"
+                        } else {
+                            ""
+                        };
                         format!(
                             "network {name} keeps its settings, which differ from the file: \
-                             remove the stack to change them"
+                             remove the stack{also} to change them"
                         )
                     }));
                     found.id
