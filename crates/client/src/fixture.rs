@@ -7,15 +7,10 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Meta, Service, Task, TaskState, Timestamp};
 
 pub(crate) fn service(replicas: u64) -> Service {
-    Service {
-        id: IdSource::seeded(1).draw(),
-        meta: Meta::default(),
-        spec: ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() },
-        previous: None,
-        endpoint: Default::default(),
-        update_status: None,
-        job: None,
-    }
+    Service::new(
+        IdSource::seeded(1).draw(),
+        ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() },
+    )
 }
 
 pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {

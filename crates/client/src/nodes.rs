@@ -292,8 +292,9 @@ fn verdict(listed: v1::NodeVerdict) -> Result<NodeVerdict, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::object::node::{NodeDescription, NodeStatus};
-    use swarm_types::{IdSource, Meta};
+    use swarm_types::IdSource;
+    use swarm_types::object::node::NodeDescription;
+    use testkit::objects;
 
     use super::*;
 
@@ -302,21 +303,7 @@ mod tests {
         spec.annotations.name = name.to_owned();
         let description =
             NodeDescription { hostname: hostname.to_owned(), ..NodeDescription::default() };
-        Node {
-            id: IdSource::system().draw(),
-            meta: Meta::default(),
-            spec,
-            description,
-            status: NodeStatus::default(),
-            role: NodeRole::Worker,
-            key_fingerprint: Vec::new(),
-            manager_key: Vec::new(),
-            revoked_at: None,
-            session: None,
-            attachments: Vec::new(),
-            volumes: Vec::new(),
-            unreported_since: 0,
-        }
+        Node { spec, description, ..objects::node(IdSource::system().draw(), NodeRole::Worker) }
     }
 
     #[test]

@@ -85,6 +85,7 @@ mod tests {
     use serde_json::json;
     use swarm_types::IdSource;
     use swarm_types::spec::node::NodeRole;
+    use testkit::objects;
 
     use super::*;
     use crate::read::Answers;
@@ -103,21 +104,7 @@ mod tests {
     }
 
     fn node() -> Node {
-        Node {
-            id: IdSource::seeded(0).draw(),
-            meta: Default::default(),
-            spec: Default::default(),
-            description: Default::default(),
-            status: Default::default(),
-            role: NodeRole::Manager,
-            key_fingerprint: Vec::new(),
-            manager_key: Vec::new(),
-            revoked_at: None,
-            session: None,
-            attachments: Vec::new(),
-            volumes: Vec::new(),
-            unreported_since: 0,
-        }
+        objects::node(IdSource::seeded(0).draw(), NodeRole::Manager)
     }
 
     #[test]

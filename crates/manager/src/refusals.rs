@@ -21,10 +21,11 @@ use swarm_types::spec::node::NodeRole;
 use swarm_types::{
     Change, Cluster, ClusterId, IdSource, Meta, NodeId, Service, SessionId, Task, Timestamp,
 };
+use testkit::eventually;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::testing::many::{Many, Seat, code, eventually};
+use crate::testing::many::{Many, Seat, code};
 use crate::testing::{create, key, spec};
 use raw::{Frame, call, call_without_end};
 use table::{CALLS, For};
@@ -219,7 +220,7 @@ async fn a_manager_whose_certificate_expires_is_a_stranger_from_then_on() {
 
     // Certificates have a resolution of one second.
     let expired = soon.after(Duration::from_secs(1));
-    eventually("it expires", || (expired < Timestamp::now()).then_some(())).await;
+    eventually("it expires", || expired < Timestamp::now()).await;
 
     refused(&Caller { who: "whose certificate expired", channel: live, refusal: stranger }).await;
     let again = channel(&seat.addr(), &credentials).unwrap();
@@ -281,7 +282,7 @@ async fn a_manager_without_a_quorum_renews_nothing_and_serves_no_node() {
 
     many.kill(leader).await;
     let seat = many.of_node(follower);
-    eventually("it notices", || (!seat.manager.core.is_fit()).then_some(())).await;
+    eventually("it notices", || !seat.manager.core.is_fit()).await;
 
     assert_eq!(join(&many, seat, &key).await, Code::Unavailable, "the token may be rotated");
     let to = seat.to(&many.credentials(worker, NodeRole::Worker));

@@ -13,16 +13,15 @@ use swarm_crypto::{Certificate, Credentials, Identity};
 use swarm_proto::v1;
 use swarm_raft::{Lane, Options, Raft};
 use swarm_types::object::cluster::{Cluster, RootCa};
-use swarm_types::object::node::{Node, NodeDescription, NodeStatus};
-use swarm_types::spec::cluster::ClusterSpec;
-use swarm_types::spec::node::{NodeRole, NodeSpec};
+use swarm_types::object::node::{Node, NodeDescription};
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{
-    Change, ClusterId, Group, IdSource, LEVEL, Meta, NodeId, OpenSession, RequestId, Sensitive,
-    Timestamp, defaults,
+    Change, ClusterId, Group, IdSource, NodeId, OpenSession, RequestId, Sensitive, Timestamp,
 };
 use tempfile::TempDir;
+use testkit::objects;
 
 use crate::Core;
 
@@ -132,21 +131,7 @@ pub(crate) fn certificate(identity: Identity) -> Certificate {
 }
 
 pub(crate) fn manager(id: NodeId) -> Node {
-    Node {
-        id,
-        meta: Meta::default(),
-        spec: NodeSpec { role: NodeRole::Manager, ..NodeSpec::default() },
-        description: NodeDescription::default(),
-        status: NodeStatus::default(),
-        role: NodeRole::Manager,
-        key_fingerprint: key().fingerprint().0.to_vec(),
-        manager_key: Vec::new(),
-        revoked_at: None,
-        session: None,
-        attachments: Vec::new(),
-        volumes: Vec::new(),
-        unreported_since: 0,
-    }
+    Node { key_fingerprint: key().fingerprint().0.to_vec(), ..objects::node(id, NodeRole::Manager) }
 }
 
 fn authority() -> RootCa {
@@ -163,26 +148,5 @@ fn authority() -> RootCa {
 }
 
 pub(crate) fn empty_cluster(id: ClusterId) -> Cluster {
-    Cluster {
-        id,
-        meta: Meta::default(),
-        spec: ClusterSpec::default(),
-        root_ca: authority(),
-        epoch: 1,
-        level: LEVEL,
-        address_pools: Vec::new(),
-        subnet_size: defaults::SUBNET_SIZE,
-        data_path_port: defaults::DATA_PATH_PORT,
-        vni_base: 1 << 16,
-        data_path_keys: Vec::new(),
-        key_clock: 0,
-        unlock_key: Sensitive::default(),
-        internal_root: None,
-        acme_account: None,
-        backup_key: None,
-        backup_status: None,
-        removed_nodes: Vec::new(),
-        page_sessions: Vec::new(),
-        alerts: Vec::new(),
-    }
+    Cluster { root_ca: authority(), vni_base: 1 << 16, ..objects::cluster(id) }
 }

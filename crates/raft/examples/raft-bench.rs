@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use swarm_crypto::seal::{Key, Sealer};
 use swarm_raft::{Lane, Leadership, Options, Raft};
 use swarm_types::object::Meta;
-use swarm_types::object::service::Endpoint;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::secret::ConfigSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -160,15 +159,7 @@ fn cpu_time() -> Result<Duration, Failure> {
 async fn fill(raft: &Raft, ids: &mut IdSource, tasks: u64) -> Result<(), Failure> {
     let id: ServiceId = ids.draw();
     let annotations = Annotations { name: "filler".into(), ..Annotations::default() };
-    let service = Service {
-        id,
-        meta: Meta::default(),
-        spec: ServiceSpec { annotations, ..ServiceSpec::default() },
-        previous: None,
-        endpoint: Endpoint::default(),
-        update_status: None,
-        job: None,
-    };
+    let service = Service::new(id, ServiceSpec { annotations, ..ServiceSpec::default() });
     let changes = vec![Change::CreateService(Box::new(service))];
     let first = Group { request: ids.draw(), expect: Vec::new(), changes };
     let spec_version = raft.propose(Lane::Control, first, soon()).await?.version;

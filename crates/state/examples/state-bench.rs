@@ -11,14 +11,13 @@ use std::error::Error;
 use std::sync::Arc;
 
 use swarm_state::{Snapshot, State};
-use swarm_types::object::service::Endpoint;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::{
-    Change, CreateTask, Entry, Group, IdSource, LEVEL, Meta, NewTemplate, Service, ServiceId,
-    TaskState, Timestamp,
+    Change, CreateTask, Entry, Group, IdSource, LEVEL, NewTemplate, Service, ServiceId, TaskState,
+    Timestamp,
 };
 
 /// As in the daemon.
@@ -162,9 +161,7 @@ fn service(id: ServiceId, number: usize) -> Service {
         task: TaskSpec { runtime, ..TaskSpec::default() },
         ..ServiceSpec::default()
     };
-    let endpoint = Endpoint::default();
-    let meta = Meta::default();
-    Service { id, meta, spec, previous: None, endpoint, update_status: None, job: None }
+    Service::new(id, spec)
 }
 
 /// Nanoseconds this thread has run.

@@ -269,6 +269,7 @@ pub(crate) fn host(node: &Node) -> &str {
 mod tests {
     use swarm_types::IdSource;
     use swarm_types::spec::node::NodeRole;
+    use testkit::objects;
 
     use super::*;
 
@@ -284,21 +285,7 @@ mod tests {
     #[test]
     fn load_is_read_only_of_the_nodes_that_a_page_shows() {
         let mut ids = IdSource::seeded(1);
-        let node = |_| Node {
-            id: ids.draw(),
-            meta: Default::default(),
-            spec: Default::default(),
-            description: Default::default(),
-            status: Default::default(),
-            role: NodeRole::Worker,
-            key_fingerprint: Vec::new(),
-            manager_key: Vec::new(),
-            revoked_at: None,
-            session: None,
-            attachments: Vec::new(),
-            volumes: Vec::new(),
-            unreported_since: 0,
-        };
+        let node = |_| objects::node(ids.draw(), NodeRole::Worker);
         let cluster = Cluster { nodes: (0..300).map(node).collect(), ..Cluster::default() };
 
         let counts =

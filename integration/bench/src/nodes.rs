@@ -17,6 +17,7 @@ use netns_test::Cluster;
 use swarm_client::{Client, Consistency, TaskFilter};
 use swarm_types::object::node::NodeState;
 use swarm_types::{NodeId, Task, TaskId, TaskState};
+use testkit::{Wait, wanted};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::dev_cluster::{cpu, swarm};
@@ -206,16 +207,6 @@ impl Rig {
 
 /// Waits until `is_done` returns true. Errors count as false, because the leader may be lost.
 fn until(what: &str, is_done: impl Fn() -> Result<bool>) -> Outcome {
-    let start = Instant::now();
-    loop {
-        match is_done() {
-            Ok(true) => return Ok(()),
-            last if start.elapsed() > DEADLINE => {
-                return Err(
-                    format!("not in {DEADLINE:?}: {what}; the last look gave {last:?}").into()
-                );
-            }
-            _ => sleep(PAUSE),
-        }
-    }
+    let look = || wanted(is_done(), |it| matches!(it, Ok(true))).map(drop);
+    Ok(Wait::at_most(DEADLINE).every(PAUSE).try_until(what, look)?)
 }

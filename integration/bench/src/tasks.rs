@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use node_test::{Node, Process};
 use swarm_client::{Client, Consistency, TaskFilter};
 use swarm_types::{Task, TaskState};
+use testkit::Wait;
 
 use crate::cgroup::Cgroup;
 use crate::ctr::Ctr;
@@ -223,14 +224,9 @@ impl Bench {
     }
 
     fn until(&self, what: &str, mut look: impl FnMut() -> Result<bool, Box<dyn Error>>) -> Outcome {
-        let deadline = Instant::now() + DEADLINE;
-        while !look()? {
-            if Instant::now() > deadline {
-                return Err(format!("not within {} s: {what}", DEADLINE.as_secs()).into());
-            }
-            std::thread::sleep(PAUSE);
-        }
-        Ok(())
+        // An error ends the wait.
+        let outcome = || look().map(|is_done| is_done.then_some(())).transpose();
+        Wait::at_most(DEADLINE).every(PAUSE).try_until(what, outcome)?
     }
 }
 

@@ -11,6 +11,7 @@ mod etcd;
 use std::time::{Duration, Instant};
 
 use netns_test::Cluster;
+use testkit::Wait;
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -119,16 +120,8 @@ impl Rig {
 
     /// Connections to the leader, each used once.
     async fn controls(&self, clients: usize) -> Result<Vec<Control>, Failure> {
-        let start = Instant::now();
-        let leader = loop {
-            if let Some(leader) = self.cluster.leader("m1") {
-                break leader;
-            }
-            if start.elapsed() > DEADLINE {
-                return Err("no manager leads".into());
-            }
-            tokio::time::sleep(PAUSE).await;
-        };
+        let wait = Wait::at_most(DEADLINE).every(PAUSE);
+        let leader = wait.eventually("a manager leads", || self.cluster.leader("m1")).await;
         let address =
             self.cluster.status(&leader)["Address"].as_str().unwrap_or_default().to_owned();
         let state = self.cluster.dir().join(leader).join("state");

@@ -16,6 +16,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use swarm_types::ServiceId;
+use testkit::Wait;
 
 use crate::client::{Answer, Manager, Read};
 use crate::op::{Life, Mark, Op, Outcome, Seen, State};
@@ -203,22 +204,19 @@ impl Shared {
 
     /// The list of a manager, and when the answered call began.
     fn last_read(&self, number: usize) -> Result<(u64, Vec<Read>), String> {
-        let deadline = Instant::now() + LAST_READ;
         let runtime = call::runtime();
-        loop {
+        let wait = Wait::at_most(LAST_READ).every(Duration::from_millis(100));
+        wait.try_until(&format!("m{} answers", number + 1), || {
             let start = self.now();
             // A connection belongs to the runtime that made it.
             let answer = runtime.block_on(async {
                 Manager::new(self.sockets[number].clone()).list(Duration::from_secs(10)).await
             });
             match answer {
-                Answer::Yes(all) => return Ok((start, all)),
-                other if Instant::now() > deadline => {
-                    return Err(format!("m{} does not answer: {other:?}", number + 1));
-                }
-                _ => std::thread::sleep(Duration::from_millis(100)),
+                Answer::Yes(all) => Ok((start, all)),
+                other => Err(format!("{other:?}")),
             }
-        }
+        })
     }
 }
 

@@ -1,6 +1,8 @@
 //! Waiting for conditions.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use testkit::Wait;
 
 /// How long anything may take, also on a machine that has much else to do. Generous: it is only
 /// ever used up by a failure.
@@ -16,15 +18,6 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_m
 ///
 /// When nothing was found within [`DEADLINE`]; the message ends with what was seen last.
 #[track_caller]
-pub fn until<T>(wanted: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let start = Instant::now();
-    loop {
-        match look() {
-            Ok(found) => return found,
-            Err(seen) if start.elapsed() > DEADLINE => {
-                panic!("not within {} s: {wanted}; last seen: {seen}", DEADLINE.as_secs())
-            }
-            Err(_) => std::thread::sleep((start.elapsed() / 16).clamp(PAUSE.0, PAUSE.1)),
-        }
-    }
+pub fn until<T>(wanted: &str, look: impl FnMut() -> Result<T, String>) -> T {
+    Wait::at_most(DEADLINE).every(PAUSE.0).slowing_to(PAUSE.1).until(wanted, look)
 }

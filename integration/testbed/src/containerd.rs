@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use testkit::Wait;
 
 const START: Duration = Duration::from_secs(120);
 const STOP: Duration = Duration::from_secs(10);
@@ -128,26 +129,18 @@ impl Containerd {
     }
 
     fn await_socket(&self) {
-        let deadline = Instant::now() + START;
-        while UnixStream::connect(self.socket()).is_err() {
-            if Instant::now() > deadline {
-                let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-                panic!("containerd does not come up:\n{log}");
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let log = |_| fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+        Wait::at_most(START)
+            .until("containerd listens", || UnixStream::connect(self.socket()).map_err(log));
     }
 
     fn stop(&mut self) {
         self.end_shims(None);
         let pid = i32::try_from(self.child.id()).map(Pid::from_raw);
         let signalled = pid.is_ok_and(|pid| kill(pid, Signal::SIGTERM).is_ok());
-        let deadline = Instant::now() + STOP;
-        while signalled && Instant::now() < deadline {
-            if matches!(self.child.try_wait(), Ok(Some(_)) | Err(_)) {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(10));
+        let has_ended = || !matches!(self.child.try_wait(), Ok(None));
+        if signalled && Wait::at_most(STOP).try_until("containerd ends", has_ended).is_ok() {
+            return;
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -158,12 +151,11 @@ impl Drop for Containerd {
     fn drop(&mut self) {
         self.stop();
         unmount_below(&self.dir);
-        let deadline = Instant::now() + STOP;
         // Killed processes leave their cgroup a moment after their parent.
-        while Instant::now() < deadline && !self.cgroups("").is_empty() {
+        let _ = Wait::at_most(STOP).try_until("the cgroups are gone", || {
             self.cgroups("").iter().for_each(|cgroup| remove_cgroup(cgroup));
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            self.cgroups("").is_empty()
+        });
     }
 }
 

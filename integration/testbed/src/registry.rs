@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use testkit::Wait;
 
 const START: Duration = Duration::from_secs(120);
 
@@ -43,12 +45,9 @@ impl Registry {
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(out).spawn();
         let child = child.unwrap_or_else(|why| panic!("start docker-registry: {why}"));
         let registry = Self { child, port };
-        let deadline = Instant::now() + START;
-        while TcpStream::connect(registry.host()).is_err() {
-            let log = || fs::read_to_string(&log).unwrap_or_default();
-            assert!(Instant::now() < deadline, "the registry does not come up:\n{}", log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let log = |_| fs::read_to_string(&log).unwrap_or_default();
+        Wait::at_most(START)
+            .until("the registry listens", || TcpStream::connect(registry.host()).map_err(log));
         registry
     }
 

@@ -2,11 +2,12 @@
 
 use swarm_access::{Action, Caller, Denied, authorize};
 use swarm_state::{Snapshot, State};
-use swarm_types::object::node::{NodeDescription, NodeStatus};
+use swarm_types::object::node::NodeDescription;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::secret::{
     ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec,
 };
@@ -15,8 +16,9 @@ use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntim
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{
     Change, Config, CreateTask, FreshId, IdSource, Meta, Network, NewTemplate, Node, Principal,
-    Rights, Role, Secret, Service, Stacks, Task, TaskState, Timestamp, Volume,
+    Rights, Role, Service, Stacks, Task, TaskState, Timestamp, Volume,
 };
+use testkit::objects;
 
 /// Stands in every place that a viewer must not read.
 pub(crate) const PASSWORD: &str = "hunter2";
@@ -69,12 +71,7 @@ pub(crate) fn create(spec: ServiceSpec) -> Change {
 
 pub(crate) fn create_secret(annotations: Annotations) -> Change {
     let spec = SecretSpec { annotations, ..SecretSpec::default() };
-    Change::CreateSecret(Box::new(Secret {
-        id: id(),
-        meta: Meta::default(),
-        spec,
-        internal: false,
-    }))
+    Change::CreateSecret(Box::new(objects::secret(id(), spec)))
 }
 
 pub(crate) fn create_config(annotations: Annotations) -> Change {
@@ -112,23 +109,13 @@ fn create_node() -> Change {
         ..ReportedVolume::default()
     };
     Change::CreateNode(Box::new(Node {
-        id: id(),
-        meta: Meta::default(),
-        spec: Default::default(),
         description: NodeDescription { hostname: "m1".to_owned(), ..NodeDescription::default() },
-        status: NodeStatus::default(),
-        role: Default::default(),
-        key_fingerprint: Vec::new(),
-        manager_key: Vec::new(),
-        revoked_at: None,
-        session: None,
-        attachments: Vec::new(),
         volumes: vec![
             volume("bank_data", false),
             volume("shop_etc", true),
             volume("shop_manual", false),
         ],
-        unreported_since: 0,
+        ..objects::node(id(), NodeRole::Worker)
     }))
 }
 

@@ -175,9 +175,6 @@ mod tests {
 
     fn full() -> v1::NetworkUpdate {
         let network = Network {
-            id: "0123456789abcdefghijklmno".parse().unwrap(),
-            meta: swarm_types::Meta::default(),
-            spec: swarm_types::spec::network::NetworkSpec::default(),
             ipam: vec![IpamConfig {
                 subnet: "10.0.1.0/24".parse().unwrap(),
                 range: None,
@@ -186,6 +183,10 @@ mod tests {
             }],
             vnis: vec![70_000],
             driver_options: BTreeMap::from([(MTU.to_owned(), "1400".to_owned())]),
+            ..Network::new(
+                "0123456789abcdefghijklmno".parse().unwrap(),
+                swarm_types::spec::network::NetworkSpec::default(),
+            )
         };
         v1::NetworkUpdate {
             id: field::put_id(network.id),

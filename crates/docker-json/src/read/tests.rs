@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use swarm_template::VisibleJson;
-use swarm_types::object::service::Endpoint;
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{
     ContainerSpec, HealthConfig, Privileges, SeLinuxContext, Seccomp, Ulimit,
@@ -20,7 +19,7 @@ use swarm_types::spec::task::{
     GenericResource, NetworkAttachmentConfig, NetworkTarget, PlacementPreference, Platform,
     RestartCondition, TaskRuntime,
 };
-use swarm_types::{IdSource, Meta, Service};
+use swarm_types::{IdSource, Service};
 
 use super::*;
 use crate::schema::decode;
@@ -137,15 +136,7 @@ fn full() -> (ServiceSpec, Networks) {
 }
 
 fn there_and_back(spec: &ServiceSpec, networks: &Networks) -> ServiceSpec {
-    let inspected = json::service(&Service {
-        id: IdSource::seeded(1).draw(),
-        meta: Meta::default(),
-        spec: spec.clone(),
-        previous: None,
-        endpoint: Endpoint::default(),
-        update_status: None,
-        job: None,
-    });
+    let inspected = json::service(&Service::new(IdSource::seeded(1).draw(), spec.clone()));
     let inspected = serde_json::to_value(VisibleJson(&inspected)).unwrap();
     service(decode(&inspected["Spec"]).unwrap(), networks).unwrap()
 }

@@ -207,7 +207,7 @@ pub fn parts(value: &Value) -> Option<BTreeMap<String, Value>> {
 mod tests {
     use serde_json::json;
     use swarm_types::spec::service::{PortConfig, ServiceSpec};
-    use swarm_types::{IdSource, Meta, Service};
+    use swarm_types::{IdSource, Service};
 
     use super::*;
 
@@ -217,15 +217,7 @@ mod tests {
 
     #[test]
     fn port_format_matches_inspect() {
-        let mut service = Service {
-            id: IdSource::seeded(1).draw(),
-            meta: Meta::default(),
-            spec: ServiceSpec::default(),
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        };
+        let mut service = Service::new(IdSource::seeded(1).draw(), ServiceSpec::default());
         let before = spec(&Object::Service(service.clone().into()));
         let port = PortConfig { target: 80, published: 8080, ..PortConfig::default() };
         service.spec.endpoint.ports = vec![port];

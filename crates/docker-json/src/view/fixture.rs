@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use swarm_types::object::service::Endpoint;
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
@@ -15,15 +14,7 @@ pub fn service(name: &str, seed: u64) -> Service {
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
         "docker.io/library/web:1".clone_into(&mut container.image);
     }
-    Service {
-        id: IdSource::seeded(seed).draw(),
-        meta: Meta::default(),
-        spec,
-        previous: None,
-        endpoint: Endpoint::default(),
-        update_status: None,
-        job: None,
-    }
+    Service::new(IdSource::seeded(seed).draw(), spec)
 }
 
 /// Port 80 on its node's 8080.

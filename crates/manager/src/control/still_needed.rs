@@ -100,7 +100,8 @@ fn names(spec: &TaskSpec, object: ObjectId) -> bool {
 mod tests {
     use swarm_types::object::service::{UpdateState, UpdateStatus};
     use swarm_types::spec::service::ServiceSpec;
-    use swarm_types::{Meta, SecretId, Service};
+    use swarm_types::{SecretId, Service};
+    use testkit::objects;
 
     use super::*;
     use crate::testing::World;
@@ -109,26 +110,13 @@ mod tests {
     async fn a_secret_stays_while_an_update_can_be_rolled_back() {
         let mut world = World::new().await;
         let secret: SecretId = world.ids.draw();
-        let stored = swarm_types::Secret {
-            id: secret,
-            meta: Meta::default(),
-            spec: Default::default(),
-            internal: false,
-        };
+        let stored = objects::secret(secret, Default::default());
         world.change(Change::CreateSecret(Box::new(stored))).await;
         let mut spec = ServiceSpec::default();
         "web".clone_into(&mut spec.annotations.name);
         spec.task.references = vec![ResourceReference::Secret(secret)];
         let id = world.ids.draw();
-        let service = Service {
-            id,
-            meta: Meta::default(),
-            spec: spec.clone(),
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        };
+        let service = Service::new(id, spec.clone());
         world.change(Change::CreateService(Box::new(service))).await;
         spec.task.references.clear();
         world.change(Change::UpdateService(id, Box::new(spec))).await;

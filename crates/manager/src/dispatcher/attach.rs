@@ -215,7 +215,6 @@ fn bad(error: &impl std::fmt::Display) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::Meta;
     use swarm_types::spec::network::{IpamConfig, NetworkSpec};
     use tonic::Code;
 
@@ -257,14 +256,7 @@ mod tests {
         for (name, attachable) in [("back", true), ("closed", false)] {
             let mut spec = NetworkSpec { attachable, ..NetworkSpec::default() };
             name.clone_into(&mut spec.annotations.name);
-            let network = Network {
-                id: world.ids.draw(),
-                meta: Meta::default(),
-                spec,
-                ipam: Vec::new(),
-                vnis: Vec::new(),
-                driver_options: Default::default(),
-            };
+            let network = Network::new(world.ids.draw(), spec);
             world.change(Change::CreateNetwork(Box::new(network))).await;
         }
         let view = world.core.raft.snapshot();

@@ -52,15 +52,7 @@ mod tests {
     async fn a_service_needs_the_images_of_its_present_and_previous_spec() {
         let mut world = World::new().await;
         let digest = format!("sha256:{}", "a".repeat(64));
-        let service = Service {
-            id: world.ids.draw(),
-            meta: Default::default(),
-            spec: spec("web:1"),
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        };
+        let service = Service::new(world.ids.draw(), spec("web:1"));
         let id = service.id;
         world.change(Change::CreateService(Box::new(service))).await;
         for image in [format!("web:2@{digest}"), "r.io/web:3".to_owned()] {

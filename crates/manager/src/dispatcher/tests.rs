@@ -8,13 +8,14 @@ use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{Change, NodeId, StopNotice, TaskId, TaskState};
+use testkit::eventually;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use super::*;
 use crate::leader::heartbeat_timeout::MISSED_HEARTBEATS;
-use crate::testing::many::{Many, Seat, code, eventually, patiently};
+use crate::testing::many::{Many, Seat, code, patiently};
 use crate::testing::{create, spec};
 
 /// Heartbeat interval in tests where nodes are declared down. The nodes send heartbeats more often.
@@ -164,7 +165,7 @@ async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_wh
     live(&mut session, seat, worker, LONG).await;
 
     // Send no more heartbeats.
-    eventually("it is down", || (state(seat, worker) == NodeState::Down).then_some(())).await;
+    eventually("it is down", || state(seat, worker) == NodeState::Down).await;
     assert_eq!(session.end().await, Code::Aborted);
     assert_eq!(session.beat().await.unwrap_err().code(), Code::Aborted);
     many.end().await;
@@ -182,7 +183,7 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     // An agent that stops ends its streams first.
     drop(messages);
     let carried = || seat.manager.core.sessions.session(&worker);
-    eventually("its manager drops it", || carried().is_none().then_some(())).await;
+    eventually("its manager drops it", || carried().is_none()).await;
 
     let began = Instant::now();
     let notice = field::put_word(StopNotice::Daemon);
@@ -190,7 +191,7 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     client.announce_stop(request).await.unwrap();
 
     assert_eq!(state(seat, worker), NodeState::Disconnected);
-    eventually("it is down", || (state(seat, worker) == NodeState::Down).then_some(())).await;
+    eventually("it is down", || state(seat, worker) == NodeState::Down).await;
     assert!(began.elapsed() >= GRACE, "{:?}", began.elapsed());
     many.end().await;
 }
@@ -306,7 +307,7 @@ async fn a_manager_without_a_quorum_sends_its_nodes_away() {
         }
     }
     let seat = many.of_node(follower);
-    eventually("it notices", || (!seat.manager.core.is_fit()).then_some(())).await;
+    eventually("it notices", || !seat.manager.core.is_fit()).await;
 
     assert!(session.beat().await.unwrap(), "move");
     let request =

@@ -27,15 +27,7 @@ async fn cluster() -> (World, Vec<NodeId>) {
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
         container.image = image();
     }
-    let service = Service {
-        id: world.ids.draw(),
-        meta: Default::default(),
-        spec,
-        previous: None,
-        endpoint: Default::default(),
-        update_status: None,
-        job: None,
-    };
+    let service = Service::new(world.ids.draw(), spec);
     world.change(Change::CreateService(Box::new(service))).await;
     (world, nodes)
 }

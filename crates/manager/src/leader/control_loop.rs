@@ -275,15 +275,7 @@ mod tests {
         let mode = ServiceMode::Replicated { replicas };
         let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
         spec.annotations.name = "web".to_owned();
-        Change::CreateService(Box::new(Service {
-            id,
-            meta: Default::default(),
-            spec,
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        }))
+        Change::CreateService(Box::new(Service::new(id, spec)))
     }
 
     #[tokio::test]

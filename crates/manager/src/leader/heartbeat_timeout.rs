@@ -171,6 +171,7 @@ impl Liveness {
 pub(crate) mod tests {
     use swarm_types::IdSource;
     use swarm_types::object::node::{NodeSession, NodeStatus};
+    use testkit::objects;
 
     use super::*;
 
@@ -180,24 +181,14 @@ pub(crate) mod tests {
     pub(crate) fn node(ids: &mut IdSource) -> Node {
         let id = ids.draw();
         Node {
-            id,
-            meta: swarm_types::Meta::default(),
-            spec: swarm_types::spec::node::NodeSpec::default(),
-            description: swarm_types::object::node::NodeDescription::default(),
             status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-            role: swarm_types::spec::node::NodeRole::Worker,
-            key_fingerprint: Vec::new(),
-            manager_key: Vec::new(),
-            revoked_at: None,
             session: Some(NodeSession {
                 id: ids.draw(),
                 manager: id,
                 boot_id: String::new(),
                 opened_at: swarm_types::Timestamp(0),
             }),
-            attachments: Vec::new(),
-            volumes: Vec::new(),
-            unreported_since: 0,
+            ..objects::node(id, swarm_types::spec::node::NodeRole::Worker)
         }
     }
 

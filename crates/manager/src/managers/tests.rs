@@ -4,9 +4,10 @@ use swarm_crypto::{Credentials, Identity};
 use swarm_proto::v1::managers_client::ManagersClient;
 use swarm_proto::v1::raft_client::RaftClient;
 use swarm_types::{Change, ClusterId, Group, OpenSession, Timestamp};
+use testkit::eventually;
 
 use super::*;
-use crate::testing::many::{Many, Seat, code, eventually};
+use crate::testing::many::{Many, Seat, code};
 use crate::testing::{World, certificate, credentials, key};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -15,9 +16,9 @@ async fn managers_that_join_are_members_and_know_each_other() {
 
     for seat in &many.seats {
         let core = &seat.manager.core;
-        eventually("three managers", || (core.managers().len() == 3).then_some(())).await;
-        eventually("all are fit", || core.is_fit().then_some(())).await;
-        eventually("all are reached", || (core.reachable().len() == 3).then_some(())).await;
+        eventually("three managers", || core.managers().len() == 3).await;
+        eventually("all are fit", || core.is_fit()).await;
+        eventually("all are reached", || core.reachable().len() == 3).await;
     }
     many.admit(many.seats[2].node).await.unwrap();
     assert_eq!(many.leader().await.raft.info().voters.len(), 3, "asking again changes nothing");
@@ -151,7 +152,7 @@ async fn follower_is_fit_only_while_it_has_a_leader() {
     eventually("the dead one is not reached", reached).await;
 
     many.kill(leader).await;
-    eventually("it notices", || (!core.is_fit()).then_some(())).await;
+    eventually("it notices", || !core.is_fit()).await;
     assert!(core.quorum_age().is_none_or(|age| age > core.raft.election_timeout()));
     many.end().await;
 }
@@ -184,7 +185,7 @@ async fn a_follower_goes_on_when_the_certificate_that_it_joined_with_has_expired
     // On a slow machine the certificate may expire before that. The rest of the test is valid in
     // both cases.
     let is_over = || Timestamp::now() > until;
-    eventually("it is fit", || (core.is_fit() || is_over()).then_some(())).await;
+    eventually("it is fit", || core.is_fit() || is_over()).await;
     // Raft has its own connections.
     let _ = seat.raft.read(soon()).await;
 

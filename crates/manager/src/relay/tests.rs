@@ -9,6 +9,7 @@ use swarm_proto::v1::tasks_server::{Tasks, TasksServer};
 use swarm_types::Change;
 use swarm_types::object::node::NodeDescription;
 use swarm_types::spec::node::NodeRole;
+use testkit::eventually;
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
 use tonic::Code;
@@ -16,7 +17,7 @@ use tonic::transport::Server;
 use v1::exec_request::Part as Ask;
 
 use super::*;
-use crate::testing::many::{Many, Seat, eventually, patiently};
+use crate::testing::many::{Many, Seat, patiently};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -193,7 +194,7 @@ impl World {
         let mut many = Many::of(3).await;
         let worker = many.node(NodeRole::Worker).await;
         let seat = &many.seats[2];
-        eventually("it is fit", || seat.manager.core.is_fit().then_some(())).await;
+        eventually("it is fit", || seat.manager.core.is_fit()).await;
         eventually("it knows the node", || seat.snapshot().node(&worker).map(|_| ())).await;
         let channel = seat.to(&many.credentials(worker, NodeRole::Worker));
         let description = Some((&NodeDescription::default()).into());

@@ -18,6 +18,7 @@ use swarm_types::object::node::Node;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, ClusterId, Group, IdSource, NodeId, Timestamp};
 use tempfile::TempDir;
+use testkit::{Wait, eventually};
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -30,8 +31,6 @@ use crate::{Manager, manager_channel};
 const LIFE: Duration = Duration::from_secs(24 * 3600);
 /// Heartbeat interval. Most nodes in these tests send no heartbeats, and must not be declared down.
 const PERIOD: Duration = Duration::from_secs(60);
-/// Longest wait for any condition.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a write may take before it is repeated.
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// Pause before a retry.
@@ -251,17 +250,15 @@ impl Seat {
 /// Proposes the same group until a member confirms it. A leader that was paused must first confirm
 /// its leadership.
 pub(crate) async fn write(raft: &Raft, group: Group) {
-    let (group, deadline) = (Arc::new(group), Instant::now() + TIMEOUT);
-    loop {
-        let written = raft.propose(Lane::Control, group.clone(), Instant::now() + ATTEMPT).await;
-        match written {
-            Ok(_) => return,
-            Err(ProposeError::NotLeader { .. } | ProposeError::Unknown { .. }) => {}
+    let group = Arc::new(group);
+    let propose = || async {
+        match raft.propose(Lane::Control, group.clone(), Instant::now() + ATTEMPT).await {
+            Ok(_) => Ok(()),
+            Err(why @ (ProposeError::NotLeader { .. } | ProposeError::Unknown { .. })) => Err(why),
             Err(refusal) => panic!("{group:?}: {refusal}"),
         }
-        assert!(Instant::now() < deadline, "{group:?} was never acknowledged");
-        tokio::time::sleep(PAUSE).await;
-    }
+    };
+    Wait::DEFAULT.every(PAUSE).retry("the write is acknowledged", propose).await;
 }
 
 /// Repeats a call while there is no leader, as all clients of managers do.
@@ -269,28 +266,17 @@ pub(crate) async fn patiently<T, A>(mut ask: impl FnMut() -> A) -> Result<T, Sta
 where
     A: Future<Output = Result<T, Status>>,
 {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let answer = ask().await;
-        let passing = [Code::Unavailable, Code::DeadlineExceeded];
-        let passes = answer.as_ref().is_err_and(|refusal| passing.contains(&refusal.code()));
-        if !passes || Instant::now() >= deadline {
-            return answer;
+    let is_passing = |it: &Status| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded);
+    let call = || {
+        let answer = ask();
+        async move {
+            match answer.await {
+                Err(refusal) if is_passing(&refusal) => Err(refusal),
+                answer => Ok(answer),
+            }
         }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// Polls until `holds` returns a value.
-pub(crate) async fn eventually<T>(what: &str, mut holds: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = holds() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "never happened: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    };
+    Wait::DEFAULT.every(PAUSE).retry("a manager answers", call).await
 }
 
 /// The status code of a call.

@@ -12,8 +12,8 @@ use swarm_types::spec::service::Protocol::{Tcp, Udp};
 use super::cluster::{Lan, Node, endpoint, network, seen_from, service};
 use super::mesh::{ONE, Site, TWO};
 use super::world::{
-    TIMEOUT, ask, ask_briefly, balancer, connect_from, flush_ruleset, gateway, links, port,
-    question, serve, serve_as, wait_until, within,
+    TIMEOUT, WAIT, ask, ask_briefly, balancer, connect_from, flush_ruleset, gateway, links, port,
+    question, serve, serve_as, within,
 };
 use crate::netlink::Socket;
 use crate::netlink::conntrack::{TCP, UDP};
@@ -61,7 +61,7 @@ fn tasks_record_their_peers_and_know_when_some_are_missing() {
     assert_eq!(peers_of(&callee), Some(vec![(CALLER.into(), TCP)]));
     assert_eq!(peers_of(&other), Some(Vec::new()));
     flush_ruleset(Some(&caller));
-    wait_until(|| ask_briefly(Some(&caller), (VIRTUAL, 80).into()).is_ok());
+    WAIT.until("the service answers", || ask_briefly(Some(&caller), (VIRTUAL, 80).into()).is_ok());
     assert_eq!(peers_of(&caller), None);
 }
 
@@ -242,7 +242,7 @@ fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     assert!(servers.iter().all(|to| ask(Some(&again.netns), Tcp, *to).is_ok()));
     node.detach("old");
     node.stop();
-    wait_until(|| port().is_none());
+    WAIT.until("the port is gone", || port().is_none());
 
     // The next daemon removes the link of a namespace that another program holds.
     node.start();

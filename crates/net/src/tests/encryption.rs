@@ -19,7 +19,7 @@ use swarm_types::{Sensitive, Timestamp, defaults};
 
 use super::cluster::{Lan, Node, endpoint, network};
 use super::data_port::inject;
-use super::world::{TIMEOUT, ask, ask_briefly, serve_as, wait_until, within};
+use super::world::{TIMEOUT, WAIT, ask, ask_briefly, serve_as, within};
 use crate::{ClusterNetwork, DataPath};
 
 const A: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 11);
@@ -164,7 +164,7 @@ fn tasks_reach_each_other_and_no_host_between_reads_or_writes_packets() {
         assert!(within(Some(&one.netns), flush).success());
         (0..20).for_each(|_| send_marker(&a.netns, B));
     }
-    wait_until(|| ask_briefly(Some(&a.netns), (B, 80).into()).is_ok());
+    WAIT.until("the task answers", || ask_briefly(Some(&a.netns), (B, 80).into()).is_ok());
     assert!(!capture.saw_marker(&one.netns, two.address));
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use swarm_types::spec::service::Protocol::Tcp;
 
 use super::cluster::{Lan, Node, endpoint, ingress, network, seen_from, service};
-use super::world::{ask, ask_briefly, flush_ruleset, links, question, serve, wait_until, within};
+use super::world::{WAIT, ask, ask_briefly, flush_ruleset, links, question, serve, within};
 use crate::apply::absent;
 use crate::netlink::Socket;
 use crate::netlink::neighbour;
@@ -180,7 +180,7 @@ fn rules_of_another_version_are_replaced_and_connections_live() {
     site.one.start();
     site.apply();
 
-    wait_until(|| comments(&site) == before);
+    WAIT.until("the rules are back", || comments(&site) == before);
     open.iter_mut().for_each(|stream| drop(question(stream).unwrap()));
 }
 

@@ -10,8 +10,8 @@ use swarm_types::spec::service::Protocol::{Sctp, Tcp, Udp};
 
 use super::cluster::{Lan, Node, endpoint, ingress, network, seen_from};
 use super::world::{
-    TIMEOUT, ask, ask_briefly, connect_from, connecting, forward_drop, links, question, serve,
-    serve_as, wait_until, within,
+    TIMEOUT, WAIT, ask, ask_briefly, connect_from, connecting, forward_drop, links, question,
+    serve, serve_as, within,
 };
 use crate::{ClusterNetwork, Endpoint, MeshPort};
 
@@ -288,7 +288,7 @@ fn clients_of_a_node_that_is_down_are_reset_at_once() {
             })
         }
     });
-    wait_until(|| connecting(&site.client) == 1);
+    WAIT.until("the client connects", || connecting(&site.client) == 1);
 
     site.mesh.endpoints.remove(&TWO);
     let mesh = seen_from(&site.mesh, &site.a);

@@ -12,7 +12,7 @@ use swarm_types::spec::service::Protocol::{Sctp, Tcp, Udp};
 use super::cluster::{Node, seen_from};
 use super::mesh::{ONE, Site, TWO};
 use super::world::{
-    TIMEOUT, answer_at, ask, ask_briefly, nft_command, question, serve, wait_until, within,
+    TIMEOUT, WAIT, answer_at, ask, ask_briefly, nft_command, question, serve, within,
 };
 use crate::netlink::ipv6::counterpart;
 use crate::{ClusterNetwork, MeshPort, mesh, sysctl};
@@ -38,7 +38,7 @@ fn site() -> Site {
     run(&site.client, "ip -6 route add default dev lan0");
     // Otherwise its answers to neighbours say that it is no router.
     within(Some(&site.client), || sysctl::write("net/ipv6/conf/lan0/forwarding", "1").unwrap());
-    wait_until(|| {
+    WAIT.until("the host learns its router", || {
         within(Some(&site.client), advertise_router);
         [&site.a, &site.b].into_iter().all(has_default_route)
     });
@@ -117,7 +117,7 @@ fn a_published_port_answers_over_ipv6_and_shows_the_client() {
 
     // The host still listens to its router.
     run(&a.netns, "ip -6 route del default");
-    wait_until(|| {
+    WAIT.until("the default route is back", || {
         within(Some(client), advertise_router);
         has_default_route(a)
     });

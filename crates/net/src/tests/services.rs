@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
 
 use super::cluster::{Lan, Node, endpoint, network, service};
-use super::world::{TIMEOUT, ask, connecting, question, serve, wait_until, within};
+use super::world::{TIMEOUT, WAIT, ask, connecting, question, serve, within};
 use crate::netlink::route::RouteSocket;
 use crate::netlink::{Socket, conntrack, neighbour, nft};
 use crate::{Attached, ClusterNetwork, Endpoint, names};
@@ -40,7 +40,7 @@ fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
         let from = caller.netns.clone();
         std::thread::spawn(move || within(Some(&from), || TcpStream::connect((to, 80)).map(drop)))
     });
-    wait_until(|| connecting(&caller.netns) == 2);
+    WAIT.until("both clients connect", || connecting(&caller.netns) == 2);
 
     back.endpoints.remove(&B);
     one.apply(&[&back]).unwrap();
@@ -104,7 +104,7 @@ fn a_virtual_address_leads_to_all_that_serve() {
     two.stop();
     back.endpoints.remove(&C);
     one.apply(&[&back]).unwrap();
-    wait_until(|| backends() == BTreeSet::from([B.into()]));
+    WAIT.until("one backend is left", || backends() == BTreeSet::from([B.into()]));
     let mut ended = 0;
     for stream in &mut open {
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();

@@ -15,6 +15,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 use rtnetlink::packet_core::NLM_F_ACK;
 use swarm_types::spec::service::Protocol;
+use testkit::{Wait, wanted};
 
 use crate::netlink::route::{self, Link, Pair, RouteSocket};
 use crate::netlink::{Message, Socket, nft};
@@ -23,6 +24,7 @@ use crate::{AttachRequest, Balancer, HostPort, Mode, Net, Options, netns, sysctl
 /// Longest wait for any condition. It is shorter than the interval of the regular comparison, so
 /// that a repair must come from a notification.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const WAIT: Wait = Wait::at_most(TIMEOUT);
 /// How long to wait for an answer that must not come.
 const SHORT: Duration = Duration::from_millis(300);
 
@@ -115,7 +117,9 @@ impl World {
         // The kernel drops packets until both ends of the link are up. Wait for that.
         let reached = || TcpStream::connect_timeout(&(HOST, 9).into(), SHORT).err();
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        within(Some(&path), || while !reached().as_ref().is_some_and(refused) {});
+        within(Some(&path), || {
+            WAIT.until("the link is up", || reached().as_ref().is_some_and(refused))
+        });
         path
     }
 }
@@ -320,27 +324,12 @@ pub(super) fn question(stream: &mut TcpStream) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
 }
 
-/// Waits until `done`.
-pub(super) fn wait_until(done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < TIMEOUT);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-/// Waits until `done` returns true. After a timeout, panics with the last value that it saw.
+/// Waits until `done` returns true, and returns how long that took.
 pub(super) async fn eventually<T: std::fmt::Debug>(
     saw: impl Fn() -> T,
     done: impl Fn(&T) -> bool,
 ) -> Duration {
     let start = Instant::now();
-    loop {
-        let last = saw();
-        if done(&last) {
-            return start.elapsed();
-        }
-        assert!(start.elapsed() < TIMEOUT, "after {TIMEOUT:?} still {last:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    WAIT.eventually("the wanted state", || wanted(saw(), &done)).await;
+    start.elapsed()
 }

@@ -9,7 +9,8 @@ use swarm_types::spec::service::{
 };
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
-use swarm_types::{Change, Config, Meta, ObjectId, Secret, ServiceId, Task, TaskState};
+use swarm_types::{Change, Config, Meta, ObjectId, ServiceId, Task, TaskState};
+use testkit::objects;
 
 use crate::world::World;
 
@@ -121,7 +122,7 @@ fn new_version(world: &mut World, is_secret: bool) -> (ObjectId, Change) {
     let meta = Meta::default();
     if is_secret {
         let (id, spec) = (world.id(), SecretSpec { annotations, ..SecretSpec::default() });
-        let secret = Secret { id, meta, spec, internal: false };
+        let secret = objects::secret(id, spec);
         return (ObjectId::Secret(id), Change::CreateSecret(Box::new(secret)));
     }
     let (id, spec) = (world.id(), ConfigSpec { annotations, ..ConfigSpec::default() });

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use swarm_planner::{Dirty, Observations, Plan, Scope, plan, problems, round};
 use swarm_state::{Applied, Snapshot, State};
-use swarm_types::object::cluster::RootCa;
-use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
+use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::problem::Problem;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::network::NetworkSpec;
-use swarm_types::spec::node::{Availability, NodeSpec};
+use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::{
     EndpointSpec, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
 use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{
-    Change, Cluster, Entry, Group, IdSource, LEVEL, Meta, Network, NetworkId, Node, NodeId,
-    ObserveTask, OpenSession, Refusal, Secret, SecretId, Sensitive, Service, ServiceId, StopNotice,
-    Task, TaskId, TaskState, TaskStatus, Timestamp, defaults,
+    Change, Cluster, Entry, Group, IdSource, LEVEL, Network, NetworkId, NodeId, ObserveTask,
+    OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task, TaskId, TaskState,
+    TaskStatus, Timestamp, defaults,
 };
+use testkit::objects;
 
 /// Maximum number of rounds until the cluster no longer changes.
 const ROUNDS: usize = 120;
@@ -249,21 +249,7 @@ impl World {
 
     /// A READY node with 4 CPUs and 8 GiB of memory.
     pub(crate) fn node(&mut self) -> NodeId {
-        let node = Node {
-            id: self.ids.draw(),
-            meta: Meta::default(),
-            spec: NodeSpec::default(),
-            description: NodeDescription::default(),
-            status: NodeStatus::default(),
-            role: Default::default(),
-            key_fingerprint: Vec::new(),
-            manager_key: Vec::new(),
-            revoked_at: None,
-            session: None,
-            attachments: Vec::new(),
-            volumes: Vec::new(),
-            unreported_since: 0,
-        };
+        let node = objects::node(self.ids.draw(), NodeRole::Worker);
         let id = node.id;
         self.change(Change::CreateNode(Box::new(node)));
         self.up(id);
@@ -275,7 +261,7 @@ impl World {
         let id = self.ids.draw();
         let mut spec = SecretSpec::default();
         spec.annotations.name = format!("key{id}");
-        let secret = Secret { id, meta: Meta::default(), spec, internal: false };
+        let secret = objects::secret(id, spec);
         self.change(Change::CreateSecret(Box::new(secret)));
         id
     }
@@ -296,14 +282,7 @@ impl World {
         let mut spec = NetworkSpec::default();
         spec.annotations.name = format!("n{id}");
         edit(&mut spec);
-        let network = Network {
-            id,
-            meta: Meta::default(),
-            spec,
-            ipam: Vec::new(),
-            vnis: Vec::new(),
-            driver_options: Default::default(),
-        };
+        let network = Network { ipam: Vec::new(), ..Network::new(id, spec) };
         self.change(Change::CreateNetwork(Box::new(network)));
         id
     }
@@ -376,26 +355,9 @@ impl World {
     /// Creates the cluster with these settings.
     pub(crate) fn found_as(&mut self, spec: ClusterSpec) {
         let cluster = Cluster {
-            id: self.ids.draw(),
-            meta: Meta::default(),
             spec,
-            root_ca: RootCa::default(),
-            epoch: 1,
-            level: LEVEL,
             address_pools: vec!["10.0.0.0/8".parse().expect("a subnet")],
-            subnet_size: defaults::SUBNET_SIZE,
-            data_path_port: defaults::DATA_PATH_PORT,
-            vni_base: 4096,
-            data_path_keys: Vec::new(),
-            key_clock: 0,
-            unlock_key: Sensitive::default(),
-            internal_root: None,
-            acme_account: None,
-            backup_key: None,
-            backup_status: None,
-            removed_nodes: Vec::new(),
-            page_sessions: Vec::new(),
-            alerts: Vec::new(),
+            ..objects::cluster(self.ids.draw())
         };
         self.change(Change::CreateCluster(Box::new(cluster)));
     }
@@ -420,15 +382,7 @@ impl World {
             ..ContainerSpec::default()
         }));
         edit(&mut spec);
-        let service = Service {
-            id,
-            meta: Meta::default(),
-            spec,
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        };
+        let service = Service::new(id, spec);
         self.change(Change::CreateService(Box::new(service)));
         id
     }

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use testkit::eventually;
+
 use super::cluster::{Cluster, addr, node};
 use super::damage::copy;
 use super::membership::open_copy;
-use super::{create, eventually, get, sealer, soon};
+use super::{create, get, sealer, soon};
 use crate::types::Member;
 use crate::{Lane, Limits, MembershipError, Options, ProposeError, Raft};
 

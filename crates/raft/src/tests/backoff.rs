@@ -1,7 +1,8 @@
 //! The election timeout after elections of different kinds.
 
+use testkit::eventually;
+
 use super::cluster::Cluster;
-use super::eventually;
 use crate::{ELECTION_TIMEOUT, Limits};
 
 #[tokio::test(flavor = "multi_thread")]

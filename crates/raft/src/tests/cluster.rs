@@ -15,6 +15,7 @@ use swarm_proto::v1::{RaftRequest, RaftResponse, SnapshotPart};
 use swarm_state::{Accepted, Snapshot};
 use swarm_types::{Group, IdSource, NodeId};
 use tempfile::TempDir;
+use testkit::eventually;
 use tokio::sync::mpsc;
 
 use super::{create, sealer, soon};
@@ -317,7 +318,7 @@ impl Cluster {
             let raft = self.rafts[*number].as_ref();
             raft.is_some_and(|it| matches!(*it.leadership().borrow(), Leadership::Leader { .. }))
         };
-        super::eventually("a leader", || some.iter().any(leads)).await;
+        eventually("a leader", || some.iter().any(leads)).await;
         some.iter().copied().find(leads).unwrap_or(some[0])
     }
 

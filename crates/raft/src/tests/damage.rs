@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use testkit::eventually;
 
-use super::{eventually, found, get, options, put, sealer, soon};
+use super::{found, get, options, put, sealer, soon};
 use crate::{Leadership, Limits, Options, Raft};
 
 const ENTRIES: usize = 80;

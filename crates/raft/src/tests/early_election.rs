@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use testkit::eventually;
 use tokio::time::timeout_at;
 
 use super::cluster::Cluster;
-use super::{eventually, soon};
+use super::soon;
 use crate::Limits;
 
 /// A cluster, its leader and its followers.

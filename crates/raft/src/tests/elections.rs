@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use openraft::raft::VoteRequest;
+use testkit::eventually;
 use tonic::Code;
 
 use super::cluster::{Cluster, addr, node, put, write};
-use super::{create, eventually, get, soon};
+use super::{create, get, soon};
 use crate::disk::{Disk, Step, Witness};
 use crate::rpc::message::{put_vote_request, vote_result};
 use crate::rpc::peers::Peers;

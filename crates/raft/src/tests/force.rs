@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
+use testkit::eventually;
+
 use super::cluster::{Cluster, addr, node, put};
 use super::damage::copy;
-use super::{Crash, eventually, get, sealer, soon, until};
+use super::{Crash, get, sealer, soon, until};
 use crate::rpc::Request;
 use crate::rpc::server::RaftService;
 use crate::types::Member;

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swarm_disk::FreeSpace;
 use swarm_types::{Change, Group};
+use testkit::eventually;
 
 use super::cluster::Cluster;
-use super::{create, eventually, found, get, options, put, reopen, soon, until};
+use super::{create, found, get, options, put, reopen, soon, until};
 use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Leadership, Limits, ProposeError, Raft};
 

@@ -7,8 +7,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use swarm_crypto::seal::{Key, Sealer};
+use testkit::eventually;
 
-use super::{create, eventually, found, get, options, put, reopen, sealer, soon};
+use super::{create, found, get, options, put, reopen, sealer, soon};
 use crate::disk::{Disk, Step, Witness};
 use crate::{
     Lane, Leadership, Limits, OpenError, Options, ProposeError, Raft, ReadError, WatchError,

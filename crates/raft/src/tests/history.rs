@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use testkit::eventually;
 use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
@@ -151,10 +152,8 @@ async fn no_acknowledged_write_is_lost_and_no_read_is_old() {
         let what = nemesis(&mut cluster, &running, &mut random).await;
         let before = history.lock().unwrap().acknowledged.len();
         let began = Instant::now();
-        super::eventually("writes go on", || {
-            history.lock().unwrap().acknowledged.len() > before + 60
-        })
-        .await;
+        eventually("writes go on", || history.lock().unwrap().acknowledged.len() > before + 60)
+            .await;
         println!("{what}; writes went on after {:?}", began.elapsed());
         assert!(!clients.is_empty());
     }

@@ -6,10 +6,11 @@ use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use swarm_crypto::seal::{Key, Sealer};
 use tempfile::TempDir;
+use testkit::eventually;
 use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
-use super::{Crash, create, eventually, found, get, options, put, sealer, soon, until};
+use super::{Crash, create, found, get, options, put, sealer, soon, until};
 use crate::types::{LeaderId, LogId, Vote};
 use crate::{Leadership, Limits, OpenError, Options, Raft};
 

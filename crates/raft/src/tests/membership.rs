@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use testkit::eventually;
 use tokio::time::timeout_at;
 
 use super::cluster::{Cluster, addr, node, put};
 use super::damage::copy;
-use super::{create, eventually, get, sealer, soon};
+use super::{create, get, sealer, soon};
 use crate::membership::matched;
 use crate::rpc::{Request, Response};
 use crate::types::{Member, Vote};

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use prometheus::TextEncoder;
+use testkit::eventually;
 
 use super::cluster::Cluster;
-use super::{Crash, create, eventually, options, put, sealer, soon, until};
+use super::{Crash, create, options, put, sealer, soon, until};
 use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Leadership, Limits, Options, ProposeError, Raft};
 

@@ -88,15 +88,6 @@ pub(crate) async fn until<T: Clone + std::fmt::Debug>(
     found.unwrap_or_else(|_| panic!("last seen: {:?}", *watch.borrow()))
 }
 
-/// Polls a condition.
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = soon();
-    while !holds() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 pub(crate) async fn put(raft: &Raft, name: &str, data: &[u8]) -> Accepted {
     raft.propose(Lane::Control, create(name, data), soon()).await.unwrap()
 }

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use testkit::eventually;
+
 use super::damage::copy;
 use super::{create, get, options, put, reopen, sealer, soon, until};
 use crate::disk::{Disk, Step, Witness, parent};
@@ -104,7 +106,7 @@ async fn writes_are_synced_in_order_during_snapshots_and_purges() {
         put(&raft, &format!("config-{number}"), &[7; 2000]).await;
     }
     let purges = |(step, path): &(Step, PathBuf)| *step == Step::Remove && path.ends_with("db");
-    super::eventually("a purge", || recorder.steps().iter().any(purges)).await;
+    eventually("a purge", || recorder.steps().iter().any(purges)).await;
     raft.shutdown().await;
 
     assert_ordered(&recorder.steps());

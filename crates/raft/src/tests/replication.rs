@@ -4,9 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use testkit::eventually;
+
 use super::cluster::Cluster;
 use super::elections::{Gate, leads};
-use super::{Crash, create, eventually, get, soon};
+use super::{Crash, create, get, soon};
 use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Limits};
 

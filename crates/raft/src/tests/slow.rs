@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use testkit::eventually;
+
 use super::cluster::Cluster;
-use super::{eventually, get};
+use super::get;
 use crate::Limits;
 use crate::disk::{Disk, Step, Witness};
 

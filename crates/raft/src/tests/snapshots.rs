@@ -10,12 +10,13 @@ use futures::{FutureExt, StreamExt};
 use swarm_proto::v1::snapshot_part::Part;
 use swarm_proto::v1::{SnapshotOffer, SnapshotPart, SnapshotPiece};
 use swarm_types::Change;
+use testkit::eventually;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::cluster::Cluster;
 use super::key_rotation::rotating;
-use super::{Crash, create, eventually, get, sealer, soon, until};
+use super::{Crash, create, get, sealer, soon, until};
 use crate::disk::{Disk, Step, Witness, parent};
 use crate::log::manifest::ManifestFile;
 use crate::records::{hex, put_snapshot, put_vote};

@@ -10,12 +10,13 @@ use swarm_proto::v1::raft_client::RaftClient;
 use swarm_proto::v1::{RaftRequest, SnapshotPart};
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{IdSource, Timestamp};
+use testkit::eventually;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Server;
 
 use super::cluster::{node, put};
-use super::{create, eventually, get, sealer, soon};
+use super::{create, get, sealer, soon};
 use crate::types::Member;
 use crate::{Dial, Options, Raft, Service};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use swarm_runtime::{
     Error, Exec, ExecConfig, ExecEvent, ProbeEnd, Rights, Signal, Stdin, Terminal, TerminalSize,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-use crate::world::{TIMEOUT, World};
+use crate::world::{TIMEOUT, WAIT, World};
 
 fn sh(script: &str) -> ExecConfig {
     ExecConfig { args: ["/bin/sh", "-c", script].map(String::from).into(), ..ExecConfig::default() }
@@ -50,21 +50,13 @@ async fn run(world: &World, config: &ExecConfig) -> (String, String, u32) {
 
 /// Waits until no FIFO of a command is left, nor a process in the container but its own.
 async fn cleaned(world: &World, marker: &str) {
-    let deadline = Instant::now() + TIMEOUT;
     let left = || world.options.exec_dir.join("host").exists() || runs(marker);
-    while left() {
-        assert!(Instant::now() < deadline, "a command is left behind");
-        sleep(Duration::from_millis(20)).await;
-    }
+    WAIT.eventually("no command is left", || !left()).await;
 }
 
 /// Waits for the shell to become the command that has `marker` among its arguments.
 async fn began(marker: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !runs(marker) {
-        assert!(Instant::now() < deadline, "it never ran");
-        sleep(Duration::from_millis(5)).await;
-    }
+    WAIT.eventually("the command runs", || runs(marker)).await;
 }
 
 /// Whether a process has `marker` among its arguments.

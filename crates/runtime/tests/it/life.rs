@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use swarm_runtime::{ContainerConfig, Error, Privileges, Resources, Signal, Status};
+use testkit::wanted;
 
 use testbed::{Format, Layers, busybox_archive};
 
 use tokio::time::timeout;
 
 use crate::logs::writer;
-use crate::world::{TIMEOUT, World, shell};
+use crate::world::{TIMEOUT, WAIT, World, shell};
 
 #[tokio::test]
 async fn exit_codes_are_exact_and_may_be_asked_twice() {
@@ -156,12 +157,9 @@ async fn cancelled_start_leaves_nothing_behind() {
         world.runtime.remove(&id).await.unwrap();
     }
 
-    let deadline = Instant::now() + TIMEOUT;
-    while (world.holdings() != before || !cgroups(&world).is_empty()) && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    assert_eq!(world.holdings(), before);
-    assert_eq!(cgroups(&world), Vec::<std::path::PathBuf>::new());
+    let clean = (before, Vec::new());
+    let left = || wanted((world.holdings(), cgroups(&world)), |it| *it == clean);
+    WAIT.eventually("nothing is left", left).await;
     assert_eq!(
         std::fs::read_dir(world.tenant.containerd().runc_root().join(world.tenant.namespace()))
             .unwrap()

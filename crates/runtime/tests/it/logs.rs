@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,9 +12,9 @@ use swarm_runtime::{
 };
 use swarm_types::spec::Driver;
 use tokio::net::UdpSocket;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-use crate::world::{TIMEOUT, World, log_writer, shell};
+use crate::world::{TIMEOUT, WAIT, World, log_writer, shell};
 
 const FOLLOW: LogQuery = LogQuery {
     follow: Follow::UntilEnd,
@@ -159,12 +158,8 @@ async fn no_line_is_lost_over_restarts_of_containerd() {
     assert!(got == expected);
     assert_eq!(writer(&world.output_path("steady")), Some(before));
     // The reader stops when the container ends, even if containerd was restarted in between.
-    let end = async {
-        while world.runtime.kill("steady", swarm_runtime::Signal::KILL).await.is_err() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, end).await.unwrap();
+    let end = || world.runtime.kill("steady", swarm_runtime::Signal::KILL);
+    WAIT.retry("containerd takes the signal", end).await;
     assert!(rest(reader).await.is_empty());
 }
 
@@ -200,13 +195,6 @@ fn writer_stops_only_on_signal_from_its_shim() {
         let retained: Vec<u8> = files.flat_map(|file| fs::read(file.path()).unwrap()).collect();
         String::from_utf8_lossy(&retained).into_owned()
     };
-    let until = |what: &str, mut done: Box<dyn FnMut() -> bool + '_>| {
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        while !done() {
-            assert!(std::time::Instant::now() < deadline, "{what}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    };
     fs::create_dir(dir.path().join("log")).unwrap();
     let line = "exec 3<out 4<err 5>ready; exec \"$0\" log-writer log";
     let mut shell = std::process::Command::new("sh");
@@ -215,14 +203,14 @@ fn writer_stops_only_on_signal_from_its_shim() {
     let pid = i32::try_from(child.id()).unwrap();
 
     held.write_all(b"first\n").unwrap();
-    until("the writer writes", Box::new(|| retained().contains("first")));
+    WAIT.until("the writer writes", || retained().contains("first"));
     let stranger = std::process::Command::new("sh").args(["-c", &format!("kill {pid}")]).status();
     assert!(stranger.unwrap().success());
     held.write_all(b"second\n").unwrap();
-    until("the writer writes on", Box::new(|| retained().contains("second")));
+    WAIT.until("the writer writes on", || retained().contains("second"));
     held.write_all(b"rest").unwrap();
     kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
-    until("the writer ends", Box::new(|| child.try_wait().unwrap().is_some()));
+    WAIT.until("the writer ends", || child.try_wait().unwrap().is_some());
 
     assert!(retained().contains("rest"), "{}", retained());
 }
@@ -296,17 +284,10 @@ async fn full_disk_drops_lines_and_reports_count() {
     small.runtime.create(&shell("full", &script)).await.unwrap();
     let pid = small.runtime.start("full").await.unwrap();
     let root = PathBuf::from(format!("/proc/{pid}/root"));
-    let deadline = Instant::now() + TIMEOUT;
-    while !root.join("state").exists() {
-        assert!(Instant::now() < deadline, "a full disk holds the container up");
-        sleep(Duration::from_millis(10)).await;
-    }
+    WAIT.eventually("the container goes on", || root.join("state").exists()).await;
     // Until the log writer has taken all of it, and so has met the full disk.
     let pipe = fs::File::options().write(true).open(format!("/proc/{pid}/fd/1")).unwrap();
-    while rustix::io::ioctl_fionread(&pipe).unwrap() > 0 {
-        assert!(Instant::now() < deadline, "the log writer does not read");
-        sleep(Duration::from_millis(10)).await;
-    }
+    WAIT.eventually("the pipe is empty", || rustix::io::ioctl_fionread(&pipe).unwrap() == 0).await;
     drop(pipe);
 
     fs::remove_file(ballast).unwrap();

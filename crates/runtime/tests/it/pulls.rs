@@ -9,7 +9,7 @@ use swarm_runtime::{Auth, Error, Phase, RegistryError, Spare};
 use testbed::{Config, Format, Image, Layers, busybox};
 
 use crate::mock::{Content, Mock, Reply};
-use crate::world::{TIMEOUT, World};
+use crate::world::{TIMEOUT, WAIT, World};
 
 pub(crate) const OCI: &str = "application/vnd.oci.image.manifest.v1+json";
 
@@ -387,11 +387,7 @@ async fn cancelled_pull_keeps_partial_download() {
         async move { runtime.pull(&name, &Auth::default(), |_| {}).await }
     });
     let has_partial = || world.ctr(&["content", "active"]).contains("swarm-fetch");
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !has_partial() {
-        assert!(tokio::time::Instant::now() < deadline);
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    WAIT.eventually("a part is downloaded", &has_partial).await;
 
     first.abort();
     let _ = first.await;

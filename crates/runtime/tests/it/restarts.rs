@@ -12,12 +12,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use swarm_runtime::{Error, Status};
 use tokio::net::UnixStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::Request;
 use tonic::transport::Endpoint;
 
 use crate::logs::writer;
-use crate::world::{TIMEOUT, World};
+use crate::world::{TIMEOUT, WAIT, World};
 
 #[tokio::test]
 async fn a_restart_of_containerd_ends_no_container() {
@@ -155,11 +155,7 @@ async fn create_task(world: &World, id: &str) {
 }
 
 async fn left_nothing(world: &World, before: &[String]) {
-    let deadline = Instant::now() + TIMEOUT;
-    while shims(world) > 0 && Instant::now() < deadline {
-        sleep(Duration::from_millis(10)).await;
-    }
-    assert_eq!(shims(world), 0);
+    WAIT.eventually("no shim is left", || shims(world) == 0).await;
     assert_eq!(world.holdings(), before);
 }
 

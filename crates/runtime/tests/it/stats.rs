@@ -1,11 +1,9 @@
 //! Reported usage of a container, compared with a known load.
 
-use std::time::Duration;
-
 use swarm_runtime::{ContainerConfig, Error, Resources};
-use tokio::time::{Instant, sleep};
+use testkit::wanted;
 
-use crate::world::{TIMEOUT, World, shell};
+use crate::world::{WAIT, World, shell};
 
 #[tokio::test]
 async fn use_is_counted_while_a_container_runs() {
@@ -21,13 +19,11 @@ async fn use_is_counted_while_a_container_runs() {
     world.output_with("busy", "ready").await;
 
     let first = world.runtime.stats("busy").await.unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    let mut later = first.clone();
-    while later.cpu_ns < first.cpu_ns + 50_000_000 {
-        assert!(Instant::now() < deadline, "{first:?} then {later:?}");
-        sleep(Duration::from_millis(20)).await;
-        later = world.runtime.stats("busy").await.unwrap();
-    }
+    let busy = || async {
+        let stats = world.runtime.stats("busy").await.unwrap();
+        wanted(stats, |it| it.cpu_ns >= first.cpu_ns + 50_000_000)
+    };
+    let later = WAIT.retry("50 ms more of CPU time", busy).await;
 
     assert!(first.memory_bytes > 16 << 20 && first.memory_bytes < 64 << 20, "{first:?}");
     assert_eq!(first.memory_limit_bytes, 64 << 20);

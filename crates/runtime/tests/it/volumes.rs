@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use nix::sys::stat::Mode;
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume};
 use testbed::{Config, Format, Layers, busybox};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::world::{TIMEOUT, World, shell};
+use crate::world::{TIMEOUT, WAIT, World, shell};
 
 fn volume(name: &str, target: &str) -> Mount {
     Mount::Volume {
@@ -296,9 +295,8 @@ async fn a_volume_that_hangs_holds_up_no_other() {
 
     let others = async {
         // Where the image is mounted to fill a volume from it.
-        while !world.dir().join("volumes/.image").exists() {
-            sleep(Duration::from_millis(5)).await;
-        }
+        WAIT.eventually("the image is mounted", || world.dir().join("volumes/.image").exists())
+            .await;
         ran(&world, "other", vec![volume("data", "/data")], "true").await;
         world.runtime.remove("other").await.unwrap();
         world.runtime.remove_volume("data").await.unwrap();

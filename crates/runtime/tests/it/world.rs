@@ -8,10 +8,11 @@ use swarm_runtime::{
     ContainerConfig, ContainerState, Error, Image, Log, LogQuery, Options, Runtime, Status,
 };
 use testbed::{Format, Layers, Tenant, busybox_archive};
-use tokio::time::{Instant, sleep};
+use testkit::{Wait, wanted};
 
 /// Longest wait for anything in these tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WAIT: Wait = Wait::at_most(TIMEOUT).every(Duration::from_millis(10));
 
 pub(crate) struct World {
     pub(crate) runtime: Runtime,
@@ -78,15 +79,13 @@ impl World {
 
     /// Asks until containerd answers, which takes a moment after a restart.
     pub(crate) async fn containers(&self) -> Vec<ContainerState> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        let list = || async {
             match self.runtime.containers().await {
-                Err(Error::Unavailable { .. }) if Instant::now() < deadline => {
-                    sleep(Duration::from_millis(10)).await;
-                }
-                answer => return answer.unwrap(),
+                Err(why @ Error::Unavailable { .. }) => Err(why),
+                answer => Ok(answer.unwrap()),
             }
-        }
+        };
+        WAIT.retry("containerd answers", list).await
     }
 
     pub(crate) async fn status(&self, id: &str) -> Option<Status> {
@@ -96,11 +95,8 @@ impl World {
 
     /// Waits until containerd knows that the container's shim is gone.
     pub(crate) async fn until_lost(&self, id: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        while self.status(id).await != Some(Status::Lost) {
-            assert!(Instant::now() < deadline, "{id}: {:?}", self.status(id).await);
-            sleep(Duration::from_millis(10)).await;
-        }
+        let lost = || async { wanted(self.status(id).await, |it| *it == Some(Status::Lost)) };
+        WAIT.retry(&format!("{id} is lost"), lost).await;
     }
 
     pub(crate) fn output_path(&self, id: &str) -> PathBuf {
@@ -109,15 +105,8 @@ impl World {
 
     /// Waits until the container's output holds `text`.
     pub(crate) async fn output_with(&self, id: &str, text: &str) -> String {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let output = self.output(id).await;
-            if output.contains(text) {
-                return output;
-            }
-            assert!(Instant::now() < deadline, "no {text:?} in {output:?}");
-            sleep(Duration::from_millis(10)).await;
-        }
+        let output = || async { wanted(self.output(id).await, |it| it.contains(text)) };
+        WAIT.retry(&format!("{id} prints {text:?}"), output).await
     }
 
     /// All the container wrote so far, a newline behind each line.

@@ -7,10 +7,12 @@ use swarm_types::object::node::NodeDescription;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::network::NetworkSpec;
-use swarm_types::spec::node::{NodeRole, NodeSpec};
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::{EndpointSpec, PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::*;
+use testkit::objects;
+pub(crate) use testkit::objects::node;
 
 pub(crate) struct World {
     pub(crate) state: State,
@@ -145,38 +147,18 @@ pub(crate) fn publishing(name: &str, mode: PublishMode) -> ServiceSpec {
 }
 
 pub(crate) fn service(id: ServiceId, spec: ServiceSpec) -> Service {
-    let (meta, endpoint) = (Meta::default(), Default::default());
-    Service { id, meta, spec, previous: None, endpoint, update_status: None, job: None }
-}
-
-pub(crate) fn node(id: NodeId, role: NodeRole) -> Node {
-    Node {
-        id,
-        meta: Meta::default(),
-        spec: NodeSpec { role, ..NodeSpec::default() },
-        description: NodeDescription::default(),
-        status: Default::default(),
-        role,
-        key_fingerprint: vec![],
-        manager_key: Vec::new(),
-        revoked_at: None,
-        session: None,
-        attachments: vec![],
-        volumes: Vec::new(),
-        unreported_since: 0,
-    }
+    Service::new(id, spec)
 }
 
 pub(crate) fn network(id: NetworkId, name: &str) -> Network {
     let spec = NetworkSpec { annotations: named(name), ..NetworkSpec::default() };
-    let (meta, driver_options) = (Meta::default(), Default::default());
-    Network { id, meta, spec, ipam: vec![], vnis: vec![], driver_options }
+    Network::new(id, spec)
 }
 
 pub(crate) fn secret(id: SecretId, name: &str) -> Secret {
     let data = Sensitive::new(b"hidden".to_vec());
     let spec = SecretSpec { annotations: named(name), data, ..SecretSpec::default() };
-    Secret { id, meta: Meta::default(), spec, internal: false }
+    objects::secret(id, spec)
 }
 
 pub(crate) fn open(node: NodeId, session: SessionId) -> Change {
@@ -222,28 +204,7 @@ pub(crate) fn end(task: TaskId, state: TaskState) -> Change {
 }
 
 pub(crate) fn cluster(id: ClusterId) -> Cluster {
-    Cluster {
-        id,
-        meta: Meta::default(),
-        spec: Default::default(),
-        root_ca: Default::default(),
-        epoch: 1,
-        level: 1,
-        address_pools: vec![],
-        subnet_size: 24,
-        data_path_port: 4789,
-        vni_base: 4096,
-        data_path_keys: vec![],
-        key_clock: 1,
-        unlock_key: Sensitive::default(),
-        internal_root: None,
-        acme_account: None,
-        backup_key: None,
-        backup_status: None,
-        removed_nodes: vec![],
-        page_sessions: vec![],
-        alerts: vec![],
-    }
+    Cluster { level: 1, key_clock: 1, ..objects::cluster(id) }
 }
 
 pub(crate) fn rollback() -> UpdateStatus {

@@ -355,7 +355,7 @@ async fn rm(args: &Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()>
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use swarm_types::{IdSource, Meta};
+    use swarm_types::IdSource;
 
     use super::*;
     use crate::output::tests::{render_list, render_object};
@@ -401,14 +401,7 @@ mod tests {
     }
 
     fn back() -> Network {
-        Network {
-            id: IdSource::seeded(1).draw(),
-            meta: Meta::default(),
-            spec: create(&["back"]).unwrap(),
-            ipam: Vec::new(),
-            vnis: Vec::new(),
-            driver_options: BTreeMap::new(),
-        }
+        Network::new(IdSource::seeded(1).draw(), create(&["back"]).unwrap())
     }
 
     #[test]

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::object::task::{TaskStatus, Template};
-use swarm_types::spec::node::{NodeRole, NodeSpec};
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{FreshId, IdSource, Meta, Node, Service, Task, TaskState, Timestamp};
+use testkit::objects;
 
 /// A time, in seconds since the epoch.
 pub(crate) fn at(seconds: i64) -> Timestamp {
@@ -29,15 +30,7 @@ pub(crate) fn service(name: &str, seed: u64) -> Service {
     let port = PortConfig { target: 80, published: 8080, ..PortConfig::default() };
     let endpoint =
         swarm_types::object::service::Endpoint { ports: vec![port], ..Default::default() };
-    Service {
-        id: IdSource::seeded(seed).draw(),
-        meta: Meta::default(),
-        spec,
-        previous: None,
-        endpoint,
-        update_status: None,
-        job: None,
-    }
+    Service { endpoint, ..Service::new(IdSource::seeded(seed).draw(), spec) }
 }
 
 /// Port 80 on its node's 8080.
@@ -82,22 +75,12 @@ pub(crate) fn task(service: &Service, slot: u64, seed: u64) -> Task {
 /// A ready manager.
 pub(crate) fn node(hostname: &str, seed: u64) -> Node {
     Node {
-        id: IdSource::seeded(seed).draw(),
-        meta: Meta::default(),
-        spec: NodeSpec { role: NodeRole::Manager, ..NodeSpec::default() },
         description: NodeDescription {
             hostname: hostname.to_owned(),
             engine_version: "0.1.0".to_owned(),
             ..NodeDescription::default()
         },
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-        role: NodeRole::Manager,
-        key_fingerprint: Vec::new(),
-        manager_key: Vec::new(),
-        revoked_at: None,
-        session: None,
-        attachments: Vec::new(),
-        volumes: Vec::new(),
-        unreported_since: 0,
+        ..objects::node(IdSource::seeded(seed).draw(), NodeRole::Manager)
     }
 }

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swarm_transfer::{Baseline, Destination, Folder, Mirror, Progress, Writers};
 use tempfile::TempDir;
@@ -33,14 +33,6 @@ pub(crate) fn new_folder(parent: &Path, name: &str) -> PathBuf {
     let folder = parent.join(name);
     fs::create_dir(&folder).unwrap();
     folder
-}
-
-pub(crate) async fn until(condition: impl Fn() -> bool) {
-    let (start, mut poll) = (Instant::now(), tokio::time::interval(Duration::from_millis(5)));
-    while !condition() {
-        assert!(start.elapsed() < DEADLINE);
-        poll.tick().await;
-    }
 }
 
 /// A source and a target in one temporary folder.

@@ -3,8 +3,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use swarm_transfer::{Error, Writers, frozen};
+use testkit::eventually;
 
-use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers, until};
+use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers};
 
 #[tokio::test]
 async fn frozen_writers_return_to_their_previous_state() {
@@ -63,7 +64,7 @@ async fn frozen_when_dropped_thaws() {
 
         tokio::select! {
             result = frozen::<()>(&writers, DEADLINE * 2, pending()) => panic!("{result:?}"),
-            () = until(|| container.is_frozen()) => {}
+            () = eventually("the container is frozen", || container.is_frozen()) => {}
         }
 
         assert!(!container.is_frozen());
@@ -79,7 +80,7 @@ async fn frozen_during_other_freeze_waits_without_using_its_limit() {
         pending().await
     });
     let second = async {
-        until(|| shared.is_frozen()).await;
+        eventually("the container is frozen", || shared.is_frozen()).await;
         frozen(&writers, limit, async { Ok(shared.is_frozen()) }).await
     };
     let start = std::time::Instant::now();
@@ -104,11 +105,11 @@ async fn watchdog_of_killed_or_stalled_daemon_thaws() {
             let test = "freeze::watchdog_of_killed_or_stalled_daemon_thaws";
             let argument = format!("{} {seconds}", container.child.id());
             let mut daemon = child_process(test, &argument).spawn().unwrap();
-            until(|| container.is_frozen()).await;
+            eventually("the container is frozen", || container.is_frozen()).await;
 
             kill_process(Pid::from_child(&daemon), signal).unwrap();
 
-            until(|| !container.is_frozen()).await;
+            eventually("the container is thawed", || !container.is_frozen()).await;
             daemon.kill().unwrap();
             daemon.wait().unwrap();
         }

@@ -7,11 +7,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use swarm_transfer::{Baseline, Destination, Error, Folder, Mirror, Pass, Progress, Writers};
+use testkit::eventually;
 use tokio::io::DuplexStream;
 
-use crate::fixture::{
-    Container, Disk, Folders, child_argument, child_process, freezers, sh, until,
-};
+use crate::fixture::{Container, Disk, Folders, child_argument, child_process, freezers, sh};
 
 const NO_WRITERS: &Writers = &Writers(Vec::new());
 
@@ -144,7 +143,7 @@ async fn finish_copies_second_mmap_write_of_exited_writer() {
     let mut writer = Container::start(freezers()[0], &mut command);
     let mut input = writer.child.stdin.take().unwrap();
     input.write_all(b"1").unwrap();
-    until(|| fs::read(&file).unwrap() == b"1").await;
+    eventually("the file has the first content", || fs::read(&file).unwrap() == b"1").await;
     let mut mirror = folders.mirror(Baseline::Empty);
     mirror.precopy(&writer.writers()).await.unwrap();
 

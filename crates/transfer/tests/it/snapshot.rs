@@ -3,8 +3,9 @@ use std::process::Command;
 use std::sync::Mutex;
 
 use swarm_transfer::{Error, Progress, Usage, Writers, check_space, snapshot, usage};
+use testkit::eventually;
 
-use crate::fixture::{Container, DEADLINE, Disk, Folders, freezers, sh, until};
+use crate::fixture::{Container, DEADLINE, Disk, Folders, freezers, sh};
 
 fn pairs<const N: usize>(all: [&Folders; N]) -> [(std::path::PathBuf, std::path::PathBuf); N] {
     all.map(|folders| (folders.source.clone(), folders.target.clone()))
@@ -20,7 +21,10 @@ async fn snapshot_of_two_folders_is_of_one_moment() {
         let mut command = Command::new("nice");
         command.args(["sh", "-c", script]).args([&first.source, &second.source]);
         let writer = Container::start(freezers()[0], &mut command);
-        until(|| fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())).await;
+        eventually("the container writes", || {
+            fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())
+        })
+        .await;
         let (events, progress) = (Mutex::new(Vec::new()), Progress::default());
         let on_pause = |is_paused| events.lock().unwrap().push((is_paused, writer.is_frozen()));
 

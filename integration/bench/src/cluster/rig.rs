@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use netns_test::Cluster;
@@ -11,6 +10,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Node, ServiceId, TaskState};
 use testbed::{Format, Layers};
+use testkit::Wait;
 
 use crate::Result;
 
@@ -256,15 +256,6 @@ pub(super) fn signal(pid: u32, signal: &str) -> Result<()> {
 }
 
 /// Looks until there is something.
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Result<T> {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Some(seen) = look() {
-            return Ok(seen);
-        }
-        if Instant::now() > deadline {
-            return Err(format!("not in {} s: {what}", DEADLINE.as_secs()).into());
-        }
-        sleep(PAUSE);
-    }
+fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> Result<T> {
+    Ok(Wait::at_most(DEADLINE).every(PAUSE).try_until(what, look)?)
 }

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use netns_test::{Cluster, get, http_server, resolve};
 use node_test::{Netns, until};
 use swarm_client::{Client, Consistency, TaskFilter};
 use swarm_types::{TaskState, Timestamp};
+use testkit::Wait;
 
 use super::{NODES, Result};
 use crate::Outcome;
@@ -102,14 +103,6 @@ pub(super) fn run(cluster: &Cluster, services: usize) -> Outcome {
 
 /// When something was true first, seen from that network.
 fn first(netns: &Netns, mut look: impl FnMut() -> bool + Send) -> Option<Timestamp> {
-    netns.run(|| {
-        let start = Instant::now();
-        while start.elapsed() < DEADLINE {
-            if look() {
-                return Some(Timestamp::now());
-            }
-            thread::sleep(PAUSE);
-        }
-        None
-    })
+    let wait = Wait::at_most(DEADLINE).every(PAUSE);
+    netns.run(|| wait.try_until("an answer", || look().then(Timestamp::now)).ok())
 }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use regex::{Captures, Regex};
 use serde_json::{Value, json};
+use testkit::Wait;
 
 use crate::case::Case;
 use crate::daemon::Daemon;
@@ -240,16 +241,12 @@ impl<'a> Session<'a> {
 
     /// `TARGET TEXT`: repeats the call until the answer has that text.
     fn until(&mut self, step: &str) -> Answer {
-        let ((target, text), started) = (first_word(step), Instant::now());
-        loop {
-            let answer = self.http(&format!("GET {target}"));
-            let is_found = answer.body.to_string().contains(text);
-            if is_found || started.elapsed() > TIMEOUT {
-                let (call, status) = (format!("until {text}"), i32::from(!is_found));
-                return Answer { call, status, headers: Value::Null, body: Value::Null };
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let (target, text) = first_word(step);
+        let has_text = || self.http(&format!("GET {target}")).body.to_string().contains(text);
+        let found =
+            Wait::at_most(TIMEOUT).every(Duration::from_millis(50)).try_until(text, has_text);
+        let (call, status) = (format!("until {text}"), i32::from(found.is_err()));
+        Answer { call, status, headers: Value::Null, body: Value::Null }
     }
 
     fn shell(&self, case: &str, script: &str) -> Answer {

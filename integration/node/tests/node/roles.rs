@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use node_test::{DEADLINE, Netns, Node, Process, Ran, switch, terms_led, until};
 use testbed::Format;
+use testkit::Wait;
 
 use crate::identity::all_ready;
 use crate::locked::{followed, unlock};
@@ -125,11 +126,7 @@ impl Cluster {
 
 /// Waits for a moment that passes quickly.
 pub(crate) fn catch(what: &str, has_come: impl Fn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !has_come() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    Wait::at_most(DEADLINE).every(POLL_INTERVAL).until(what, has_come);
 }
 
 /// Log line of a manager once its store needs the unlock key.

@@ -7,7 +7,7 @@ use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{TaskState, TaskStatus};
 use tempfile::TempDir;
 use testbed::{Config, Format, Front, Layers, Registry, busybox, busybox_archive};
-use tokio::time::{sleep, timeout};
+use testkit::Wait;
 
 use super::*;
 use crate::assignment::{AppliedIndex, Assignment};
@@ -214,12 +214,8 @@ async fn an_ended_task_keeps_its_exit_code_and_no_process() {
     reporter.reached(runs.id, TaskState::Running).await;
     let failed = reporter.reached(fails.id, TaskState::Complete).await;
 
-    let reaped = async {
-        while world.has_shim(&fails) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(20), reaped).await.expect("its shim stays");
+    let wait = Wait::at_most(Duration::from_secs(20)).every(Duration::from_millis(20));
+    wait.eventually("its shim ends", || !world.has_shim(&fails)).await;
     assert!(world.has_shim(&runs));
     worker.stop().await;
 

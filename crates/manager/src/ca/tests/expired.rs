@@ -5,6 +5,7 @@ use std::time::Duration;
 use swarm_crypto::Credentials;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_state::Snapshot;
+use testkit::eventually;
 use tonic::transport::Channel;
 
 use super::*;
@@ -53,7 +54,7 @@ async fn it_gets_the_next_one_with_the_role_it_has_now_and_is_let_in_with_that()
     promoted.role = NodeRole::Manager;
     many.change(Change::UpdateNode(node, promoted)).await;
     let seat = many.leader().await;
-    crate::testing::many::eventually("it is a manager", || {
+    eventually("it is a manager", || {
         (seat.snapshot().node(&node)?.role == NodeRole::Manager).then_some(())
     })
     .await;

@@ -3,7 +3,7 @@
 use swarm_planner::update_service;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::{Change, Meta, Service, ServiceId, TaskState};
+use swarm_types::{Change, Service, ServiceId, TaskState};
 
 use crate::control::tests::report;
 use crate::testing::World;
@@ -24,15 +24,7 @@ impl Shop {
         let mut spec = ServiceSpec::default();
         "web".clone_into(&mut spec.annotations.name);
         set_image(&mut spec, 1);
-        let service = Service {
-            id,
-            meta: Meta::default(),
-            spec,
-            previous: None,
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-        };
+        let service = Service::new(id, spec);
         world.change(Change::CreateService(Box::new(service))).await;
         Self { world, id }
     }

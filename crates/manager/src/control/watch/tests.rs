@@ -2,11 +2,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
-use swarm_types::object::secret::Secret;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Meta, Sensitive, ServiceId};
+use swarm_types::{Change, Sensitive, ServiceId};
+use testkit::objects;
 use tokio::time::timeout;
 use tonic::Code;
 use v1::ObjectKind as Kind;
@@ -192,7 +192,7 @@ async fn secret_event_omits_the_value() {
     spec.data = Sensitive::new(b"hunter2".to_vec());
     let id = world.ids.draw();
 
-    let secret = Secret { id, meta: Meta::default(), spec, internal: false };
+    let secret = objects::secret(id, spec);
     world.change(Change::CreateSecret(Box::new(secret))).await;
 
     let received = event(&mut events).await;

@@ -9,15 +9,7 @@ use crate::testing::{World, spec};
 
 async fn service(world: &mut World) -> (ServiceId, u64) {
     let id: ServiceId = world.ids.draw();
-    let service = swarm_types::Service {
-        id,
-        meta: swarm_types::Meta::default(),
-        spec: ServiceSpec::try_from(spec("web", 3)).unwrap(),
-        previous: None,
-        endpoint: Default::default(),
-        update_status: None,
-        job: None,
-    };
+    let service = swarm_types::Service::new(id, ServiceSpec::try_from(spec("web", 3)).unwrap());
     world.change(Change::CreateService(Box::new(service))).await;
     let version = world.core.raft.snapshot().service(&id).unwrap().meta.spec_version;
     (id, version)

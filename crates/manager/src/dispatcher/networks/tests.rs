@@ -8,7 +8,7 @@ use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{
-    AssignTask, Change, CreateTask, Meta, NewTemplate, ObserveTask, OpenSession, Reason, Sensitive,
+    AssignTask, Change, CreateTask, NewTemplate, ObserveTask, OpenSession, Reason, Sensitive,
     ServiceId, SessionId, StopNotice, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
@@ -34,15 +34,7 @@ async fn cluster() -> Cluster {
         aliases: vec!["www".to_owned()],
         ..NetworkAttachmentConfig::default()
     }];
-    let service = Service {
-        id: service,
-        meta: Meta::default(),
-        spec,
-        previous: None,
-        endpoint: Default::default(),
-        update_status: None,
-        job: None,
-    };
+    let service = Service::new(service, spec);
     let id = service.id;
     world.change(Change::CreateService(Box::new(service))).await;
     let open = OpenSession {
@@ -63,8 +55,7 @@ fn back(id: NetworkId) -> Network {
     let subnet = "10.0.1.0/24".parse().unwrap();
     let gateway = Some(IpAddr::from([10, 0, 1, 1]));
     let ipam = vec![IpamConfig { subnet, range: None, gateway, reserved: BTreeMap::new() }];
-    let (meta, vnis, driver_options) = (Meta::default(), vec![70_000], BTreeMap::new());
-    Network { id, meta, spec, ipam, vnis, driver_options }
+    Network { ipam, vnis: vec![70_000], ..Network::new(id, spec) }
 }
 
 impl Cluster {

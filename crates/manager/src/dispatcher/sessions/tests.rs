@@ -1,6 +1,8 @@
 use futures::FutureExt;
 use swarm_types::object::node::{NodeSession, NodeStatus};
+use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, IdSource, Timestamp};
+use testkit::objects;
 
 use swarm_types::object::node::NodeState;
 
@@ -103,24 +105,14 @@ fn a_slow_stream_costs_a_bounded_number_of_marks_and_loses_none() {
 
 fn node(id: NodeId, session: SessionId, state: NodeState) -> Node {
     Node {
-        id,
-        meta: Default::default(),
-        spec: Default::default(),
-        description: Default::default(),
         status: NodeStatus { state, ..NodeStatus::default() },
-        role: Default::default(),
-        key_fingerprint: Vec::new(),
-        manager_key: Vec::new(),
-        revoked_at: None,
         session: Some(NodeSession {
             id: session,
             manager: id,
             boot_id: String::new(),
             opened_at: Timestamp(0),
         }),
-        attachments: Vec::new(),
-        volumes: Vec::new(),
-        unreported_since: 0,
+        ..objects::node(id, NodeRole::Worker)
     }
 }
 

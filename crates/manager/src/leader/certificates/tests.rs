@@ -4,13 +4,14 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::process::Stdio;
 use std::sync::Mutex;
 
-use swarm_types::object::service::Endpoint;
 use swarm_types::route::{CERTIFICATE_LABEL, LABEL};
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Secret, Sensitive, Service, ServiceId, proxy};
+use swarm_types::{Sensitive, Service, ServiceId, proxy};
+use testkit::Wait;
+use testkit::objects;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -36,9 +37,7 @@ async fn add_route(world: &mut World, name: &str, labels: &[(&str, &str)]) -> Se
     let (id, mut spec) = (world.ids.draw(), ServiceSpec::default());
     spec.annotations.name = name.to_owned();
     spec.annotations.labels = labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
-    let (meta, endpoint) = (Meta::default(), Endpoint::default());
-    let service =
-        Service { id, meta, spec, previous: None, endpoint, update_status: None, job: None };
+    let service = Service::new(id, spec);
     world.change(Change::CreateService(Box::new(service))).await;
     id
 }
@@ -54,7 +53,7 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
         Sensitive::new(format!("{}{}", own.cert.pem(), own.signing_key.serialize_pem()).into());
     let annotations = Annotations { name: "pem".to_owned(), ..Annotations::default() };
     let spec = SecretSpec { annotations, data, ..SecretSpec::default() };
-    let secret = Secret { id: world.ids.draw(), meta: Meta::default(), spec, internal: false };
+    let secret = objects::secret(world.ids.draw(), spec);
     world.change(Change::CreateSecret(Box::new(secret))).await;
 
     let wiki = add_route(&mut world, "wiki", &[(LABEL, "wiki.internal")]).await;
@@ -128,12 +127,7 @@ async fn start_pebble(tasks: &mut JoinSet<()>, http_port: u16) -> HttpsConfig {
         let status = pebble.wait().await;
         panic!("Pebble in {dir:?} has ended: {status:?}");
     });
-    let listens = async {
-        while tokio::net::TcpStream::connect(address).await.is_err() {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(TIMEOUT, listens).await.expect("Pebble does not listen");
+    Wait::DEFAULT.retry("Pebble listens", || tokio::net::TcpStream::connect(address)).await;
     HttpsConfig {
         acme_email: "ops@example.com".to_owned(),
         acme_server: format!("https://{address}/dir"),

@@ -2,10 +2,11 @@
 
 use futures::future::join_all;
 use swarm_proto::{field, v1};
+use testkit::eventually;
 use tonic::{Code, Status};
 
 use super::*;
-use crate::testing::many::{Many, Seat, eventually, patiently};
+use crate::testing::many::{Many, Seat, patiently};
 
 /// Asks a manager to change the role of a node.
 async fn ask(seat: &Seat, node: NodeId, role: NodeRole) -> Result<(), Status> {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::ResponseCode;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use super::world::{TIMEOUT, World, eventually, host, nft_command, wait_until, within};
+use super::world::{TIMEOUT, WAIT, World, eventually, host, nft_command, within};
 use crate::dns::tests::{add_service, add_task, network};
 use crate::dns::{
     ADDRESS, TaskResolver, ensure_running, keep_running, remove_network, remove_task,
@@ -247,7 +247,7 @@ fn no_query_fails_while_the_daemon_is_killed_and_comes_back() {
                 let now = answers.each_ref().map(|count| count.load(Ordering::Relaxed));
                 let more =
                     |(count, now): (&AtomicU32, u32)| count.load(Ordering::Relaxed) > now + 5;
-                wait_until(|| answers.iter().zip(now).all(more));
+                WAIT.until("both clients get answers", || answers.iter().zip(now).all(more));
             };
             await_more();
             killed.kill().unwrap();
