@@ -52,7 +52,7 @@ fn a_second_attach_changes_nothing_and_a_daemon_that_comes_back_adopts() {
         let net = world.net().await;
         let first = net.attach("task", &request).await.unwrap();
         let again = net.attach("task", &request).await.unwrap();
-        drop(net);
+        world.stop(net).await;
 
         let adopted = world.net().await;
 
@@ -128,7 +128,7 @@ fn a_port_that_a_process_listens_on_is_refused() {
 
 /// Removes everything that a reboot removes: namespaces, links and rules. Leases stay on disk.
 async fn reboot(world: &super::world::World, net: Net) {
-    drop(net);
+    world.stop(net).await;
     crate::netns::remove(&world.netns("task")).unwrap();
     let links = [names::link("task"), "swarm0".to_owned()];
     within(None, move || {

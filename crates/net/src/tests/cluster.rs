@@ -152,6 +152,8 @@ impl Node {
     pub(super) fn stop(&mut self) {
         self.net = None;
         self.runtime = None;
+        // A kill also ends the threads of a repair.
+        netns::await_unused(&self.options.run_dir.join(netns::DIR)).unwrap();
     }
 
     pub(super) fn leave_cluster(&self) {

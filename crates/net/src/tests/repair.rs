@@ -153,7 +153,7 @@ fn correct_state_is_not_rewritten() {
         };
         let before = handles(&mut socket);
 
-        drop(net);
+        world.stop(net).await;
         drop(world.net().await);
 
         assert_eq!(handles(&mut socket), before);

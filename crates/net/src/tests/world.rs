@@ -80,6 +80,14 @@ impl World {
         Net::open(self.options()).await.unwrap()
     }
 
+    /// Ends a daemon's network as the end of its process would. After a mere drop, a repair may go on
+    /// in its thread, and restore rules from the old leases.
+    pub(super) async fn stop(&self, net: Net) {
+        drop(net);
+        let dir = self.options().run_dir.join(netns::DIR);
+        netns::on_thread(move || netns::await_unused(&dir)).await.unwrap();
+    }
+
     pub(super) fn netns(&self, id: &str) -> PathBuf {
         self.options().run_dir.join("netns").join(crate::names::netns(id))
     }
