@@ -25,6 +25,10 @@ const FOLLOW: LogQuery = LogQuery {
     after: None,
 };
 
+async fn next(reader: &mut LogReader) -> Vec<LogLine> {
+    timeout(TIMEOUT, reader.next()).await.expect("no line comes").unwrap().unwrap()
+}
+
 async fn rest(mut reader: LogReader) -> Vec<LogLine> {
     let mut all = Vec::new();
     let read = async {
@@ -132,10 +136,11 @@ async fn any_bytes_and_lines_of_a_megabyte_come_back() {
 #[tokio::test]
 async fn no_line_is_lost_over_restarts_of_containerd() {
     let mut world = World::alone().await;
-    let script = "i=0; while [ $i -lt 3000 ]; do echo $i; i=$((i+1)); \
-        [ $((i % 100)) = 0 ] && sleep 0.02; done; sleep 600";
+    // It writes until the test ends that, so lines are under way during each restart.
+    let script = "trap 'end=1' USR1; i=0; until [ $end ]; do echo $i; i=$((i+1)); \
+        [ $((i % 100)) = 0 ] && sleep 0.02; done; echo end $i; sleep 600";
     world.shell("steady", script).await;
-    world.runtime.start("steady").await.unwrap();
+    let pid = world.runtime.start("steady").await.unwrap();
     let mut reader = world.runtime.logs("steady", &FOLLOW).await.unwrap();
     let before = writer(&world.output_path("steady")).unwrap();
     // Neither is it stopped by what stops services.
@@ -143,19 +148,21 @@ async fn no_line_is_lost_over_restarts_of_containerd() {
         kill(Pid::from_raw(before), signal).unwrap();
     }
 
-    let mut lines = Vec::new();
+    let mut lines = next(&mut reader).await;
     for _ in 0..2 {
         world.tenant.containerd_mut().restart();
-        lines.extend(reader.next().await.unwrap().unwrap());
+        lines.extend(next(&mut reader).await);
     }
-    while lines.len() < 3000 {
-        lines.extend(timeout(TIMEOUT, reader.next()).await.unwrap().unwrap().unwrap());
+    kill(Pid::from_raw(i32::try_from(pid).unwrap()), Signal::SIGUSR1).unwrap();
+    while !lines.last().is_some_and(|line| line.data.starts_with(b"end")) {
+        lines.extend(next(&mut reader).await);
     }
 
-    let expected: Vec<String> = (0..3000).map(|number| number.to_string()).collect();
-    let got: Vec<String> =
-        lines.iter().map(|line| String::from_utf8_lossy(&line.data).into_owned()).collect();
-    assert!(got == expected);
+    let (last, numbers) = lines.split_last().unwrap();
+    assert_eq!(String::from_utf8_lossy(&last.data), format!("end {}", numbers.len()));
+    for (number, line) in numbers.iter().enumerate() {
+        assert_eq!(String::from_utf8_lossy(&line.data), number.to_string());
+    }
     assert_eq!(writer(&world.output_path("steady")), Some(before));
     // The reader stops when the container ends, even if containerd was restarted in between.
     let end = || world.runtime.kill("steady", swarm_runtime::Signal::KILL);
@@ -225,7 +232,7 @@ async fn a_removed_container_takes_its_writer_and_log_along() {
     let pid = writer(&dir).unwrap();
     let small = memory(pid);
     let mut reader = world.runtime.logs("short", &FOLLOW).await.unwrap();
-    assert_eq!(reader.next().await.unwrap().unwrap().len(), 1);
+    assert_eq!(next(&mut reader).await.len(), 1);
 
     world.runtime.remove("short").await.unwrap();
 
