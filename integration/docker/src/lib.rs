@@ -133,20 +133,6 @@ pub fn plugins() -> PathBuf {
     found.unwrap_or_else(|| panic!("docker buildx is missing: run `scripts/test docker`"))
 }
 
-/// Skips a client that cannot be installed.
-///
-/// # Panics
-///
-/// In CI, where all of them can.
-pub fn skip(client: &str) {
-    let why = format!("{client} cannot be installed here");
-    assert!(std::env::var_os("CI").is_none(), "{why}");
-    #[expect(clippy::print_stderr, reason = "a test that does nothing says so")]
-    {
-        eprintln!("skipped: {why}");
-    }
-}
-
 fn parse(answer: &[u8]) -> Answer {
     let end = answer.windows(4).position(|it| it == b"\r\n\r\n").unwrap_or(answer.len());
     let head = String::from_utf8_lossy(&answer[..end]).to_lowercase();

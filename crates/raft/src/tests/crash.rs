@@ -29,8 +29,9 @@ fn settings(dir: &Path) -> Options {
 
 /// The process that is killed. Prints each acknowledged write.
 #[test]
+#[ignore = "no test: `kill_one` starts it"]
 fn victim() {
-    let (Ok(dir), Ok(round)) = (std::env::var(DIR), std::env::var(ROUND)) else { return };
+    let [dir, round] = [DIR, ROUND].map(|name| std::env::var(name).unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let settings = settings(Path::new(&dir));
@@ -55,7 +56,7 @@ fn victim() {
 /// Kills the process some time after its first acknowledgement. Returns all acknowledged writes.
 fn kill_one(dir: &Path, round: u64, random: &mut StdRng) -> BTreeMap<String, u64> {
     let mut victim = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "tests::crash::victim", "--nocapture", "--test-threads=1"])
+        .args(["--ignored", "--exact", "tests::crash::victim", "--nocapture", "--test-threads=1"])
         .env(DIR, dir)
         .env(ROUND, round.to_string())
         .stdout(Stdio::piped())

@@ -224,6 +224,7 @@ async fn process_matches_config() {
     let script = "id -u; id -g; pwd; hostname; echo $A-$B; grep NoNewPrivs /proc/self/status; \
         grep CapBnd /proc/self/status; cat /proc/self/cgroup; cat /sys/fs/cgroup/memory/memory.limit_in_bytes \
         /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/cpu/cpu.cfs_quota_us 2>/dev/null; \
+        (cd /sys/fs/cgroup; cut -d ' ' -f 1 memory.max pids.max cpu.max 2>/dev/null); \
         touch /etc/hosts 2>/dev/null || echo hosts-fixed; echo done";
     let config = ContainerConfig {
         user: "nobody:root".into(),
@@ -250,11 +251,12 @@ async fn process_matches_config() {
     assert_eq!(lines[5], "NoNewPrivs:\t1");
     assert_eq!(lines[6], "CapBnd:\t00000000a80425fb");
     assert!(lines.contains(&"hosts-fixed"), "{output}");
+    for limit in ["67108864", "20", "50000"] {
+        assert!(lines.contains(&limit), "{limit} in {output}");
+    }
+    // With cgroup v2, the container's cgroup namespace hides the path.
     if std::path::Path::new("/sys/fs/cgroup/memory").exists() {
         assert!(output.contains(&format!("{}/told", world.tenant.cgroup_parent())), "{output}");
-        for limit in ["67108864", "20", "50000"] {
-            assert!(lines.contains(&limit), "{limit} in {output}");
-        }
     }
     let found = world.containers().await;
     assert_eq!(found[0].labels, config.labels);

@@ -238,26 +238,28 @@ async fn a_network_namespace_is_joined() {
 #[tokio::test]
 async fn memory_and_swap_are_bound_as_asked() {
     let world = World::with_busybox().await;
-    let memory = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes");
-    if !memory.exists() {
-        return;
-    }
+    let is_v1 = Path::new("/sys/fs/cgroup/memory").exists();
     let resources = Resources {
         memory_bytes: 32 << 20,
         swap_bytes: Some(48 << 20),
-        swappiness: Some(7),
+        swappiness: is_v1.then_some(7),
         ..Resources::default()
     };
     let config = ContainerConfig { resources, ..shell("bounded", "sleep 600") };
     world.runtime.create(&config).await.unwrap();
     world.runtime.start("bounded").await.unwrap();
 
+    let expected: &[(&str, u32)] = if is_v1 {
+        &[("limit_in_bytes", 32 << 20), ("memsw.limit_in_bytes", 48 << 20), ("swappiness", 7)]
+    } else {
+        &[("max", 32 << 20), ("swap.max", 16 << 20)]
+    };
     let cgroups = world.tenant.cgroups("bounded");
-    let cgroup = cgroups.iter().find(|dir| dir.starts_with("/sys/fs/cgroup/memory")).unwrap();
-    let read = |file: &str| std::fs::read_to_string(cgroup.join(file)).unwrap().trim().to_owned();
-    assert_eq!(read("memory.limit_in_bytes"), (32 << 20).to_string());
-    assert_eq!(read("memory.memsw.limit_in_bytes"), (48 << 20).to_string());
-    assert_eq!(read("memory.swappiness"), "7");
+    for (name, value) in expected {
+        let mut files = cgroups.iter().map(|dir| dir.join(format!("memory.{name}")));
+        let found = files.find_map(|file| std::fs::read_to_string(file).ok());
+        assert_eq!(found, Some(format!("{value}\n")), "{name}");
+    }
 }
 
 #[tokio::test]

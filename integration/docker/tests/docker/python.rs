@@ -4,39 +4,36 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use docker_test::{Docker, skip};
+use docker_test::Docker;
 use node_test::{Node, Ran};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
 
-/// Programs of a Python that has these packages, made once below the target folder; `None` where PyPI is out
-/// of reach.
-pub(crate) fn programs(packages: &[&str]) -> Option<PathBuf> {
+/// Programs of a Python that has these packages, made once below the target folder.
+pub(crate) fn programs(packages: &[&str]) -> PathBuf {
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
     let (programs, made) = (venv.join("bin"), venv.join("made"));
-    let runs = |command: &mut Command| command.output().is_ok_and(|it| it.status.success());
     if !made.exists() {
         // A pip of its own would take longer to install than the packages.
         let mut install = Command::new("python3");
         install.args(["-m", "pip", "--python"]).arg(programs.join("python"));
         install.args(["install", "--quiet", "--no-compile", "--disable-pip-version-check"]);
-        let is_made =
-            runs(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&venv))
-                && runs(install.args(packages));
-        if !is_made {
-            return None;
-        }
+        must_run(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&venv));
+        must_run(install.args(packages));
         fs::write(&made, "").unwrap();
     }
-    Some(programs)
+    programs
+}
+
+/// Runs a step of an installation.
+pub(crate) fn must_run(command: &mut Command) {
+    let output = command.output().unwrap_or_else(|why| panic!("{command:?}: {why}"));
+    let _ = Ran::new(format!("{command:?}"), &output).ok();
 }
 
 #[test]
 fn scripts_and_playbooks_drive_a_swarm() {
-    let Some(programs) = programs(&["docker", "ansible"]) else {
-        skip("docker-py");
-        return;
-    };
+    let programs = programs(&["docker", "ansible"]);
     let node = Node::ready();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-use docker_test::{Docker, skip};
+use docker_test::Docker;
 use node_test::{Node, Ran};
 
 use crate::{python, redis};
@@ -35,24 +35,16 @@ fn test_suites_get_a_database() {
     };
 
     thread::scope(|scope| {
-        scope.spawn(|| match programs {
-            Some(programs) => suite(Command::new(programs.join("python")), "database.py"),
-            None => skip("Testcontainers for Python"),
-        });
-        match modules {
-            Some(modules) => {
-                let mut program = Command::new("node");
-                program.env("NODE_PATH", modules);
-                suite(program, "database.js");
-            }
-            None => skip("Testcontainers for Node.js"),
-        }
+        scope.spawn(|| suite(Command::new(programs.join("python")), "database.py"));
+        let mut program = Command::new("node");
+        program.env("NODE_PATH", modules);
+        suite(program, "database.js");
     });
     assert_eq!(docker.run(&["ps", "-aq"]).ok(), "");
 }
 
-/// The folder with the modules for Node.js, made once below the target folder; `None` without npm.
-fn modules() -> Option<PathBuf> {
+/// The folder with the modules for Node.js, made once below the target folder.
+fn modules() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(MODULE);
     let modules = folder.join("node_modules");
     if !modules.join("testcontainers").exists() {
@@ -60,10 +52,7 @@ fn modules() -> Option<PathBuf> {
         install.args(["install", "--silent", "--no-audit", "--no-fund"]);
         // The scripts compile optional parts of an SSH client.
         install.args(["--ignore-scripts", "--omit=optional", "--prefix"]);
-        let installed = install.arg(&folder).arg(MODULE).output();
-        if !installed.is_ok_and(|it| it.status.success()) {
-            return None;
-        }
+        python::must_run(install.arg(&folder).arg(MODULE));
     }
-    Some(modules)
+    modules
 }
