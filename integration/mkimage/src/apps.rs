@@ -56,9 +56,18 @@ impl App {
     ///
     /// [`Error::Program`] when the packages cannot be had.
     pub fn image(self, name: &str, layers: Layers) -> Result<Image, Error> {
+        Image::build(name, &self.config(), self.trees()?, layers)
+    }
+
+    /// The layers of its image.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Program`] when the packages cannot be had.
+    pub fn trees(self) -> Result<Vec<Tree>, Error> {
         let packages = Tree::from_packages(&closure(self.packages())?, self.installed())?;
         let shell = Tree::from_package("busybox-static")?;
-        Image::build(name, &self.config(), vec![shell, packages, self.files()], layers)
+        Ok(vec![shell, packages, self.files()])
     }
 
     const fn packages(self) -> &'static [&'static str] {
@@ -125,7 +134,9 @@ impl App {
         files
     }
 
-    fn config(self) -> Config {
+    /// The process settings of its image.
+    #[must_use]
+    pub fn config(self) -> Config {
         let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
         match self {
             Self::Redis => Config {

@@ -297,8 +297,8 @@ impl Cluster {
         })
     }
 
-    /// Keeps the nodes' logs for who looks into a failure.
-    fn keep_logs(&self) {
+    /// Copies the logs of the nodes to a folder that outlives the cluster, and prints its path.
+    pub fn keep_logs(&self) {
         let logs_dir = Path::new(FAILED_LOGS_DIR).join(&self.name);
         for node in fs::read_dir(self.dir()).into_iter().flatten().flatten() {
             let to = logs_dir.join(node.file_name());

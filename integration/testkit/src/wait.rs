@@ -103,11 +103,20 @@ impl Wait {
         what: &str,
         mut look: impl FnMut() -> O,
     ) -> Result<O::Found, String> {
+        self.poll(|| look().found()).map_err(|seen| self.timed_out(what, &seen))
+    }
+
+    /// Blocks the thread until `look` succeeds.
+    ///
+    /// # Errors
+    ///
+    /// The last error of `look`, after the deadline.
+    pub fn poll<T, E>(self, mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
         let start = Instant::now();
         loop {
-            match look().found() {
+            match look() {
                 Ok(found) => return Ok(found),
-                Err(seen) => std::thread::sleep(self.pause(start, what, &seen)?),
+                Err(seen) => std::thread::sleep(self.pause(start).ok_or(seen)?),
             }
         }
     }
@@ -131,17 +140,20 @@ impl Wait {
         loop {
             let pause = match call().await.found() {
                 Ok(found) => return found,
-                Err(seen) => self.pause(start, what, &seen),
+                Err(seen) => self.pause(start).ok_or_else(|| self.timed_out(what, &seen)),
             };
             tokio::time::sleep(pause.unwrap_or_else(|why| panic!("{why}"))).await;
         }
     }
 
-    fn pause(self, start: Instant, what: &str, seen: &str) -> Result<Duration, String> {
-        if start.elapsed() > self.timeout {
-            return Err(format!("not within {:?}: {what}; last seen: {seen}", self.timeout));
-        }
-        Ok((start.elapsed() / 16).clamp(self.min_pause, self.max_pause))
+    /// `None` after the deadline.
+    fn pause(self, start: Instant) -> Option<Duration> {
+        let elapsed = start.elapsed();
+        (elapsed <= self.timeout).then(|| (elapsed / 16).clamp(self.min_pause, self.max_pause))
+    }
+
+    fn timed_out(self, what: &str, seen: &str) -> String {
+        format!("not within {:?}: {what}; last seen: {seen}", self.timeout)
     }
 }
 

@@ -9,8 +9,8 @@ use netns_test::{Cluster, Database, Disk, FileSystem, Repository};
 use node_test::{Ran, until};
 use serde_json::Value;
 
-use crate::cut::Cut;
-use crate::ledger::{ENGINES, Ledger, Tokens, assert_contains};
+use super::cut::Cut;
+use super::ledger::{ENGINES, Ledger, Tokens, assert_contains};
 
 /// Copies take both paths: w1 has no reflinks, w2 has them.
 const WORKERS: [(&str, FileSystem); 2] = [("w1", FileSystem::Ext4), ("w2", FileSystem::Xfs)];

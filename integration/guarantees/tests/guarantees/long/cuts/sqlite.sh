@@ -1,5 +1,7 @@
+# shellcheck shell=sh
 # The task of the service `lite`: one connection to SQLite in WAL mode with mmap, which logs each
 # acknowledged insert. A trigger books the amount of each insert on an account.
+# shellcheck source=integration/netns/src/database/guard.sh
 . /witness/guard.sh
 guard lite /data/db
 [ -e /data/db ] || sqlite3 /data/db "

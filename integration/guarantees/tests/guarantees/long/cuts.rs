@@ -4,8 +4,6 @@
 //! the databases and their copies with what clients have seen ([`ledger`]). A power cut ends all
 //! processes of a node, but loses no page cache: the tests on virtual machines do that.
 
-#![cfg(test)]
-
 mod cut;
 mod ledger;
 mod rig;
@@ -18,12 +16,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::setting;
 use cut::{Cut, Fault};
 use rig::{Operation, Rig};
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
 
 /// Set by `SWARM_VOLUME_SEED` and `SWARM_VOLUME_CUTS`.
 #[test]

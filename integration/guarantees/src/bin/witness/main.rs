@@ -1,0 +1,112 @@
+//! The application that the judge deploys. It reports to the address in the file `/judge`.
+
+mod store;
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::process::ExitCode;
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use guarantees::{Mode, PORT, Release, Reply, Report};
+use nix::sys::signal::{SigSet, Signal};
+
+use store::Store;
+
+const TICK: Duration = Duration::from_millis(250);
+/// The delay of [`Mode::Slow`] and of [`Mode::CrashLate`].
+const DELAY: Duration = Duration::from_secs(4);
+/// For each connect and each read.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn main() -> io::Result<ExitCode> {
+    // Blocked in all threads, so that they arrive at the thread that waits.
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    signals.thread_block()?;
+    let stop = thread::spawn(move || signals.wait());
+
+    let release = release()?;
+    let id = report(&Report::Started(release.clone()))?.id;
+    let code = run(id, &release, || stop.is_finished())?;
+    // The task may have lost its network by now.
+    let _ = report(&Report::Exited(id, code));
+    Ok(code.into())
+}
+
+fn release() -> io::Result<Release> {
+    let variable = |name| env::var(name).unwrap_or_default();
+    let file = |path| fs::read_to_string(path).unwrap_or_default();
+    Ok(Release {
+        stack: variable("PROJECT"),
+        service: variable("SERVICE"),
+        image: file("/image").parse().map_err(io::Error::other)?,
+        source: file("/source"),
+        value: variable("VALUE"),
+        secret: file("/run/secrets/key"),
+        store: variable("STORE"),
+        mode: Mode::parse(&variable("MODE")).ok_or_else(|| io::Error::other("unknown MODE"))?,
+    })
+}
+
+/// Returns the exit code.
+fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Result<u8> {
+    match release.mode {
+        Mode::Crash => return Ok(1),
+        Mode::Complete => return Ok(0),
+        Mode::Slow => sleep(DELAY),
+        _ => {}
+    }
+    let mut store = None;
+    if !release.store.is_empty() {
+        let (opened, found) = Store::open(id, release.image)?;
+        report(&Report::Opened(id, found))?;
+        store = Some(opened);
+    }
+    let append = || store.as_ref().map_or(Ok(0), Store::append);
+    if release.mode == Mode::CrashAfterWrite {
+        return append().map(|_| 1);
+    }
+    listen(release)?;
+    let (start, mut acknowledged) = (Instant::now(), 0);
+    while !is_stopped() {
+        let rows = append()?;
+        if rows < std::mem::replace(&mut acknowledged, rows) {
+            report(&Report::LostRows(id))?;
+        }
+        let must_crash = report(&Report::Serving(id, rows)).is_ok_and(|it| it.crash);
+        if must_crash || (release.mode == Mode::CrashLate && start.elapsed() > DELAY) {
+            return Ok(1);
+        }
+        sleep(TICK);
+    }
+    Ok(if release.mode == Mode::ExitZero { 0 } else { 143 })
+}
+
+/// Answers HTTP requests until the process exits.
+fn listen(release: &Release) -> io::Result<()> {
+    let port = PORT + u16::from(release.mode == Mode::OtherPort);
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    // Several packets, so that a wrong MTU shows.
+    let page = format!("{:4000}", serde_json::to_string(release)?);
+    let length = page.len();
+    let answer =
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{page}");
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.set_read_timeout(Some(TIMEOUT));
+            if BufReader::new(&stream).lines().map_while(Result::ok).any(|it| it.is_empty()) {
+                let _ = stream.write_all(answer.as_bytes());
+            }
+        }
+    });
+    Ok(())
+}
+
+fn report(report: &Report) -> io::Result<Reply> {
+    let judge = fs::read_to_string("/judge")?.parse().map_err(io::Error::other)?;
+    let mut stream = TcpStream::connect_timeout(&judge, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all((serde_json::to_string(report)? + "\n").as_bytes())?;
+    Ok(serde_json::from_reader(BufReader::new(stream))?)
+}

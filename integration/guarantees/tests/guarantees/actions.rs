@@ -1,0 +1,135 @@
+//! What the operator draws from: templates of steps, separated by `; `.
+//!
+//! `{a|b}` is one of its parts. `{name}` is a variable of `Operator::variable`, with one value for the
+//! whole action. An action is skipped if a variable has no value, such as `{volume}` in a stack
+//! without one. `{on-host}` and `{by-swarm}` are only such conditions on the user.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use crate::operator::draw;
+use crate::script::Step;
+
+/// A user keeps to one of these. Most use `swarm up`.
+pub(crate) const DEPLOYS: [&str; 5] = [
+    "swarm up --progress-deadline 20s",
+    "swarm up --progress-deadline 20s",
+    "swarm up --progress-deadline 20s",
+    "swarm stack deploy -c compose.yaml --progress-deadline 20s STACK",
+    "interrupt=30000ms docker stack deploy -c compose.yaml --detach=false STACK",
+];
+
+pub(crate) const STACK_ACTIONS: &[&str] = &[
+    // Edits of the files.
+    "{deploy} {|--prune}",
+    "{any-deploy}",
+    "set {service} value={n}; {deploy-without-build}",
+    "set {service} secret={n}; {deploy}",
+    "set {service} image={image} mode={serve|slow|exit-zero}; {deploy}",
+    "set {service} image={image} mode={crash|crash-after-write|crash-late|other-port}; {deploy}; set {service} mode=serve",
+    "set {service} mode={crash|crash-late}; {deploy}; {deploy}; set {service} mode=serve",
+    "set worker{n} mode={serve|slow}; {deploy}",
+    "remove {removable}; {deploy} {|--prune}",
+    "rename {service} app{n}; {deploy} {|--prune}; {deploy} --prune",
+    "set {stateful} mount=disk{n}; {deploy}",
+    "set {stateless} port={port}; {deploy}",
+    "set {stateless} replicas={1|2|3}; {deploy}",
+    "set {service} restart={any|on-failure} attempts={|1|3} order={stop-first|start-first} check={|10s}; {deploy}",
+    "set {service} network=net{n}; {deploy}",
+    "set {service} label={misspelled}=20s; {deploy}; set {service} label=",
+    "{by-swarm}set migrate restart=none mode={complete|complete|crash} value={n}; set {service} value={n}; {deploy}; set migrate mode=complete",
+    "{on-host}set {stateless} build={copy|bind} source={n}; {deploy-without-build} --build",
+    "set {built} source={n}; {deploy}",
+    "swarm secret create --label com.docker.stack.namespace=STACK STACK_external external.secret; set {service} secret=external; {deploy}; {swarm down|docker stack rm STACK|swarm stack forget STACK}; {deploy}",
+    // Stacks.
+    "{by-swarm}set {service} value={n} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
+    "swarm stack rollback --progress-deadline 20s STACK",
+    "swarm stack forget STACK",
+    "{swarm down|swarm stack rm STACK|docker stack rm STACK}; {deploy}",
+    // Services.
+    "{swarm service update --timeout 30s|interrupt=30000ms docker service update} --env-add VALUE={n} STACK_{service}",
+    "{swarm service update --timeout 30s|interrupt=30000ms docker service update} --image {image} --env-add MODE={serve|crash|crash-after-write} --update-failure-action {rollback|rollback|pause} STACK_{service}",
+    "swarm service update --timeout 30s --force STACK_{service}",
+    "{swarm service scale --timeout 30s|interrupt=30000ms docker service scale} STACK_{service}={0|1|2|2}",
+    "{swarm service rollback --timeout 30s|interrupt=30000ms docker service rollback} STACK_{service}",
+    "{swarm|docker} service rm STACK_{service}; {deploy}",
+    "swarm service create --timeout 30s --name STACK_extra{n} --label com.docker.stack.namespace=STACK -e PROJECT=STACK -e SERVICE=extra{n} -e MODE=serve witness:1",
+    "{swarm|docker} service create --detach --name STACK_extra{n} --label com.docker.stack.namespace=STACK -e PROJECT=STACK -e SERVICE=extra{n} -e MODE=serve -e STORE={volume} --mount source={volume},target=/data {image}",
+    "swarm task restart STACK_{service}.1",
+    "interrupt=6000ms swarm run --like STACK_{service} {|/witness|true}",
+    "crash {service}",
+    "set {service} attempts={1|3}; {deploy}; crash {service}; crash {service}",
+    "deployer {swarm|docker} service {rm|rollback --detach|update --detach --force} {other-stack}_db",
+    // What services refer to.
+    "swarm secret rotate --timeout 30s STACK_{service} external.secret",
+    "{swarm|docker} secret rm STACK_{service}",
+    "{swarm|docker} network rm STACK_default",
+    "swarm network create --driver overlay --label com.docker.stack.namespace=STACK STACK_net{n}; swarm service update --timeout 30s --network-add STACK_net{n} STACK_{service}; swarm service update --timeout 30s --network-rm STACK_net{n} STACK_{service}; {swarm|docker} network rm STACK_net{n}; swarm service rollback --timeout 30s STACK_{service}",
+    // Volumes. Their commands wait for the services without a limit.
+    "interrupt=40000ms swarm volume move {volume}",
+    "interrupt=40000ms swarm volume backup {volume}",
+    "interrupt=40000ms swarm volume backup {volume}; interrupt=40000ms swarm volume restore {volume}",
+    "swarm volume update --label-add swarm.volume.standby=10s {volume}; set {service} value={n}; {deploy}; interrupt=40000ms swarm volume failover {volume}",
+    "swarm volume {move|backup} --detach {volume}; swarm volume cancel {volume}",
+    "interrupt=40000ms swarm volume reset --force {volume}",
+    "{swarm|docker} volume rm {volume}",
+];
+
+/// `WORK` is a round of each user's actions, and `WORK ONCE` a short one. All users run the action
+/// after `ALL:`.
+pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
+    "WORK; {kill-daemon|kill-containerd|power-off|shutdown} {node}; heal",
+    "WORK; {kill-daemon|power-off|shutdown|partition|drain} {spare-node}; WORK ONCE; heal",
+    "WORK; ALL: swarm volume {move|backup} --detach {volume}; {kill-daemon|kill-containerd|power-off} {node}; heal",
+    "WORK; ALL: set {service} image={image}; ALL: {deploy} --detach; {kill-daemon|power-off} {node}; heal",
+    "WORK; shutdown {each-node}; heal",
+    "WORK; power-off {each-node}; heal",
+    "WORK; swarm {image|network|volume} prune --force",
+    "WORK; swarm node lead {node}",
+    "save-state; WORK; restore-state; heal",
+    "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill; ALL: interrupt=60000ms swarm volume restore {volume}",
+];
+
+/// The commands without subcommands, by `--help`.
+fn commands(path: &str) -> Vec<String> {
+    let output =
+        Command::new(node_test::program()).args(path.split_whitespace()).arg("--help").output();
+    let help = String::from_utf8(output.unwrap().stdout).unwrap();
+    let sections = help
+        .split("\n\n")
+        .filter(|it| it.lines().next().is_some_and(|it| it.ends_with("ommands:")));
+    let names =
+        sections.flat_map(str::lines).filter_map(|it| it.strip_prefix("  ")?.split(' ').next());
+    let below: Vec<_> = names
+        .filter(|it| !["", "help"].contains(it))
+        .flat_map(|it| commands(&format!("{path} {it}")))
+        .collect();
+    if below.is_empty() { vec![path.trim().into()] } else { below }
+}
+
+#[test]
+fn each_command_is_drawn_or_excused() {
+    let steps: Vec<_> = (0..100).flat_map(|seed| draw(seed).steps).collect();
+    let drawn: BTreeSet<_> = steps
+        .iter()
+        .filter_map(Step::command)
+        .filter(|it| it.has("swarm"))
+        .map(|it| it.name())
+        .collect();
+    let lines = include_str!("../../not-drawn.txt")
+        .lines()
+        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let excused = lines.flat_map(|it| it.split_once(": ").expect("COMMANDS: REASON").0.split(", "));
+    let excused: BTreeSet<_> = excused.map(String::from).collect();
+
+    let all = BTreeSet::from_iter(commands(""));
+
+    let not_drawn = &all - &drawn;
+    assert_eq!(
+        &not_drawn - &excused,
+        BTreeSet::new(),
+        "add an action, or a reason to not-drawn.txt"
+    );
+    assert_eq!(&excused - &not_drawn, BTreeSet::new(), "remove these from not-drawn.txt");
+    assert_eq!(&drawn - &all, BTreeSet::new(), "the program lacks these commands");
+}

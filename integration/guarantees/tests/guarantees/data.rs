@@ -1,0 +1,197 @@
+//! G1 to G3: compares what each witness found in its store with what earlier ones acknowledged.
+//!
+//! The checks are pure. A command can excuse a loss, a second writer or an older image, but only by
+//! asking for it or by a warning in its output.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use guarantees::{Found, Rows};
+
+use crate::project::{image_number, is_folder};
+use crate::stack::Event;
+use crate::violation::{Verdict, Violation};
+use crate::witnesses::Witness;
+
+/// Judges the whole history of one stack. Both lists are in the order of their starts.
+/// `of_drills` has the ids of the stack's witnesses on spare hosts.
+pub(crate) fn check(witnesses: &[Witness], events: &[Event], of_drills: &[usize]) -> Verdict {
+    let stores: BTreeSet<_> = witnesses.iter().map(|it| it.release.store.as_str()).collect();
+    for store in stores {
+        let mut ledger = Ledger {
+            witnesses,
+            of_drills,
+            limits: Rows::new(),
+            used: BTreeSet::new(),
+            previous: None,
+        };
+        for witness in witnesses.iter().filter(|it| it.release.store == store) {
+            let Some(found) = &witness.found else { continue };
+            if witness.has_lost_rows {
+                return Err(Violation::new(
+                    "G1/rows-lost",
+                    format!("{store} shrank under witness {}", witness.id),
+                ));
+            }
+            let events = &events[..events.partition_point(|it| it.start < witness.started)];
+            ledger.check_rows(witness, found, events)?;
+            if !is_folder(store) {
+                check_writer(witness, found, events)?;
+                check_image(witness, found, events)?;
+            }
+            ledger.previous = Some(witness);
+        }
+    }
+    Ok(())
+}
+
+/// The rows that one store must have.
+struct Ledger<'a> {
+    witnesses: &'a [Witness],
+    of_drills: &'a [usize],
+    /// The rows that remain of each writer after an excused loss.
+    limits: Rows,
+    /// The starts of the commands that have excused a loss. Each excuses only one.
+    used: BTreeSet<Instant>,
+    previous: Option<&'a Witness>,
+}
+
+impl Ledger<'_> {
+    fn check_rows(&mut self, witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
+        let store = &witness.release.store;
+        let is_own =
+            |id: &usize| self.witnesses.iter().any(|it| it.id == *id && it.release.store == *store);
+        if let Some(id) = found.rows.keys().find(|id| !is_own(id)) {
+            let evidence = format!("{store} has rows of witness {id}, which never mounted it");
+            return Err(Violation::new("G3/foreign-rows", evidence)
+                .tag_if(self.of_drills.contains(id), "drill"));
+        }
+        let limited =
+            |(id, rows): (&usize, &usize)| (*id, *rows.min(self.limits.get(id).unwrap_or(rows)));
+        let required = witness.earlier_rows.iter().filter(|it| is_own(it.0)).map(limited).collect();
+        let lost = missing(&found.rows, &required);
+        let has_moved =
+            self.witnesses.iter().any(|it| it.release.store == *store && it.host != witness.host);
+        // Docker's rules let a task leave its folder, because the folder may be shared storage.
+        let may_move =
+            is_folder(store) && events.iter().any(|it| it.name == "stack deploy" && !it.is_refused);
+        if lost == 0 || (has_moved && may_move) {
+            return Ok(());
+        }
+        let evidence = |lost| {
+            format!(
+                "{store} on {} lacks {lost} rows at the start of witness {}",
+                witness.host, witness.id
+            )
+        };
+        let is_pending = |it: &&Event| {
+            let is_over = it.code.is_some()
+                && !it.command.has("--detach")
+                && self.previous.is_some_and(|last| last.started > it.end);
+            it.may_discard(store) && !is_over && !self.used.contains(&it.start)
+        };
+        let excuses: Vec<_> = events.iter().filter(is_pending).collect();
+        let Some(excuse) = excuses.first() else {
+            let violation = Violation::new("G1/rows-lost", evidence(lost));
+            return Err(violation.tag_if(is_folder(store), "folder").tag_if(has_moved, "moved"));
+        };
+        if found.rows.is_empty()
+            && self.limits.is_empty()
+            && excuses.iter().all(|it| it.name == "volume failover")
+        {
+            return Err(Violation::new("G3/standby-empty", evidence(lost)));
+        }
+        if excuses.iter().all(|it| it.name == "volume restore") {
+            let lost = missing(&found.rows, &saved_rows(store, excuse.start, events));
+            if lost > 0 {
+                return Err(Violation::new("G3/backup-incomplete", evidence(lost)));
+            }
+        }
+        self.used.insert(excuse.start);
+        self.limits =
+            required.keys().map(|id| (*id, found.rows.get(id).copied().unwrap_or(0))).collect();
+        Ok(())
+    }
+}
+
+fn missing(found: &Rows, required: &Rows) -> usize {
+    required.iter().map(|(id, rows)| rows.saturating_sub(found.get(id).copied().unwrap_or(0))).sum()
+}
+
+/// The rows that the newest backup before a restore must have.
+fn saved_rows(store: &str, restore: Instant, events: &[Event]) -> Rows {
+    let is_backup =
+        |it: &&Event| it.name == "volume backup" && it.command.has(store) && it.start < restore;
+    let mut common: Option<Rows> = None;
+    // A backup that has not reported success may or may not be the newest one.
+    for backup in events.iter().rev().filter(is_backup) {
+        let mut rows = BTreeMap::new();
+        if let Some(writer) = backup.before.iter().rfind(|it| it.release.store == store) {
+            rows.extend(writer.found.iter().flat_map(|it| it.rows.clone()));
+            rows.insert(writer.id, writer.acknowledged);
+        }
+        for (id, count) in common.get_or_insert_with(|| rows.clone()) {
+            *count = rows.get(id).map_or(0, |it| *it.min(count));
+        }
+        if backup.has_succeeded() {
+            break;
+        }
+    }
+    common.unwrap_or_default()
+}
+
+fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
+    let store = &witness.release.store;
+    let declared = |event: &Event| -> usize {
+        let services = event.project.services.iter();
+        let writers = services.filter(|it| event.project.release(it.0).store == *store);
+        writers.map(|it| it.1["replicas"].parse::<usize>().unwrap()).sum()
+    };
+    let is_announced = |it: &Event| {
+        let has_warned = it.output.lines().any(|it| it.contains(store) && it.contains("writer"));
+        !it.is_refused && (has_warned || (it.is_deploy() && declared(it) > 1))
+    };
+    if !found.has_writer || events.iter().any(is_announced) {
+        return Ok(());
+    }
+    let adds_writers = |it: &&Event| {
+        it.is_deploy()
+            || ["run", "service scale", "service create", "service rollback", "stack rollback"]
+                .contains(&&*it.name)
+    };
+    let violation =
+        Violation::new("G2/second-writer", format!("witness {} on {store}", witness.id));
+    // A command that did not wait may take effect during a later one.
+    let mut suspects = events.iter().rev().filter(adds_writers).filter(|it| !it.is_refused);
+    let suspects = suspects.next().into_iter().chain(suspects.take_while(|it| !it.has_succeeded()));
+    Err(suspects.fold(violation, |violation, it| violation.tag(&it.tag())))
+}
+
+fn check_image(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
+    let (store, image) = (&witness.release.store, witness.release.image);
+    if found.image <= image {
+        return Ok(());
+    }
+    let service = format!("{}_{}", witness.release.stack, witness.release.service);
+    let orders = |event: &Event, image: u32| {
+        let mut releases = event.project.services.keys().map(|it| event.project.release(it));
+        let mut options = event.command.values("--image").map(image_number);
+        (event.is_deploy() && releases.any(|it| it.store == *store && it.image == image))
+            || (event.command.has(&service) && options.any(|it| it == image))
+    };
+    let evidence =
+        format!("image {image} started on {store} after image {} had written it", found.image);
+    let violation = Violation::new("G2/older-image", evidence);
+    for event in events.iter().rev().filter(|it| !it.is_refused) {
+        if orders(event, image) || event.name.ends_with("rollback") || event.may_discard(store) {
+            return Ok(());
+        }
+        if orders(event, found.image) {
+            return Err(violation.tag(&event.tag()));
+        }
+    }
+    Err(violation)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,62 @@
+use guarantees::Release;
+
+use super::*;
+use crate::project::Project;
+use crate::script::Step;
+
+/// Judges a history of volume `s_v`. A step is a command with its exit code, or the start of a
+/// witness with what it finds. Each witness acknowledges 5 rows, and one more after each command.
+fn verdict(history: &[&str]) -> &'static str {
+    let (mut witnesses, mut events) = (Vec::<Witness>::new(), Vec::new());
+    for step in history {
+        if let Some((line, result)) = step.split_once(" -> ") {
+            let command = Step::parse(line).command().unwrap().clone();
+            let mut event = Event::begin(&command, &Project::new("s"), witnesses.clone());
+            (event.code, event.is_refused) = (result[..1].parse().ok(), result.starts_with('1'));
+            event.output = result.into();
+            events.push(event);
+            witnesses.last_mut().unwrap().acknowledged += 1;
+            continue;
+        }
+        let release = Release {
+            stack: "s".into(),
+            service: "db".into(),
+            store: "s_v".into(),
+            image: 1,
+            ..Release::default()
+        };
+        let mut witness = Witness::new(release, [0; 4].into(), &witnesses);
+        let rows = step.split(' ').filter_map(|it| it.parse().ok()).enumerate().collect();
+        let image = 1 + u32::from(step.contains("newer"));
+        witness.found = Some(Found { rows, image, has_writer: step.contains("locked") });
+        witness.acknowledged = 5;
+        witnesses.push(witness);
+    }
+    check(&witnesses, &events, &[]).err().map_or("holds", |it| it.check)
+}
+
+#[test]
+fn only_an_order_or_a_warning_excuses_a_finding() {
+    let (backup, restore) = ("swarm volume backup s_v -> 0", "swarm volume restore s_v -> 0");
+    let upgrade = "swarm service update --image witness:2 s_db -> 0";
+    let cases: [(&[&str], &str); 14] = [
+        (&["finds 5"], "holds"),
+        (&["finds 4"], "G1/rows-lost"),
+        (&["finds 5 0 1"], "G3/foreign-rows"),
+        (&["swarm volume reset s_v -> 0", "finds", "finds 0 5"], "holds"),
+        (&["swarm volume reset s_v -> 0", "finds", "finds"], "G1/rows-lost"),
+        (&["swarm volume reset s_v -> 1", "finds"], "G1/rows-lost"),
+        (&["swarm volume reset s_other -> 0", "finds"], "G1/rows-lost"),
+        (&[backup, restore, "finds 5"], "holds"),
+        (&[backup, restore, "finds 4"], "G3/backup-incomplete"),
+        (&["finds 5 locked"], "G2/second-writer"),
+        (&["swarm up -> 0 a second writer on s_v", "finds 6 locked"], "holds"),
+        (&["swarm up -> 1 a second writer on s_v", "finds 6 locked"], "G2/second-writer"),
+        (&[upgrade, "finds 6 newer"], "G2/older-image"),
+        (&[upgrade, "swarm service rollback s_db -> 0", "finds 7 newer"], "holds"),
+    ];
+
+    for (history, expected) in cases {
+        assert_eq!(verdict(&[&["finds"], history].concat()), expected, "{history:?}");
+    }
+}

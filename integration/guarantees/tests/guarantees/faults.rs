@@ -1,0 +1,129 @@
+//! What happens to the hosts between commands: faults, their end, restores and drills.
+
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use netns_test::Cluster;
+use node_test::{DEADLINE, Ran};
+
+use crate::hosts::{Hosts, gateway};
+use crate::script::Fault;
+use crate::violation::{Verdict, Violation};
+use crate::within;
+
+fn succeeded(check: &'static str, ran: &Ran) -> Verdict {
+    if ran.code == Some(0) { Ok(()) } else { Err(Violation::new(check, ran)) }
+}
+
+/// Begins a fault. It lasts until [`heal`].
+pub(crate) fn strike(hosts: &mut Hosts, fault: Fault, node: &str) {
+    let ran = match fault {
+        Fault::KillDaemon => hosts.dev(&format!("kill {node}")),
+        Fault::KillContainerd => hosts.dev(&format!("kill --containerd {node}")),
+        Fault::PowerOff => hosts.dev(&format!("kill --all {node}")),
+        Fault::Partition => hosts.dev(&format!("partition {node}")),
+        Fault::Drain => hosts.admin(&format!("node update --availability drain {node}")),
+        Fault::Shutdown => {
+            // As swarm-tasks.service does. A host also goes off if that unit fails.
+            let dir = hosts.cluster.dir().join(node).display().to_string();
+            let stopped = hosts.dev(&format!(
+                "exec {node} -- swarm daemon --stop-tasks --state-dir {dir}/state --run-dir {dir}/run \
+                 --containerd {dir}/containerd.sock --config {dir}/daemon.toml"
+            ));
+            print!("{}{}", stopped.stdout, stopped.stderr);
+            hosts.dev(&format!("kill --all {node}"))
+        }
+    };
+    // The managers may refuse a drain.
+    assert!(ran.code == Some(0) || fault == Fault::Drain, "{ran}");
+    hosts.faulty.insert(node.into());
+}
+
+/// Ends all faults, and waits until all nodes are ready.
+pub(crate) fn heal(hosts: &mut Hosts) -> Verdict {
+    let _ = hosts.dev("heal").ok();
+    let faulty = std::mem::take(&mut hosts.faulty);
+    for node in &faulty {
+        succeeded("G7/daemon-does-not-start", &hosts.boot(node))?;
+    }
+    within(DEADLINE, || {
+        hosts.check_nodes().map_err(|it| Violation::new("G6/node-stays-down", it))?;
+        faulty.iter().try_for_each(|node| {
+            let ran = hosts.admin(&format!("node update --availability active {node}"));
+            succeeded("G6/node-stays-down", &ran)
+        })
+    })
+}
+
+/// Saves the state of the managers in a file.
+pub(crate) fn save_state(hosts: &Hosts) {
+    let (key, file) = (hosts.file("passphrase"), hosts.file("state"));
+    fs::write(&key, "the judge's passphrase").unwrap();
+    let _ = fs::remove_file(&file);
+    let ran = hosts.admin(&format!("backup --key-file {key} {file}"));
+    assert!(ran.code == Some(0) || !hosts.faulty.is_empty(), "{ran}");
+}
+
+/// The only manager loses its state and gets the saved one, as `docs/guides/backup.md` describes.
+pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
+    assert_eq!(hosts.shape.managers, 1, "restore-state needs a cluster with one manager");
+    let (key, file) = (hosts.file("passphrase"), hosts.file("state"));
+    if !Path::new(&file).exists() {
+        // The script was shrunk.
+        return Ok(());
+    }
+    heal(hosts)?;
+    let former = hosts.admin("node inspect --format {{.ID}} m1");
+    let _ = hosts.admin("leave --force").ok();
+    let restore = format!("restore --advertise-addr eth0 --key-file {key} {file}");
+    succeeded("G3/state-not-restored", &hosts.admin(&restore))?;
+    succeeded("G3/state-not-restored", &hosts.admin(&format!("node rm --force {}", former.ok())))
+}
+
+/// Restores the cluster from its repository on a spare host, which then saves its volumes, as their
+/// schedules would. It must get the `saved` volumes.
+pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str]) -> Verdict {
+    heal(hosts)?;
+    let (spare, key, start) = (Cluster::of(1, 0), hosts.file("backup.key"), Instant::now());
+    let on_spare =
+        |line: &str| spare.dev(&format!("exec m1 -- {line}").split(' ').collect::<Vec<_>>());
+    // A new key makes the leader save the cluster at once.
+    let _ = fs::remove_file(&key);
+    succeeded("G3/state-not-saved", &hosts.admin(&format!("backup-key --rotate {key}")))?;
+    let _ = on_spare("swarm leave --force").ok();
+    let judge = hosts.witnesses.address.ip();
+    let _ = on_spare(&format!("ip route add {judge} via {}", gateway(&spare))).ok();
+    for archive in &hosts.images {
+        let _ = on_spare(&format!("swarm image load --input {archive}")).ok();
+    }
+    let dir = hosts.cluster.dir().display().to_string();
+    let restore = format!(
+        "swarm restore --advertise-addr eth0 --wait-for-nodes 1s --repository {dir}/repository \
+         --env-file {dir}/backup.env --key-file {key}"
+    );
+    // The exit code is 1 if a volume has no backup.
+    let restored = within(DEADLINE, || match on_spare(&restore) {
+        ran if ran.to_string().contains("Swarm restored") => Ok(ran.to_string()),
+        ran => Err(Violation::new("G3/state-not-restored", ran)),
+    })?;
+    println!("{restored}");
+    let host = spare.address("m1");
+    for &volume in saved {
+        if !restored.contains(&format!("Volume {volume} restored.")) {
+            return Err(Violation::new("G3/not-restorable", format!("{volume}: {restored}")));
+        }
+        // A volume may have no service that runs there.
+        let _ = within(DEADLINE / 6, || {
+            let writers = hosts.witnesses.select(|it| {
+                it.host == host
+                    && it.started > start
+                    && it.release.store == volume
+                    && it.is_serving()
+            });
+            if writers.is_empty() { Err(()) } else { Ok(()) }
+        });
+        println!("{}", on_spare(&format!("swarm volume backup {volume}")));
+    }
+    Ok(())
+}

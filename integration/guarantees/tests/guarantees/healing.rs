@@ -1,0 +1,104 @@
+//! G6: without faults, each service runs, or `doctor` names it with a fix that works.
+
+use std::time::{Duration, Instant};
+
+use guarantees::Mode;
+
+use crate::hosts::Hosts;
+use crate::project::{MIGRATION, is_folder};
+use crate::script::{StackAction, Step};
+use crate::stack::Stack;
+use crate::violation::{Verdict, Violation};
+use crate::within;
+
+/// Longer than `doctor` waits before it reports a service that is short of tasks.
+const HEALING_TIMEOUT: Duration = Duration::from_secs(75);
+/// The advice that the judge follows. None of these commands discards data.
+const FIXES: [&str; 5] =
+    ["volume adopt ", "service update ", "task restart ", "service rollback ", "stack rollback "];
+
+/// A violation, and the names under which `doctor` may report it.
+type Unhealed = (Violation, Vec<String>);
+
+pub(crate) fn check(hosts: &Hosts, stack: &mut Stack) -> Verdict {
+    let (name, start) = (stack.project.name.clone(), Instant::now());
+    let mut followed = Vec::new();
+    while let Err((violation, subjects)) =
+        within(HEALING_TIMEOUT, || check_services(hosts, &name, start))
+    {
+        let (doctor, tasks) =
+            (hosts.admin("doctor"), hosts.admin(&format!("stack ps --no-trunc {name}")));
+        let violation =
+            Violation { evidence: format!("{}\n{doctor}{tasks}", violation.evidence), ..violation };
+        // A fix is on an indented line below its fault.
+        let entries = doctor.stdout.replace("\n ", " ");
+        let is_own =
+            |line: &&str| line.starts_with("fault") && subjects.iter().any(|it| line.contains(it));
+        let faults: String = entries.lines().filter(is_own).collect();
+        let advice = faults.split("`swarm ").skip(1).filter_map(|it| it.split('`').next());
+        let mut fixes = advice
+            .filter(|line| FIXES.iter().any(|it| line.starts_with(it)))
+            .map(String::from)
+            .peekable();
+        let check = match fixes.peek() {
+            _ if faults.is_empty() => violation.check,
+            None => "G6/no-fix",
+            Some(_) => "G6/fix-fails",
+        };
+        let fix =
+            fixes.find(|it| !followed.contains(it)).ok_or(Violation { check, ..violation })?;
+        let step = Step::parse(&format!("interrupt=60000ms swarm {fix}"));
+        stack.act(hosts, &StackAction::Run(step.command().unwrap().clone()))?;
+        followed.push(fix);
+    }
+    Ok(())
+}
+
+/// Each service with a healthy program has a witness of its spec for each replica.
+fn check_services(hosts: &Hosts, stack: &str, since: Instant) -> Result<(), Unhealed> {
+    let services =
+        hosts.services(stack).map_err(|it| (Violation::new("G6/no-manager", it), Vec::new()))?;
+    let serving = hosts.serving(stack);
+    if let Some(orphan) = serving
+        .iter()
+        .find(|witness| services.iter().all(|it| it.name() != witness.release.service))
+    {
+        return Err((
+            Violation::new("G6/orphan", format!("{orphan:?} has no service")),
+            Vec::new(),
+        ));
+    }
+    // The other services wait for a migration that can never complete.
+    if services.iter().any(|it| it.name() == MIGRATION && it.mode() != Mode::Complete) {
+        return Ok(());
+    }
+    for service in services.iter().filter(|it| it.mode().is_healthy()) {
+        let (name, wanted, store) =
+            (service.name(), service.replicas(), service.variable("STORE="));
+        let own: Vec<_> = serving.iter().filter(|it| it.release.service == name).collect();
+        let outdated =
+            own.iter().find(|it| !service.specifies(&it.release) && !service.is_paused());
+        let violation = if own.len() != wanted || own.iter().any(|it| it.last_served < Some(since))
+        {
+            Violation::new(
+                "G6/down-in-silence",
+                format!("{} of {wanted} replicas of {name} serve", own.len()),
+            )
+        } else if let Some(witness) = outdated {
+            Violation::new(
+                "G6/update-stuck",
+                format!("{:?} differs from its spec", witness.release),
+            )
+        } else {
+            continue;
+        };
+        let violation = violation
+            .tag(service.variable("MODE="))
+            .tag(service.restart_condition())
+            .tag_if(service.has_max_attempts(), "max-attempts");
+        let subjects =
+            [format!("{stack}_{name}"), format!("volume {store} "), format!("stack {stack} ")];
+        return Err((violation.tag_if(is_folder(store), "folder"), subjects.into()));
+    }
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Runs a script on a new cluster.
+//!
+//! The steps of different stacks run at the same time. A step of the cluster waits for all earlier
+//! steps. A stack takes no further step after a violation that would cause others.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use crate::hosts::Hosts;
+use crate::script::{Action, ClusterAction, Script, StackAction, Step};
+use crate::stack::Stack;
+use crate::violation::{Verdict, Violation};
+use crate::{faults, healing};
+
+#[derive(Debug)]
+pub(crate) struct Finding {
+    pub(crate) violation: Violation,
+    /// `None` if it concerns the cluster.
+    pub(crate) stack: Option<String>,
+    /// The index of the last step of the script that can have caused it.
+    pub(crate) position: usize,
+    /// The number of steps that had run by then.
+    pub(crate) steps: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) steps: usize,
+    pub(crate) commands: usize,
+    /// Commands that did not exit with 0.
+    pub(crate) unsuccessful: usize,
+}
+
+/// The progress of a script, which the threads of all stacks share.
+struct Run<'a> {
+    script: &'a Script,
+    findings: Mutex<Vec<Finding>>,
+    steps: AtomicUsize,
+    deadline: Option<Instant>,
+}
+
+/// Ends with `heal`. Starts no step after the deadline.
+pub(crate) fn run(script: &Script, deadline: Option<Instant>) -> Outcome {
+    let names: BTreeSet<_> = script.steps.iter().filter_map(Step::stack).collect();
+    let mut stacks: Vec<_> = names.into_iter().map(Stack::new).collect();
+    let run = Run { script, findings: Mutex::default(), steps: AtomicUsize::new(0), deadline };
+    // The mount namespace of the hosts ends with this thread.
+    let ended = thread::scope(|scope| scope.spawn(|| run.all_steps(&mut stacks)).join());
+    let verdict = ended.map_err(|_| Violation::new("judge/panicked", "see the message above"));
+    run.note(verdict, None, script.steps.len());
+    let events = stacks.iter().flat_map(|it| &it.events);
+    Outcome {
+        findings: run.findings.into_inner().unwrap(),
+        steps: run.steps.into_inner(),
+        unsuccessful: events.clone().filter(|it| it.code != Some(0)).count(),
+        commands: events.count(),
+    }
+}
+
+/// Runs `work` at once for all stacks that have not ended.
+fn each(stacks: &mut [Stack], work: impl Fn(&mut Stack) + Sync) {
+    thread::scope(|scope| {
+        for stack in stacks.iter_mut().filter(|it| !it.has_ended) {
+            scope.spawn(|| work(stack));
+        }
+    });
+}
+
+impl Run<'_> {
+    fn all_steps(&self, stacks: &mut [Stack]) {
+        let (mut hosts, last, mut first) =
+            (Hosts::start(self.script, self.deadline), Step::parse("heal"), 0);
+        for (position, step) in self.script.steps.iter().chain([&last]).enumerate() {
+            let Action::Cluster(action) = &step.action else { continue };
+            each(stacks, |stack| self.stack_steps(&hosts, stack, first, position));
+            each(stacks, |stack| self.note(stack.check(&hosts), Some(stack), position));
+            first = position + 1;
+            if !self.begin(step) {
+                break;
+            }
+            let verdict = self.cluster_step(&mut hosts, stacks, action, position);
+            if verdict.is_err() {
+                self.note(verdict, None, position);
+                break;
+            }
+        }
+        if self.findings.lock().unwrap().iter().any(|it| it.violation.known_as().is_none()) {
+            hosts.cluster.keep_logs();
+        }
+    }
+
+    /// Counts and prints a step, unless the deadline has passed.
+    fn begin(&self, step: &Step) -> bool {
+        let is_in_time = self.deadline.is_none_or(|it| Instant::now() < it);
+        if is_in_time {
+            self.steps.fetch_add(1, Ordering::Relaxed);
+            println!("{}", step.line);
+        }
+        is_in_time
+    }
+
+    fn stack_steps(&self, hosts: &Hosts, stack: &mut Stack, first: usize, end: usize) {
+        for (position, step) in self.script.steps[..end].iter().enumerate().skip(first) {
+            if let Action::Stack(name, action) = &step.action
+                && *name == stack.project.name
+                && !stack.has_ended
+                && self.begin(step)
+            {
+                self.note(stack.act(hosts, action), Some(stack), position);
+            }
+        }
+    }
+
+    fn cluster_step(
+        &self,
+        hosts: &mut Hosts,
+        stacks: &mut [Stack],
+        action: &ClusterAction,
+        position: usize,
+    ) -> Verdict {
+        if !hosts.faulty.is_empty()
+            || matches!(action, ClusterAction::Fault(..) | ClusterAction::RestoreState)
+        {
+            stacks.iter_mut().for_each(Stack::disturb);
+        }
+        match action {
+            ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
+            ClusterAction::SaveState => faults::save_state(hosts),
+            ClusterAction::RestoreState => faults::restore_state(hosts)?,
+            ClusterAction::Drill => {
+                let saved: Vec<_> = stacks
+                    .iter()
+                    .filter(|it| !it.has_ended)
+                    .filter_map(Stack::just_saved)
+                    .collect();
+                faults::drill(hosts, &saved)?;
+            }
+            ClusterAction::Run(command) => {
+                Stack::new("").act(hosts, &StackAction::Run(command.clone()))?
+            }
+            ClusterAction::Heal => {
+                faults::heal(hosts)?;
+                each(stacks, |stack| {
+                    let healed = healing::check(hosts, stack);
+                    self.note(stack.check(hosts).and(healed), Some(stack), position);
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a violation, and ends its stack unless the stack can go on.
+    fn note(&self, verdict: Verdict, stack: Option<&mut Stack>, position: usize) {
+        let Err(violation) = verdict else { return };
+        let is_restored = self.script.steps[..position].iter().any(|it| it.line == "restore-state");
+        let violation = violation.tag_if(is_restored, "restore-state");
+        let stack = stack.map(|stack| {
+            stack.disturb();
+            stack.has_ended = violation.is_lasting || violation.known_as().is_none();
+            stack.project.name.clone()
+        });
+        println!("{}| VIOLATION {violation}", stack.as_deref().unwrap_or_default());
+        let steps = self.steps.load(Ordering::Relaxed);
+        self.findings.lock().unwrap().push(Finding { violation, stack, position, steps });
+    }
+}

@@ -1,0 +1,65 @@
+//! The long tier: random scripts, the slow recorded ones, and databases under cuts.
+
+mod cuts;
+
+use std::time::{Duration, Instant};
+
+use crate::judge::{self, Finding};
+use crate::script::Script;
+use crate::shrink::shrink;
+use crate::{operator, replay, scripts};
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap())
+}
+
+#[test]
+fn long_scripts_keep_the_guarantees() {
+    replay(scripts("scripts/long"));
+}
+
+#[test]
+fn random_operator_breaks_no_guarantee() {
+    let first = setting("SWARM_JUDGE_SEED").unwrap_or_else(|| rand::random_range(0..1_000_000_000));
+    let end = Instant::now() + Duration::from_secs(setting("SWARM_JUDGE_SECONDS").unwrap_or(60));
+    let (mut steps, mut commands, mut unsuccessful) = (0, 0, 0);
+    let (mut summary, mut unknown) = (String::new(), None);
+
+    for seed in (first..).take_while(|it| *it == first || Instant::now() < end) {
+        println!("seed {seed}");
+        let script = operator::draw(seed);
+        let outcome = judge::run(&script, None);
+        for finding in outcome.findings {
+            let (step, known) = (steps + finding.steps, finding.violation.known_as());
+            let name = known
+                .map_or_else(|| format!("NEW {}", finding.violation), |it| format!("known {it}"));
+            let line = format!("seed {seed}, step {step}: {}\n", name.lines().next().unwrap());
+            print!("{line}");
+            summary += &line;
+            if known.is_none() {
+                unknown.get_or_insert((seed, script.clone(), finding));
+            }
+        }
+        steps += outcome.steps;
+        commands += outcome.commands;
+        unsuccessful += outcome.unsuccessful;
+        println!("{steps} steps so far; {unsuccessful} of {commands} commands did not exit with 0");
+    }
+
+    println!("{summary}");
+    if let Some((seed, script, finding)) = unknown {
+        panic!("seed {seed}: {}\n{}", finding.violation, shortest(&script, &finding));
+    }
+    assert!(unsuccessful * 2 < commands, "most commands were refused or failed");
+}
+
+fn shortest(script: &Script, finding: &Finding) -> Script {
+    // The steps that run at the deadline need up to two more minutes.
+    let seconds = setting("SWARM_JUDGE_SHRINK_SECONDS").unwrap_or(480);
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    shrink(script, finding, deadline, |shorter| {
+        let mut violations =
+            judge::run(shorter, Some(deadline)).findings.into_iter().map(|it| it.violation);
+        violations.any(|it| it.check == finding.violation.check && it.known_as().is_none())
+    })
+}

@@ -1,0 +1,90 @@
+//! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
+//!
+//! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
+//! [`data`], [`releases`] and [`healing`]. They read only the output of commands and the reports of
+//! the [`witnesses`].
+
+#![cfg(test)]
+
+mod actions;
+mod data;
+mod faults;
+mod healing;
+mod hosts;
+mod judge;
+mod long;
+mod operator;
+mod project;
+mod releases;
+mod script;
+mod service;
+mod shrink;
+mod stack;
+mod violation;
+mod witnesses;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use testkit::Wait;
+
+use script::Script;
+
+/// Polls until `look` succeeds. Returns its last error after the limit.
+fn within<T, E>(limit: Duration, look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    Wait::at_most(limit).every(limit / 200).slowing_to(limit / 20).poll(look)
+}
+
+/// The scripts in a folder of this package.
+fn scripts(folder: &str) -> BTreeSet<PathBuf> {
+    let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
+    entries.map(|it| it.unwrap().path()).filter(|it| it.is_file()).collect()
+}
+
+/// The names in the lines `# known: NAME` of a script.
+fn expected_failures(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter_map(|it| it.strip_prefix("# known: "))
+}
+
+/// Runs scripts. Each must show the known failures that it names, and no other violation.
+fn replay(paths: impl IntoIterator<Item = PathBuf>) {
+    let mut errors = Vec::new();
+    for path in paths {
+        let (text, name) = (fs::read_to_string(&path).unwrap(), path.display());
+        println!("script {name}");
+        let mut expected: Vec<_> = expected_failures(&text).collect();
+        for finding in judge::run(&Script::parse(&text), None).findings {
+            match expected.iter().position(|it| Some(*it) == finding.violation.known_as()) {
+                Some(index) => drop(expected.remove(index)),
+                None => errors.push(format!("{name}: {}", finding.violation)),
+            }
+        }
+        errors.extend(
+            expected
+                .iter()
+                .map(|it| format!("{name}: {it} did not occur; if it is fixed, remove it")),
+        );
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+#[test]
+fn short_scripts_keep_the_guarantees() {
+    match std::env::var_os("SWARM_JUDGE_SCRIPT") {
+        Some(path) => replay([path.into()]),
+        None => replay(scripts("scripts")),
+    }
+}
+
+#[test]
+fn each_known_failure_has_a_script() {
+    let paths = &scripts("scripts") | &scripts("scripts/long");
+    let texts: Vec<_> = paths.iter().map(|it| fs::read_to_string(it).unwrap()).collect();
+
+    let shown: BTreeSet<_> = texts.iter().flat_map(|it| expected_failures(it)).collect();
+
+    assert!(texts.iter().all(|it| !Script::parse(it).steps.is_empty()));
+    assert_eq!(shown, violation::known_failures().collect());
+}

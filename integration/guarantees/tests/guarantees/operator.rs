@@ -1,0 +1,193 @@
+//! Draws a script from a seed. The operator knows its own files, and nothing of the cluster.
+//!
+//! Each script uses a random subset of the [actions](crate::actions), so that rare ones meet (swarm
+//! testing, Groce et al., ISSTA 2012).
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::actions::{CLUSTER_ACTIONS, DEPLOYS, STACK_ACTIONS};
+use crate::project::{MIGRATION, Project, Service, image_number, is_folder};
+use crate::releases::MISSPELLED_LABELS;
+use crate::script::{Action, Script, Shape, StackAction, Step};
+
+const STACKS: [&str; 6] = ["blog", "chat", "docs", "mail", "shop", "wiki"];
+/// Steps of the cluster separate the rounds.
+const ROUNDS: usize = 3;
+const ACTIONS_PER_ROUND: usize = 3;
+const NEWEST_IMAGE: u32 = 4;
+
+/// The owner of one stack, with her habits.
+struct User {
+    project: Project,
+    actions: Vec<&'static str>,
+    deploy: &'static str,
+    is_deployer: bool,
+}
+
+struct Operator {
+    random: StdRng,
+    script: Script,
+}
+
+pub(crate) fn draw(seed: u64) -> Script {
+    let mut random = StdRng::seed_from_u64(seed);
+    let (managers, workers) = *[(3, 0), (1, 2)].choose(&mut random).unwrap();
+    let shape =
+        Shape { managers, workers, mtu: *[1500, 1500, 1420, 1280].choose(&mut random).unwrap() };
+    let mut operator = Operator { random, script: Script { shape, steps: Vec::new() } };
+    let mut users = STACKS.map(|name| operator.user(name));
+    let possible =
+        CLUSTER_ACTIONS.iter().filter(|it| managers == 1 || !it.contains("restore-state"));
+    let mut actions: Vec<_> = possible.copied().collect();
+    actions = actions.sample(&mut operator.random, ROUNDS).copied().collect();
+    for action in actions {
+        let node = shape.nodes().choose(&mut operator.random).unwrap().clone();
+        for line in action.split("; ") {
+            if let Some(count) = line.strip_prefix("WORK") {
+                let count = if count.is_empty() { ACTIONS_PER_ROUND } else { 1 };
+                users.iter_mut().for_each(|user| operator.work(user, count));
+            } else if let Some(action) = line.strip_prefix("ALL: ") {
+                users.iter_mut().for_each(|user| _ = operator.act(user, action));
+            } else if line.contains("{each-node}") {
+                shape.nodes().iter().for_each(|it| operator.push(&line.replace("{each-node}", it)));
+            } else {
+                // Without its only manager, a cluster would refuse all commands.
+                let spare = if managers == 1 && node == "m1" { "w1" } else { &node };
+                let line = line.replace("{node}", &node).replace("{spare-node}", spare);
+                let line = operator.expand(&line, |_, _| None).unwrap();
+                operator.push(&line);
+            }
+        }
+    }
+    operator.script
+}
+
+impl Operator {
+    fn push(&mut self, line: &str) {
+        self.script.steps.push(Step::parse(line));
+    }
+
+    fn user(&mut self, name: &str) -> User {
+        let mut user = User {
+            project: Project::new(name),
+            actions: STACK_ACTIONS.sample(&mut self.random, 8).copied().collect(),
+            deploy: DEPLOYS.choose(&mut self.random).unwrap(),
+            is_deployer: self.random.random_ratio(1, 4),
+        };
+        let policy = "restart={any|on-failure} mode={serve|exit-zero}";
+        self.act(&mut user, &format!("set db mount=data {policy}"));
+        self.act(
+            &mut user,
+            &format!("set web port={{port}} replicas={{1|2}} check={{|10s}} {policy}"),
+        );
+        for start in ["{on-host}set db mount=./files", "{on-host}set web build={copy|bind}"] {
+            if self.random.random_ratio(1, 3) {
+                self.act(&mut user, start);
+            }
+        }
+        self.act(&mut user, "{deploy}");
+        user
+    }
+
+    fn work(&mut self, user: &mut User, count: usize) {
+        let drawn: Vec<_> =
+            (0..50).map(|_| *user.actions.choose(&mut self.random).unwrap()).collect();
+        drawn.into_iter().filter_map(|action| self.act(user, action)).take(count).for_each(drop);
+    }
+
+    /// Adds the steps of an action. `None` if the stack lacks what the action needs.
+    fn act(&mut self, user: &mut User, action: &str) -> Option<()> {
+        let mut drawn = BTreeMap::new();
+        let text = self.expand(action, |operator, name| {
+            drawn.entry(name.to_owned()).or_insert_with(|| operator.variable(user, name)).clone()
+        })?;
+        let stack = user.project.name.clone();
+        for line in text.replace("STACK", &stack).split("; ") {
+            let is_command = line.contains("swarm ") || line.contains("docker ");
+            let options = if is_command { self.options(user) } else { String::new() };
+            self.push(&format!("{stack}: {options}{line}"));
+            if let Action::Stack(_, StackAction::Edit(edit)) = &self.script.steps.last()?.action {
+                user.project.edit(edit);
+            }
+        }
+        Some(())
+    }
+
+    /// Who runs a command, where, and how.
+    fn options(&mut self, user: &User) -> String {
+        let manager = self.random.random_range(1..=self.script.shape.managers);
+        let role =
+            if user.is_deployer && self.random.random_ratio(3, 4) { "deployer " } else { "" };
+        let mishap = match self.random.random_range(0..16) {
+            0 => "twice ".into(),
+            1 => format!("interrupt={}ms ", self.random.random_range(100..4000)),
+            _ => String::new(),
+        };
+        format!("{role}via=m{manager} {mishap}").replace("via=m1 ", "")
+    }
+
+    /// Replaces each `{a|b}` by one of its parts, and each `{name}` by its variable.
+    fn expand(
+        &mut self,
+        template: &str,
+        mut variable: impl FnMut(&mut Self, &str) -> Option<String>,
+    ) -> Option<String> {
+        let (mut text, mut rest) = (String::new(), template);
+        while let Some((before, after)) = rest.split_once('{') {
+            let (inside, after) = after.split_once('}').unwrap();
+            text += before;
+            match inside.split('|').collect::<Vec<_>>()[..] {
+                [name] => text += &variable(self, name)?,
+                ref parts => text += parts.choose(&mut self.random)?,
+            }
+            rest = after;
+        }
+        Some(text + rest)
+    }
+
+    fn variable(&mut self, user: &User, name: &str) -> Option<String> {
+        let (services, serial) = (&user.project.services, self.script.steps.len());
+        let has_volume = |it: &Service| !it["mount"].is_empty() && !is_folder(&it["mount"]);
+        let has_build = services.values().any(|it| !it["build"].is_empty());
+        let mut service = |is_wanted: &dyn Fn(&Service) -> bool| {
+            let names = services.iter().filter(|it| it.0 != MIGRATION && is_wanted(it.1));
+            names.map(|it| it.0.clone()).collect::<Vec<_>>().choose(&mut self.random).cloned()
+        };
+        let newest = services.values().map(|it| image_number(&it["image"])).max().unwrap_or(1);
+        Some(match name {
+            "service" => service(&|_| true)?,
+            "stateless" => service(&|it| it["mount"].is_empty())?,
+            "stateful" => service(&|it| !it["mount"].is_empty())?,
+            "built" => service(&|it| !it["build"].is_empty())?,
+            "removable" => service(&|_| services.len() > 2)?,
+            "volume" => user.project.release(&service(&has_volume)?).store,
+            "image" => format!("witness:{}", NEWEST_IMAGE.min(newest + 1)),
+            "n" => serial.to_string(),
+            "port" => (8000 + serial).to_string(),
+            "misspelled" => (*MISSPELLED_LABELS.choose(&mut self.random)?).into(),
+            "other-stack" => (*STACKS.iter().find(|it| **it != user.project.name)?).into(),
+            "deploy" if has_build => format!("{} --build", user.deploy),
+            "deploy" | "deploy-without-build" => user.deploy.into(),
+            "any-deploy" => (*DEPLOYS.choose(&mut self.random)?).into(),
+            "on-host" => {
+                (user.deploy.starts_with("swarm up") && !user.is_deployer).then(String::new)?
+            }
+            "by-swarm" => user.deploy.starts_with("swarm").then(String::new)?,
+            _ => panic!("unknown variable {name}"),
+        })
+    }
+}
+
+#[test]
+fn a_seed_gives_one_script_that_parses_again() {
+    for seed in 0..20 {
+        let text = draw(seed).to_string();
+
+        assert_eq!(draw(seed).to_string(), text);
+        assert_eq!(Script::parse(&text).to_string(), text);
+    }
+}

@@ -1,0 +1,382 @@
+//! G4, G5 and G8: compares what a command has claimed with what the witnesses report.
+
+use std::time::Duration;
+
+use guarantees::{Mode, Release};
+
+use crate::hosts::Hosts;
+use crate::project::{MIGRATION, Project, image_number};
+use crate::service::Service;
+use crate::stack::Event;
+use crate::violation::{Verdict, Violation};
+use crate::within;
+use crate::witnesses::Witness;
+
+/// How long a claim may take to show: a slow start, a graceful stop, and a busy machine.
+pub(crate) const GRACE: Duration = Duration::from_secs(20);
+
+/// Labels that look like Swarm's, and that no version has.
+pub(crate) const MISSPELLED_LABELS: [&str; 2] =
+    ["swarm.stop-after-disconect", "swarm.health.restrat"];
+
+/// Judges one command. `calm` has those `earlier` commands of its stack that follow the last fault.
+pub(crate) fn check(hosts: &Hosts, event: &Event, earlier: &[Event], calm: &[Event]) -> Verdict {
+    let claim = Claim { hosts, event, stack: &event.project.name };
+    // The deploys that directly precede this command and have completed, newest first.
+    let changes = calm.iter().rev().filter(|it| !it.is_refused);
+    let mut completed =
+        changes.take_while(|it| it.is_deploy() && it.has_succeeded() && it.command.has("swarm"));
+    claim.check_rights()?;
+    claim.check_ways_back(earlier, calm)?;
+    claim.check_restore(calm.last())?;
+    if completed.clone().next().is_some() {
+        claim.check_migration_runs()?;
+    }
+    if !event.has_succeeded() {
+        let says_rolled_back = ["and was rolled back", "partly rolled back"]
+            .iter()
+            .any(|it| event.output.contains(it));
+        return match completed.next() {
+            Some(previous) if says_rolled_back => claim.check_return(&previous.project, event),
+            _ => Ok(()),
+        };
+    }
+    let object = event.command.object().trim_start_matches(&format!("{}_", claim.stack));
+    match event.name.as_str() {
+        "up" | "stack deploy" => claim.check_deploy(),
+        "down" | "stack rm" => claim.check_gone(|_| true),
+        "service rm" => claim.check_gone(|it| it == object),
+        "service update" => claim.check_update(object),
+        "service rollback" => claim.check_spec_runs(object),
+        "service scale" => {
+            let (service, replicas) = object.split_once('=').unwrap();
+            claim.check_replicas(service, replicas.parse().unwrap())
+        }
+        "stack rollback" if !event.command.is_doubled => match (completed.next(), completed.next())
+        {
+            (Some(last), Some(previous)) if differ_in_value(&last.project, &previous.project) => {
+                claim.check_return(&previous.project, last)
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// Whether two deploys of these files must be two revisions.
+fn differ_in_value(one: &Project, other: &Project) -> bool {
+    one.services.iter().any(|(name, it)| {
+        other.services.get(name).is_some_and(|other| other["value"] != it["value"])
+    })
+}
+
+/// For a service with a build: `wanted` with the code that ran before a command, if that is known.
+fn with_code_before(event: &Event, wanted: &Release, running: &Release) -> Release {
+    if wanted.source.is_empty() {
+        return wanted.clone();
+    }
+    let code =
+        event.release_before(&wanted.service).filter(|it| !it.source.is_empty()).unwrap_or(running);
+    Release { source: code.source.clone(), image: code.image, ..wanted.clone() }
+}
+
+struct Claim<'a> {
+    hosts: &'a Hosts,
+    event: &'a Event,
+    stack: &'a str,
+}
+
+impl Claim<'_> {
+    fn violation(&self, check: &'static str, evidence: &str) -> Violation {
+        Violation::new(check, format!("{evidence}; the command printed:\n{}", self.event.output))
+    }
+
+    fn serving(&self, service: &str) -> Vec<Witness> {
+        self.hosts
+            .serving(self.stack)
+            .into_iter()
+            .filter(|it| it.release.service == service)
+            .collect()
+    }
+
+    /// The witnesses of a service that started while the command ran.
+    fn started(&self, service: &str) -> Vec<Witness> {
+        let during = self.event.start..self.event.end;
+        let all = self.hosts.history(self.stack).into_iter();
+        all.filter(|it| it.release.service == service && during.contains(&it.started)).collect()
+    }
+
+    fn check_rights(&self) -> Verdict {
+        let command = &self.event.command;
+        let is_foreign = command.object().split_once('_').is_some_and(|it| it.0 != self.stack);
+        if command.is_deployer && is_foreign && self.event.code == Some(0) {
+            return Err(self.violation("G7/foreign-stack-changed", command.object()));
+        }
+        Ok(())
+    }
+
+    /// Without a fault, the restore that follows a backup must not fail on its way.
+    fn check_restore(&self, previous: Option<&Event>) -> Verdict {
+        let event = self.event;
+        let must_work = event.name == "volume restore"
+            && previous.and_then(Event::saved_volume) == Some(event.command.object())
+            && self.hosts.faulty.is_empty();
+        if must_work
+            && event.code.is_some()
+            && ![" is now on ", " is busy"].iter().any(|it| event.output.contains(it))
+        {
+            return Err(self.violation("G3/not-restorable", event.command.object()));
+        }
+        Ok(())
+    }
+
+    fn check_ways_back(&self, earlier: &[Event], calm: &[Event]) -> Verdict {
+        let (event, secret) = (self.event, format!("{}_external", self.stack));
+        let goes_back = event.name.ends_with("rollback") || event.output.contains("rollback");
+        let is_missing = |line: &str| {
+            ["not found", "no such"].iter().any(|it| line.contains(it))
+                && ["network", "secret", "image"].iter().any(|it| line.contains(it))
+        };
+        // Users may remove what only a previous spec needs, after a warning.
+        let was_warned =
+            earlier.iter().any(|it| it.name.ends_with(" rm") && it.output.contains("rolled back"));
+        if goes_back && event.code != Some(0) && !was_warned && event.output.lines().any(is_missing)
+        {
+            return Err(self
+                .violation("G5/rollback-lacks-object", "a rollback failed")
+                .tag_if(event.output.contains(": network "), "network"));
+        }
+        let last_use =
+            calm.iter().chain([event]).rfind(|it| it.command.has(&secret) && !it.is_refused);
+        if last_use.is_some_and(|it| it.name == "secret create" && it.has_succeeded()) {
+            let listed = self.hosts.admin("secret ls --format {{.Name}}");
+            if listed.code == Some(0) && !listed.stdout.lines().any(|it| it == secret) {
+                return Err(self.violation("G5/external-secret-removed", &secret));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_service(&self, name: &str) -> Verdict {
+        let (service, wanted) =
+            (&self.event.project.services[name], self.event.project.release(name));
+        if name == MIGRATION {
+            return self.check_migration(&wanted);
+        }
+        if matches!(wanted.mode, Mode::Crash | Mode::CrashAfterWrite) {
+            return Err(self.violation("G4/dead-release", name));
+        }
+        self.check_crashes(&wanted)?;
+        self.check_replicas(name, service["replicas"].parse().unwrap())?;
+        self.check_release(name, |it| self.with_kept_build(&wanted, it))?;
+        // Without a health check, Swarm cannot know on which port a task must listen.
+        let must_answer = wanted.mode.is_healthy()
+            || (wanted.mode == Mode::OtherPort && !service["check"].is_empty());
+        service["port"]
+            .parse()
+            .ok()
+            .filter(|_| must_answer)
+            .map_or(Ok(()), |it| self.check_port(name, it))
+    }
+
+    fn check_deploy(&self) -> Verdict {
+        let project = &self.event.project;
+        for name in project.services.keys() {
+            self.check_service(name)
+                .map_err(|it| it.tag_if(self.is_unchanged(name), "unchanged"))?;
+        }
+        if self.event.command.has("--prune") {
+            self.check_gone(|it| !project.services.contains_key(it))?;
+        }
+        project.services.iter().try_for_each(|(name, service)| {
+            self.check_old_store(&project.release(name))?;
+            self.check_label(&service["label"])
+        })
+    }
+
+    /// The deploy had nothing to change in the spec of the service.
+    fn is_unchanged(&self, name: &str) -> bool {
+        let (project, output) = (&self.event.project, self.event.output.replace('\n', " "));
+        let has_spec = |it: &Service| {
+            it.specifies(&project.release(name))
+                && project.services[name]["replicas"] == it.replicas().to_string()
+        };
+        !output.contains(&format!("ing service {}_{name} ", self.stack))
+            && self.hosts.services(self.stack).is_ok_and(|it| it.iter().any(has_spec))
+    }
+
+    fn check_label(&self, label: &str) -> Verdict {
+        let is_silent = |it: &&&str| label.starts_with(**it) && !self.event.output.contains(**it);
+        MISSPELLED_LABELS
+            .iter()
+            .find(is_silent)
+            .map_or(Ok(()), |it| Err(self.violation("G8/label-ignored", it)))
+    }
+
+    fn check_spec_runs(&self, name: &str) -> Verdict {
+        within(GRACE, || {
+            let Ok(services) = self.hosts.services(self.stack) else { return Ok(()) };
+            let is_outdated =
+                |witness: &Witness| !services.iter().any(|it| it.specifies(&witness.release));
+            let outdated = self.serving(name).into_iter().find(is_outdated);
+            outdated.map_or(Ok(()), |it| {
+                Err(self.violation("G4/wrong-release", &format!("{:?} runs", it.release)))
+            })
+        })
+    }
+
+    /// Without `--build`, a service with a build keeps the code that ran before.
+    fn with_kept_build(&self, wanted: &Release, running: &Release) -> Release {
+        if self.event.command.has("--build") {
+            return wanted.clone();
+        }
+        with_code_before(self.event, wanted, running)
+    }
+
+    fn check_migration(&self, wanted: &Release) -> Verdict {
+        let is_done = |it: &Witness| it.release == *wanted && it.exit_code == Some(0);
+        if !self.hosts.history(self.stack).iter().any(is_done) {
+            return Err(self.violation("G4/migration-not-run", &format!("{wanted:?}")));
+        }
+        Ok(())
+    }
+
+    /// A command runs a migration at most once, also if the command fails and rolls back.
+    fn check_migration_runs(&self) -> Verdict {
+        let runs = self.started(MIGRATION).len();
+        if runs > 1 && !self.event.command.is_doubled {
+            return Err(self.violation("G4/migration-repeated", &format!("{runs} runs")));
+        }
+        Ok(())
+    }
+
+    fn check_old_store(&self, wanted: &Release) -> Verdict {
+        let old = self.event.release_before(&wanted.service).map_or("", |it| &it.store);
+        let is_named = self.event.output.contains(old.trim_start_matches('.'));
+        if old != wanted.store && !is_named && !self.is_unchanged(&wanted.service) {
+            return Err(self.violation("G1/left-behind", old));
+        }
+        Ok(())
+    }
+
+    /// A deploy cannot foresee a late crash, but must notice three of an updated service.
+    fn check_crashes(&self, wanted: &Release) -> Verdict {
+        let name = &wanted.service;
+        let crashes = self
+            .started(name)
+            .iter()
+            .filter(|it| it.release == *wanted && it.exit_code == Some(1))
+            .count();
+        if crashes >= 3 && self.event.release_before(name).is_some_and(|it| it != wanted) {
+            return Err(
+                self.violation("G4/crashes-ignored", &format!("{crashes} crashes of {name}"))
+            );
+        }
+        Ok(())
+    }
+
+    fn check_update(&self, service: &str) -> Verdict {
+        let command = &self.event.command;
+        let variable = |name| command.values("--env-add").find_map(|it| it.strip_prefix(name));
+        let mode = variable("MODE=").and_then(Mode::parse);
+        if matches!(mode, Some(Mode::Crash | Mode::CrashAfterWrite))
+            && !self.started(service).is_empty()
+        {
+            return Err(self.violation("G4/dead-release", service));
+        }
+        self.check_release(service, |it| Release {
+            image: command.values("--image").next().map_or(it.image, image_number),
+            value: variable("VALUE=").unwrap_or(&it.value).into(),
+            mode: mode.unwrap_or(it.mode),
+            ..it.clone()
+        })
+    }
+
+    /// The services of an earlier deploy run again, except those that the output names as kept.
+    fn check_return(&self, previous: &Project, undone: &Event) -> Verdict {
+        for (name, service) in previous.services.iter().filter(|it| it.0 != MIGRATION) {
+            let (wanted, full_name) = (previous.release(name), format!("{}_{name} ", self.stack));
+            if self
+                .event
+                .output
+                .lines()
+                .any(|it| it.contains(&full_name) && it.contains("not rolled back"))
+            {
+                if self.started(name).iter().all(|it| it.release.mode == Mode::Crash) {
+                    return Err(self.violation("G5/kept-without-write", name));
+                }
+                continue;
+            }
+            self.check_replicas(name, service["replicas"].parse().unwrap())?;
+            self.check_release(name, |it| with_code_before(undone, &wanted, it))?;
+        }
+        Ok(())
+    }
+
+    /// Each witness of the service reports what `wanted` makes of its release.
+    fn check_release(&self, service: &str, wanted: impl Fn(&Release) -> Release) -> Verdict {
+        within(GRACE, || {
+            let mut releases =
+                self.serving(service).into_iter().map(|it| (wanted(&it.release), it.release));
+            let Some((wanted, running)) = releases.find(|it| it.0 != it.1) else { return Ok(()) };
+            let check =
+                if wanted.source == running.source { "G4/wrong-release" } else { "G4/wrong-code" };
+            let violation =
+                self.violation(check, &format!("{running:?} runs instead of {wanted:?}"));
+            let is_own_code = running.source.starts_with(&format!("{}-{service}-", self.stack));
+            let has_not_built = self.event.is_deploy()
+                && self.event.has_succeeded()
+                && !self.event.command.has("--build");
+            Err(violation.tag_if(is_own_code && has_not_built, "no-build"))
+        })
+    }
+
+    fn check_replicas(&self, service: &str, wanted: usize) -> Verdict {
+        // The managers may count a task on a node whose fault they have not noticed yet.
+        if !self.hosts.faulty.is_empty() {
+            return Ok(());
+        }
+        within(GRACE, || {
+            let serving = self.serving(service);
+            let is_current = serving.iter().all(|it| it.last_served > Some(self.event.end));
+            let newest = self
+                .hosts
+                .history(self.stack)
+                .into_iter()
+                .rfind(|it| it.release.service == service);
+            if (serving.len() == wanted && is_current)
+                || newest.is_some_and(|it| it.release.mode == Mode::CrashLate)
+            {
+                return Ok(());
+            }
+            let evidence = format!("{} of {wanted} replicas of {service} serve", serving.len());
+            Err(self.violation("G4/wrong-replicas", &evidence))
+        })
+    }
+
+    fn check_port(&self, service: &str, port: u16) -> Verdict {
+        let addresses = self.hosts.addresses.values().filter(|_| self.hosts.faulty.is_empty());
+        addresses.copied().try_for_each(|address| {
+            within(GRACE, || {
+                let page = netns_test::get((address, port).into(), GRACE / 4);
+                let answer = page.and_then(|it| Ok(serde_json::from_str::<Release>(&it)?));
+                if self.serving(service).iter().any(|it| answer.as_ref().ok() == Some(&it.release))
+                {
+                    return Ok(());
+                }
+                Err(self.violation("G4/no-answer", &format!("{address}:{port}: {answer:?}")))
+            })
+        })
+    }
+
+    fn check_gone(&self, is_removed: impl Fn(&str) -> bool) -> Verdict {
+        within(GRACE, || {
+            let left = self
+                .hosts
+                .serving(self.stack)
+                .into_iter()
+                .find(|it| is_removed(&it.release.service));
+            left.map_or(Ok(()), |it| Err(self.violation("G4/still-runs", &it.release.service)))
+        })
+    }
+}

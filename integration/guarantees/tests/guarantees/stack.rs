@@ -1,0 +1,269 @@
+//! One stack in a run: its files, and the record of its commands.
+
+use std::thread;
+use std::time::Instant;
+
+use guarantees::Release;
+use netns_test::Load;
+
+use crate::hosts::Hosts;
+use crate::project::Project;
+use crate::script::{Command, StackAction};
+use crate::violation::{Verdict, Violation};
+use crate::witnesses::Witness;
+use crate::{data, releases, within};
+
+/// Output of a command that has switched a volume or continued a deployment. The history lacks both.
+const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
+
+/// A command that has run.
+pub(crate) struct Event {
+    pub(crate) command: Command,
+    /// The subcommand.
+    pub(crate) name: String,
+    /// The files at that time.
+    pub(crate) project: Project,
+    /// The witnesses that served at its start.
+    pub(crate) before: Vec<Witness>,
+    pub(crate) start: Instant,
+    pub(crate) end: Instant,
+    /// `None` if it was interrupted.
+    pub(crate) code: Option<i32>,
+    pub(crate) output: String,
+    /// It failed, and changed neither a service nor a volume.
+    pub(crate) is_refused: bool,
+}
+
+impl Event {
+    pub(crate) fn begin(command: &Command, project: &Project, before: Vec<Witness>) -> Self {
+        let (name, start) = (command.name(), Instant::now());
+        let (command, project, output) = (command.clone(), project.clone(), String::new());
+        Self {
+            command,
+            name,
+            project,
+            before,
+            start,
+            end: start,
+            code: None,
+            output,
+            is_refused: false,
+        }
+    }
+
+    pub(crate) fn release_before(&self, service: &str) -> Option<&Release> {
+        self.before.iter().map(|it| &it.release).rfind(|it| it.service == service)
+    }
+
+    pub(crate) fn is_deploy(&self) -> bool {
+        self.name == "up" || self.name == "stack deploy"
+    }
+
+    /// It waited for its result, and exited with 0.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.code == Some(0) && !self.command.has("--detach")
+    }
+
+    /// No work of the command goes on after its end.
+    pub(crate) fn is_final(&self) -> bool {
+        self.has_succeeded() || self.is_refused
+    }
+
+    /// The user asked for an earlier state of this volume, or for an empty one.
+    pub(crate) fn may_discard(&self, store: &str) -> bool {
+        let discards = ["volume restore", "volume failover", "volume reset", "volume rm"];
+        discards.contains(&&*self.name) && self.command.has(store) && !self.is_refused
+    }
+
+    pub(crate) fn saved_volume(&self) -> Option<&str> {
+        (self.name == "volume backup" && self.has_succeeded()).then(|| self.command.object())
+    }
+
+    /// The program and the subcommand.
+    pub(crate) fn tag(&self) -> String {
+        format!("{} {}", self.command.words[0], self.name)
+    }
+}
+
+pub(crate) struct Stack {
+    pub(crate) project: Project,
+    pub(crate) events: Vec<Event>,
+    /// A violation keeps it from further steps.
+    pub(crate) has_ended: bool,
+    /// The index of the first event after the last fault or crash.
+    calm_since: usize,
+    /// The witnesses that a completed deploy left. Only this stack or a fault may stop them.
+    undisturbed: Vec<usize>,
+    visitors: Option<Load>,
+}
+
+impl Stack {
+    pub(crate) fn new(name: &str) -> Self {
+        let (events, undisturbed) = Default::default();
+        Self {
+            project: Project::new(name),
+            events,
+            has_ended: false,
+            calm_since: 0,
+            undisturbed,
+            visitors: None,
+        }
+    }
+
+    /// Notes that tasks may end or change without a command of this stack.
+    pub(crate) fn disturb(&mut self) {
+        self.calm_since = self.events.len();
+        self.undisturbed.clear();
+    }
+
+    pub(crate) fn act(&mut self, hosts: &Hosts, action: &StackAction) -> Verdict {
+        match action {
+            StackAction::Edit(edit) => self.project.edit(edit),
+            StackAction::Crash(service) => {
+                self.disturb();
+                // The service may be restarting, or may not exist.
+                let victims = within(releases::GRACE, || {
+                    let mut victims = hosts.serving(&self.project.name);
+                    victims.retain(|it| it.release.service == *service);
+                    if victims.is_empty() { Err(()) } else { Ok(victims) }
+                });
+                for victim in victims.unwrap_or_default() {
+                    hosts.witnesses.crash(victim.id);
+                    node_test::until("the witness exits", || {
+                        let left =
+                            hosts.witnesses.select(|it| it.id == victim.id && it.is_serving());
+                        left.first().map_or(Ok(()), |it| Err(format!("{it:?}")))
+                    });
+                }
+            }
+            StackAction::Visit(port) => {
+                let server = (hosts.addresses["m1"], *port).into();
+                self.visitors = Some(Load::start(vec![(hosts.cluster.netns("m1"), server)]));
+            }
+            StackAction::Run(command) => {
+                self.check(hosts)?;
+                self.run(hosts, command)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The checks that hold at any time.
+    pub(crate) fn check(&self, hosts: &Hosts) -> Verdict {
+        self.check_data(hosts)?;
+        if let Some(visitors) = &self.visitors {
+            node_test::until("visitors get answers", || {
+                (visitors.served() > 0).then_some(()).ok_or_else(String::new)
+            });
+        }
+        within(releases::GRACE, || {
+            let ended =
+                hosts.witnesses.select(|it| self.undisturbed.contains(&it.id) && !it.is_serving());
+            ended
+                .first()
+                .map_or(Ok(()), |it| Err(Violation::new("G7/stopped-unasked", format!("{it:?}"))))
+        })
+    }
+
+    fn check_data(&self, hosts: &Hosts) -> Verdict {
+        let name = &self.project.name;
+        let elsewhere = hosts.witnesses.select(|it| it.release.stack == *name && !hosts.runs(it));
+        data::check(
+            &hosts.history(name),
+            &self.events,
+            &Vec::from_iter(elsewhere.iter().map(|it| it.id)),
+        )
+    }
+
+    /// The volume that the last command has saved.
+    pub(crate) fn just_saved(&self) -> Option<&str> {
+        self.events.last()?.saved_volume()
+    }
+
+    fn run(&mut self, hosts: &Hosts, command: &Command) -> Verdict {
+        let name = self.project.name.clone();
+        hosts.check_out(&self.project);
+        let mut events: Vec<_> = thread::scope(|scope| {
+            let second = command.is_doubled.then(|| scope.spawn(|| self.execute(hosts, command)));
+            [self.execute(hosts, command)]
+                .into_iter()
+                .chain(second.map(|it| it.join().unwrap()))
+                .collect()
+        });
+        events.sort_by_key(|it| it.start);
+        let first = self.events.len();
+        self.events.extend(events);
+        for event in &self.events[first..] {
+            // The cause is more useful than its effects on the release.
+            self.check_data(hosts)?;
+            check_expected(event)?;
+            let calm = &self.events[self.calm_since..first];
+            releases::check(hosts, event, &self.events[..first], calm)
+                .map_err(|it| Violation { is_lasting: false, ..it.tag(&event.tag()) })?;
+            if !event.is_refused {
+                self.undisturbed.clear();
+            }
+            if event.is_deploy()
+                && event.has_succeeded()
+                && hosts.faulty.is_empty()
+                && self.events.iter().all(|it| it.is_final() || !it.name.starts_with("volume"))
+            {
+                let healthy = hosts.serving(&name).into_iter().filter(|it| {
+                    it.release.mode.is_healthy()
+                        && self.project.services.contains_key(&it.release.service)
+                });
+                self.undisturbed = healthy.map(|it| it.id).collect();
+            }
+        }
+        Ok(())
+    }
+
+    fn execute(&self, hosts: &Hosts, command: &Command) -> Event {
+        let name = &self.project.name;
+        // The history lists each change of a spec. A client without an answer cannot know its effect.
+        let changes = || hosts.admin(&format!("stack history --format json {name}")).stdout;
+        let earlier_changes = hosts.faulty.is_empty().then(changes);
+        let mut event = Event::begin(command, &self.project, hosts.serving(name));
+        let ran = hosts.run(name, command);
+        (event.end, event.code, event.output) = (Instant::now(), ran.code, ran.stdout);
+        let has_started = hosts
+            .history(name)
+            .iter()
+            .any(|it| it.started > event.start && it.release.mode.is_healthy());
+        event.is_refused = event.code.is_some_and(|it| it != 0)
+            && !has_started
+            && !SIGNS_OF_WORK.iter().any(|it| event.output.contains(it))
+            && earlier_changes.map_or(event.output.contains("in use"), |it| it == changes());
+        let (line, seconds) = (command.words.join(" "), (event.end - event.start).as_secs_f32());
+        let output: String =
+            event.output.lines().flat_map(|it| ["\n", name, "|     ", it]).collect();
+        println!("{name}| {line}: {} after {seconds:.1} s{output}", result(&event));
+        event
+    }
+}
+
+const fn result(event: &Event) -> &'static str {
+    match event.code {
+        None => "interrupted",
+        Some(0) => "ok",
+        Some(_) if event.is_refused => "refused",
+        Some(_) => "failed",
+    }
+}
+
+fn check_expected(event: &Event) -> Verdict {
+    let violation = |check| {
+        Err(Violation::new(check, format!("{}: {}", result(event), event.output)).tag(&event.tag()))
+    };
+    match &event.command.expected {
+        _ if event.code.is_none() && event.command.interrupt.is_none() => {
+            violation("G4/command-hangs")
+        }
+        // clap's exit code. The command would count as drawn, but never run.
+        _ if event.code == Some(2) => violation("script/bad-usage"),
+        Some((wanted, text)) if wanted != result(event) || !event.output.contains(text) => {
+            violation("script/unexpected-result")
+        }
+        _ => Ok(()),
+    }
+}
