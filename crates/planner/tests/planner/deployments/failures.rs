@@ -1,7 +1,5 @@
 //! When a deployment fails, and what it does then.
 
-use std::ops::Range;
-
 use swarm_types::object::deployment::DeploymentState::{
     Completed, Failed, RolledBack, Running, Superseded,
 };
@@ -15,6 +13,7 @@ use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateO
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, Reason, Task, TaskState};
+use testkit::is_known_failure;
 
 use super::{
     MIGRATION_MODES, Rig, SECOND, container, image, service, stack, with_migration, with_secret,
@@ -354,26 +353,22 @@ fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
 #[test]
 fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back() {
     type Stop = fn(&mut World, &Task);
-    // The numbers are rounds of the planner between the order to start and the stop.
-    let stops: [(&str, Range<u8>, Stop); 4] = [
-        ("not stopped", 0..3, |_, _| {}),
-        ("drain", 0..3, |world, task| {
-            world.set_availability(task.node.unwrap(), Availability::Drain)
-        }),
-        ("scale to 0 and back", 0..3, |world, task| {
+    let stops: [(&str, Stop); 4] = [
+        ("not stopped", |_, _| {}),
+        ("drain", |world, task| world.set_availability(task.node.unwrap(), Availability::Drain)),
+        ("scale to 0 and back", |world, task| {
             world.scale(task.service().unwrap(), 0);
             world.try_step();
             world.scale(task.service().unwrap(), 1);
         }),
-        // Known limit at lag 0: the deployment misses the start of the restarted task.
-        // See "A bad release" in docs/guides/deploy-from-ci.md.
-        ("task restart", 1..3, |world, task| {
+        ("task restart", |world, task| {
             let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
             world.change(Change::SetDesired { task: task.id, desired, reason });
         }),
     ];
-    for (case, lags, stop) in stops {
-        for lag in lags {
+    for (case, stop) in stops {
+        // Rounds of the planner between the order to start and the stop.
+        for lag in 0..3 {
             let mut rig = Rig::new(1);
             rig.deploy(&release("app:7", "db:16", database));
             rig.submit(&release("app:7", "db:17", database), DeployOptions::default());
@@ -390,8 +385,15 @@ fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back
             rig.world.down(ordered.node.unwrap());
             rig.finish();
 
-            assert_eq!(rig.state_of("worker"), RolloutState::Retained, "{case} {lag}");
-            assert_eq!(rig.service("worker").spec.image(), "db:17", "{case} {lag}");
+            let outcome = (rig.state_of("worker"), rig.service("worker").spec.image().to_owned());
+            let retained = (RolloutState::Retained, "db:17".to_owned());
+            if (case, lag) == ("task restart", 0)
+                && is_known_failure("planner/restart-before-report")
+            {
+                assert_ne!(outcome, retained, "fixed: remove it from known-failures.txt");
+            } else {
+                assert_eq!(outcome, retained, "{case} {lag}");
+            }
         }
     }
 }
