@@ -171,7 +171,7 @@ sweep() {
         pid=${pid##*[a-z]}
         [ -e "$left" ] && [ ! -e "/proc/$pid" ] || continue
         case $left in
-            */swarm-dev/*) "$TARGET/debug/swarm" --quiet dev down --name "${left##*/}" || : ;;
+            */swarm-dev/*) "$PROGRAM" --quiet dev down --name "${left##*/}" || : ;;
             *) remove_node "$left" ;;
         esac
     done

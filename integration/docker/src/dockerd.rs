@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use node_test::{Netns, program, until};
+use node_test::{Netns, until};
 use tempfile::TempDir;
 use testbed::Containerd;
 
@@ -39,7 +39,7 @@ impl Release {
             Self::Stable => "trixie",
             Self::Newer => "sid",
         };
-        let target: PathBuf = program().ancestors().nth(2).into_iter().collect();
+        let target: PathBuf = node_test::built("swarm").ancestors().nth(2).into_iter().collect();
         let root = target.join("dockerd").join(suite);
         let is_unpacked = root.join("usr/sbin/dockerd").exists();
         assert!(is_unpacked, "{} is missing: run `scripts/test [--long] parity`", root.display());

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use netns_test::Cluster;
-use node_test::{program, until};
+use node_test::until;
 
 use crate::Dice;
 
@@ -281,5 +281,5 @@ impl<'a> Nemesis<'a> {
 
 /// Beside the program, where the build puts it.
 fn clock_library() -> PathBuf {
-    program().with_file_name("libclock.so")
+    node_test::built("libclock.so")
 }

@@ -217,7 +217,9 @@ impl Node {
     /// A daemon's command line with this node's directories; not started.
     #[must_use]
     pub fn daemon_command(&self) -> Command {
-        let mut command = Command::new(&self.program);
+        // An optimized program cannot act as an older version.
+        let program = if self.level().exists() { &built("swarm") } else { &self.program };
+        let mut command = Command::new(program);
         command.arg("daemon").arg("--state-dir").arg(self.dir().join("state"));
         command.arg("--run-dir").arg(self.dir().join("run"));
         command.arg("--containerd").arg(self.dir().join("c/c.sock"));
@@ -241,9 +243,7 @@ impl Node {
     pub fn use_clock(&self, command: &mut Command) {
         if self.clock().exists() {
             // Beside the program, where the build puts it.
-            let library = self.program.with_file_name("libclock.so");
-            assert!(library.exists(), "{} is missing: cargo build -p clock", library.display());
-            command.env("LD_PRELOAD", library);
+            command.env("LD_PRELOAD", built("libclock.so"));
             command.env("SWARM_TEST_CLOCK", self.clock());
         }
     }
@@ -539,20 +539,26 @@ pub fn terms_led(log: &str) -> BTreeSet<u64> {
     led.filter_map(|rest| rest.split(',').next()?.parse().ok()).collect()
 }
 
-/// The program, built beside the test: `target/debug/deps/node-...` runs `target/debug/swarm`.
+/// The program under test: the absolute path in `SWARM_PROGRAM`, or else the one built with the test.
+#[must_use]
+pub fn program() -> PathBuf {
+    std::env::var_os("SWARM_PROGRAM").map_or_else(|| built("swarm"), PathBuf::from)
+}
+
+/// A file that was built with the test: `target/debug/deps/node-...` finds `target/debug/NAME`.
 ///
 /// # Panics
 ///
 /// When it is not there.
 #[must_use]
-pub fn program() -> PathBuf {
+pub fn built(name: &str) -> PathBuf {
     let this = std::env::current_exe().unwrap_or_else(|why| panic!("find this program: {why}"));
     let beside =
         this.ancestors().skip(1).find(|dir| !dir.ends_with("deps") && !dir.ends_with("examples"));
     let beside = beside.unwrap_or(Path::new("."));
-    let program = beside.join("swarm");
-    assert!(program.exists(), "{} is missing: cargo build --package swarm", program.display());
-    program
+    let file = beside.join(name);
+    assert!(file.exists(), "{} is missing: cargo build --workspace", file.display());
+    file
 }
 
 fn seconds(duration: Duration) -> i64 {
