@@ -127,10 +127,10 @@ install_conda() {
     micromamba create -y -q -p "$1" -c conda-forge "${@:2}" >/dev/null
 }
 
-# need_traefik: Debian lacks it.
-need_traefik() {
-    export PATH="$PATH:$TARGET/conda-traefik/bin"
-    command -v traefik >/dev/null || install_conda "$TARGET/conda-traefik" traefik
+# need_conda PROGRAM PACKAGE: for a program that Debian lacks.
+need_conda() {
+    export PATH="$PATH:$TARGET/conda-$1/bin"
+    command -v "$1" >/dev/null || install_conda "$TARGET/conda-$1" "$2"
 }
 
 # need_clients: clients of the Docker API that Debian lacks, from conda-forge and PyPI.

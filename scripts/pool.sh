@@ -17,6 +17,8 @@ TARGETS=()
 declare -A STARTED
 # Folder for the output of the scripts.
 LOGS=
+# The results of a long run so far, one a line: `passed|failed PROGRAM NAME`. The program of a script is `script`.
+JOURNAL=/dev/null
 
 suite() {
     SUITES+=("$1")
@@ -35,6 +37,53 @@ minutes() { printf '%d min %02d s' $(($1 / 60)) $(($1 % 60)); }
 # idle_seconds: since the boot, on average of all processors.
 idle_seconds() { awk '/^cpu / { ticks = $5 + $6 } /^cpu[0-9]/ { n++ } END { print int(ticks / 100 / n) }' /proc/stat; }
 
+# open_journal: results only count for the same suites, sources and program.
+open_journal() {
+    local key
+    key=$({
+        echo "${wanted[*]}"
+        find .config Cargo.* cni crates docs integration proto scripts -name __pycache__ -prune -o -type f -print0 |
+            sort -z | xargs -0 cat ${SWARM_PROGRAM:+"$SWARM_PROGRAM"}
+    } | sha256sum)
+    JOURNAL=$TARGET/long/${key:0:16}
+    mkdir -p "$TARGET/long"
+    [ $RESUME = 1 ] || : >"$JOURNAL"
+    [ -e "$JOURNAL" ] || die "no run with these suites, sources and program was begun: leave out --resume"
+    say "testing $PROGRAM; $JOURNAL has $(wc -l <"$JOURNAL") results"
+    sweep
+}
+
+# record: passes nextest's output on, and writes each result to the journal at once. A killed nextest leaves no report.
+record() {
+    local line journal=$JOURNAL
+    local status='^ *(PASS|LEAK|FAIL|FAIL \+ LEAK|TIMEOUT|ABORT|SIG[A-Z]+) \[[ 0-9.]+s\] (\(.*\) )?([^ ]+) +([^ ]+)$'
+    trap '' INT TERM HUP
+    while IFS= read -r line; do
+        printf '%s\n' "$line"
+        # A test that the stop ends has no result. The summary repeats earlier lines.
+        [[ ! $line =~ ^\ *(Cancell?ing\ due|Summary\ \[) ]] || journal=/dev/null
+        [[ $line =~ $status ]] || continue
+        case ${BASH_REMATCH[1]} in
+            PASS | LEAK) echo "passed ${BASH_REMATCH[*]:3}" ;;
+            *) echo "failed ${BASH_REMATCH[*]:3}" ;;
+        esac >>"$journal"
+    done
+}
+
+# unfinished FILTER: prints an option of nextest for each of these tests that has no result in the journal.
+unfinished() {
+    cargo nextest list --workspace "${TARGETS[@]}" --profile long --color never --message-format oneline --filterset "$1" |
+        awk 'FILENAME != "-" { ended[$2 " " $3]; next }
+            !(($1 " " $2) in ended) { print "--filterset=binary_id(=" $1 ") & test(=" $2 ")" }' "$JOURNAL" -
+}
+
+# check_journal: ends the script if anything has failed, also before a stop.
+check_journal() {
+    ! grep '^failed ' "$JOURNAL" >&2 || die "the long tier has failed"
+    # A script that was killed has no result.
+    [ ${#FAILED_BESIDE[@]} = 0 ] || die "failed: ${FAILED_BESIDE[*]}"
+}
+
 # nextest ARGUMENT...: runs tests; those that fail do not end this script.
 nextest() {
     local profile=default code=0
@@ -43,9 +92,11 @@ nextest() {
     JUNIT=$ROOT/target/nextest/$profile/junit.xml
     rm -f "$JUNIT"
     # Tests would inherit the signals that the caller ignores or blocks, as `perf record` does.
-    env --default-signal cargo nextest run --workspace "${TARGETS[@]}" --profile "$profile" "$@" || code=$?
-    # 100: some tests failed.
+    local run=(env --default-signal cargo nextest run --workspace "${TARGETS[@]}" --profile "$profile" "$@")
+    [ "$WHOLE" = 0 ] || run+=(--ignore-default-filter)
+    if [ "$LONG" = 0 ]; then "${run[@]}" || code=$?; else "${run[@]}" --color never 2>&1 | record || code=$?; fi
     sweep
+    # 100: some tests failed.
     [ $code = 0 ] || { [ $code = 100 ] && [ -e "$JUNIT" ]; } || die "cargo nextest ended with $code"
 }
 
@@ -74,7 +125,17 @@ run_pool() {
     ! is_wanted unit || TARGETS=(--tests)
     say "testing"
     idle=$(idle_seconds)
-    nextest --test-threads "$THREADS" --filterset "($filter) - ($SKIPPED)"
+    local left chosen=(--filterset "$filter")
+    if [ -s "$JOURNAL" ]; then
+        left=$(unfinished "$filter")
+        [ -n "$left" ] || return 0
+        mapfile -t chosen <<<"$left"
+    fi
+    nextest --test-threads "$THREADS" "${chosen[@]}"
+    if [ "$LONG" = 1 ]; then
+        left=$(unfinished "$filter")
+        [ -z "$left" ] || die "$(wc -l <<<"$left") tests have no result: go on with --resume"
+    fi
     say "each processor was idle for $(($(idle_seconds) - idle)) s; the slowest tests:"
     results | sort -k 3,3nr | awk -v most=$SLOWEST 'NR <= most { printf "%4d s  %s %s\n", $3 / 1000, $1, $2 }'
     while read -r program name time result; do
@@ -96,9 +157,11 @@ start_beside() {
     set -m
     for name in "$@"; do
         is_wanted "$name" || continue
+        ! grep -q " script $name$" "$JOURNAL" || continue
         (
             started=$SECONDS code=0
-            "beside_$name" || code=$?
+            ("beside_$name") || code=$?
+            echo "$([ $code = 0 ] && echo passed || echo failed) script $name" >>"$JOURNAL"
             echo $((SECONDS - started)) >"$LOGS/$name.seconds"
             exit $code
         ) >"$LOGS/$name" 2>&1 </dev/null &
@@ -143,6 +206,7 @@ run_failed_again() {
     for name in "${FAILED_BESIDE[@]}"; do
         if "beside_$name"; then FLAKY+=("$name"); else broken+=("$name"); fi
     done
+    [ ${#FLAKY[@]} -eq 0 ] || printf 'FLAKY, fix it: %s\n' "${FLAKY[@]}"
     [ ${#broken[@]} -eq 0 ] || die "failed twice:"$'\n'"$(printf '  %s\n' "${broken[@]}")"
 }
 
@@ -159,7 +223,6 @@ print_times() {
     for suite in "${BESIDE[@]}"; do
         [ ! -e "$LOGS/$suite.seconds" ] || printf '%-8s %s as a script\n' "$suite" "$(minutes "$(<"$LOGS/$suite.seconds")")"
     done
-    [ ${#FLAKY[@]} -eq 0 ] || printf 'FLAKY, fix it: %s\n' "${FLAKY[@]}"
 }
 
 # sweep: removes what tests left that were killed. Their names have the process id of the test.

@@ -1,5 +1,5 @@
-# Checks each change, runs the long suites each night, and releases a tag. Builds and tests are scripts, which also
-# run without GitHub. After a change, run `scripts/check --workflows`.
+# Checks each change, runs the long tier each night, and releases a tag after both. Builds and tests are scripts,
+# which also run without GitHub. After a change, run `scripts/check --workflows`.
 name: ci
 
 on:
@@ -37,10 +37,14 @@ jobs:
       - &checkout
         uses: actions/checkout@v4
         with: {persist-credentials: false}
+      # Traefik and other programs come from conda-forge.
+      - &micromamba
+        uses: mamba-org/setup-micromamba@v2
+        with: {init-shell: none, generate-run-shell: false}
       - run: .ci/run
 
   long:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     container: *debian
@@ -50,17 +54,20 @@ jobs:
         command:
           - scripts/test --long
           - scripts/test --long vm
-          - scripts/test libraries
           - scripts/check --advisories
     steps:
       - *checkout
-      # The suite `https` takes Traefik from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
-        with: {init-shell: none, generate-run-shell: false}
+      - *micromamba
+      - uses: actions/download-artifact@v4
+        with: {name: release, path: target/artifacts}
+      # These tests run the program that a tag publishes.
+      - run: dpkg-deb --extract target/artifacts/*_amd64.deb target/package
       - run: ${{ matrix.command }}
+        env:
+          SWARM_PROGRAM: target/package/usr/bin/swarm
 
   build:
-    if: github.event_name == 'push' && github.ref_type == 'tag'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container: rust:1-bookworm
@@ -77,7 +84,8 @@ jobs:
         with: {path: target/site}
 
   release:
-    needs: [check, build]
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: [check, build, long]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
