@@ -5,6 +5,7 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$ROOT"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 # The program under test.
+# shellcheck disable=SC2034 # not every script runs it
 PROGRAM=${SWARM_PROGRAM:-$TARGET/debug/swarm}
 
 say() { printf '\n\033[1m%s\033[0m\n' "$*" >&2; }
@@ -179,6 +180,12 @@ need_actionlint() {
     install_conda "$TARGET/actionlint" 'actionlint>=1.7.8' shellcheck
 }
 
+# need_linters: for the scripts in shell and Python.
+need_linters() {
+    need_packages git shellcheck
+    need_pypi ruff ruff ruff==0.17.8
+}
+
 # need_buf: compares protobuf schemas. Its makers publish it on PyPI.
 need_buf() { need_pypi buf buf buf-bin==1.75.0; }
 
@@ -234,4 +241,5 @@ need_mutants() {
 
 # build_programs [--tests]: always of the whole workspace, as the tests are: with other packages
 # dependencies have other features, and are compiled again.
+# shellcheck disable=SC2120 # the argument is optional
 build_programs() { cargo build --quiet --workspace --lib --bins --examples "$@"; }

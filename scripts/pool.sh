@@ -242,6 +242,7 @@ sweep() {
 
 # remove_node DIR: ends the processes whose command lines name the directory, with their children,
 # then removes it.
+# shellcheck disable=SC2013,SC2046 # these paths and process ids have no spaces
 remove_node() {
     local file process
     for file in $(grep -lsF "$1/" /proc/[0-9]*/cmdline); do

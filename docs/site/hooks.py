@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 LINK = re.compile(r"\[([^]]+)\]\(([^):#]+\.md)\)")
-TITLE = re.compile(r"^# (.*)", re.M)
+TITLE = re.compile(r"^# (.*)", re.MULTILINE)
 
 
 def entry(root, title, page):

@@ -4,7 +4,17 @@ import http.client
 import ssl
 from urllib.parse import urlsplit
 
-from harness import PageTest, cluster, create_pending, create_user, expect, inspect, open_browser, origin_of, swarm
+from harness import (
+    PageTest,
+    cluster,
+    create_pending,
+    create_user,
+    expect,
+    inspect,
+    open_browser,
+    origin_of,
+    swarm,
+)
 
 REPLICAS = ".Spec.Mode.Replicated.Replicas"
 

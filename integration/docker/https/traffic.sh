@@ -90,7 +90,7 @@ rate() {
 
 # Compares a route with the same Traefik set up by hand: one router, to the name of the service on an overlay.
 case_throughput() {
-    local place=(--constraint node.hostname==m1) round
+    local place=(--constraint node.hostname==m1)
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=hand.internal \
         -keyout "$dir/hand.key" -out "$dir/hand.pem" 2>/dev/null
     cat >"$dir/hand.yml" <<'END'
@@ -106,7 +106,7 @@ END
         traefik --entrypoints.https.address=:443 --providers.file.filename=/hand/hand.yml >/dev/null
     eventually curl -sSfk --connect-to "::${address[m1]}:443" https://fast.internal/health
     eventually curl -sSfk --connect-to "::${address[m1]}:8443" https://hand.internal/health
-    for round in $(seq "$ROUNDS"); do
+    for _ in $(seq "$ROUNDS"); do
         rate fast.internal 443 >>"$dir/rates-route"
         rate hand.internal 8443 >>"$dir/rates-hand"
     done

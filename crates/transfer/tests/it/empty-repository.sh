@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Writes an empty restic repository to the current folder. Its password is that of the volume `pg`
 # below the root password `hunter2`. Its key has a low scrypt cost; `restic init` chooses 0.5 s.
 mkdir data index keys locks snapshots

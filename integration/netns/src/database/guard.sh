@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # guard VOLUME FILE: logs a start without FILE, and a start beside another writer of the same copy.
 # All processes of the task inherit the lock.
 guard() {

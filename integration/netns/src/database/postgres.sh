@@ -1,4 +1,6 @@
+# shellcheck shell=sh
 # The task of the service `db`: PostgreSQL, pgbench, and a client that logs each acknowledged insert.
+# shellcheck source=guard.sh
 . /witness/guard.sh
 guard pg /data/pg
 # The lock proves that no server runs, but a client may have the old server's process id by now.
