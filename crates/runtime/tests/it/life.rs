@@ -3,10 +3,8 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use swarm_runtime::{ContainerConfig, Error, Privileges, Resources, Signal, Status};
-use testkit::wanted;
-
 use testbed::{Format, Layers, busybox_archive};
-
+use testkit::wanted;
 use tokio::time::timeout;
 
 use crate::logs::writer;
@@ -146,13 +144,19 @@ async fn everything_may_be_asked_again() {
 async fn cancelled_start_leaves_nothing_behind() {
     let world = World::with_busybox().await;
     let before = world.holdings();
-    for late in (0..160).step_by(16) {
+    // With fixed times, no start would reach runc on a busy machine.
+    let start = Instant::now();
+    world.shell("whole", "exec sleep 600").await;
+    world.runtime.start("whole").await.unwrap();
+    let whole = start.elapsed();
+    world.runtime.remove("whole").await.unwrap();
+    for late in 0..10 {
         let id = format!("given-up-{late}");
         let begun = async {
             world.shell(&id, "exec sleep 600").await;
             world.runtime.start(&id).await.map(drop)
         };
-        let _ = timeout(Duration::from_millis(late), begun).await;
+        let _ = timeout(whole * late / 9, begun).await;
 
         world.runtime.remove(&id).await.unwrap();
     }
@@ -169,7 +173,7 @@ async fn cancelled_start_leaves_nothing_behind() {
 }
 
 fn cgroups(world: &World) -> Vec<std::path::PathBuf> {
-    let begun = (0..160).step_by(16).map(|late| format!("given-up-{late}"));
+    let begun = (0..10).map(|late| format!("given-up-{late}"));
     begun.flat_map(|id| world.tenant.cgroups(&id)).collect()
 }
 
