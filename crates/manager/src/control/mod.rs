@@ -27,7 +27,7 @@ mod route;
 mod server;
 mod service;
 mod single_calls;
-mod still_needed;
+pub(crate) mod still_needed;
 mod task;
 pub(crate) mod task_counts;
 mod token;

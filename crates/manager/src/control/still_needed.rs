@@ -34,7 +34,11 @@ impl Control {
 /// # Errors
 ///
 /// A task uses the object, or an unfinished update may roll back to it.
-fn check_removal(snapshot: &Snapshot, object: ObjectId, name: &str) -> Result<Vec<String>, Status> {
+pub fn check_removal(
+    snapshot: &Snapshot,
+    object: ObjectId,
+    name: &str,
+) -> Result<Vec<String>, Status> {
     let backup = snapshot.cluster().and_then(|cluster| cluster.spec.backup.as_ref());
     let secret = backup.and_then(|backup| snapshot.secret_by_name(&backup.secret));
     if secret.is_some_and(|secret| object == ObjectId::Secret(secret.id)) {
