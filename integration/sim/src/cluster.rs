@@ -10,6 +10,7 @@ use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
+use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::node::{Availability, NodeSpec};
 use swarm_types::spec::service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, Protocol, PublishMode, ServiceMode,
@@ -18,8 +19,9 @@ use swarm_types::spec::service::{
 use swarm_types::spec::task::{
     GenericResource, PlacementPreference, RestartCondition, TaskRuntime,
 };
+use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Entry, Expect, Expected, Group, IdSource, LEVEL, Meta, Node, NodeId, ObjectId,
+    Change, Entry, Expect, Expected, Group, IdSource, LEVEL, Meta, Network, Node, NodeId, ObjectId,
     ObserveTask, OpenSession, Sensitive, Service, ServiceId, SessionId, Task, TaskId, TaskState,
     TaskStatus, Timestamp, defaults,
 };
@@ -94,6 +96,17 @@ impl Cluster {
         self.apply(vec![group]);
     }
 
+    /// Gives the cluster the network of the routing mesh.
+    pub(crate) fn create_ingress(&mut self) {
+        let mut spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
+        spec.annotations.name = "ingress".to_owned();
+        let spec = validate(spec, &mut self.ids).unwrap().into_inner();
+        let (meta, ipam, vnis, driver_options) = Default::default();
+        let network = Network { id: self.ids.draw(), meta, spec, ipam, vnis, driver_options };
+        let group = self.group(Change::CreateNetwork(Box::new(network)));
+        self.apply(vec![group]);
+    }
+
     fn create(&mut self, spec: ClusterSpec) -> Change {
         Change::CreateCluster(Box::new(swarm_types::Cluster {
             id: self.ids.draw(),
@@ -102,7 +115,7 @@ impl Cluster {
             root_ca: RootCa::default(),
             epoch: 1,
             level: LEVEL,
-            address_pools: Vec::new(),
+            address_pools: vec!["10.0.0.0/8".parse().unwrap()],
             subnet_size: defaults::SUBNET_SIZE,
             data_path_port: defaults::DATA_PATH_PORT,
             vni_base: 4096,

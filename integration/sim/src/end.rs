@@ -93,7 +93,7 @@ fn is_away(view: &Snapshot, task: &Task) -> bool {
     node.is_some_and(|it| it.status.state == NodeState::Down)
 }
 
-fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
+pub(crate) fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
     waits_for_room(view, task) || waits_for_volume(view, task)
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::{Protocol, PublishMode};
 use swarm_types::spec::task::{GenericResource, TaskSpec};
 use swarm_types::{Node, NodeId, Task, TaskState, Volume};
 
@@ -130,8 +131,10 @@ fn has_room(node: &Node, task: &Task, others: &[&Task]) -> bool {
         && (most == 0 || (alike.len() as u64) < most)
 }
 
-fn ports(task: &Task) -> impl Iterator<Item = (swarm_types::spec::service::Protocol, u16)> {
-    task.template.endpoint.ports.iter().map(|port| (port.protocol, port.published))
+/// The ports that a task takes on its host.
+pub(crate) fn ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
+    let ports = task.template.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    ports.map(|port| (port.protocol, port.published))
 }
 
 /// Units of the node's own kind that the task asks for.

@@ -1,6 +1,7 @@
 //! The simulator. [`Sim`] has real state, planner and driver; nodes that fail, come and go,
 //! proposals that are lost or come late, leaders that change, and a clock of its own. [`Fleet`]
 //! adds the managers and what is between them and the nodes, and volumes with their copies.
+//! With a stack, it has an operator who edits a compose file and runs commands.
 //! A seed gives one history.
 //!
 //! What must hold ([`rules`]) is checked after every entry. At the end the faults stop, and
@@ -31,7 +32,7 @@ use swarm_types::{Change, Group, IdSource, NodeId, ServiceId, TaskState};
 
 pub use cluster::Cluster;
 use dice::Dice;
-pub use fleet::Fleet;
+pub use fleet::{Fleet, Report, known_failures};
 use rules::{Rules, Step};
 pub use scenario::{InvalidScenario, Scenario};
 use stacks::Releases;

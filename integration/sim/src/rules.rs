@@ -172,6 +172,18 @@ impl Rules {
     }
 }
 
+/// The rules that also hold while users change the policies of services and restart tasks.
+pub(crate) fn check_placement(step: &Step<'_>) {
+    for event in &step.batch.events {
+        if let Event::Updated { old: Object::Task(old), new: Object::Task(new) } = event {
+            grows(old, new);
+            fits_where_it_is_put(step, new);
+            one_wanted(step.after, new);
+            new.node.into_iter().for_each(|node| nothing_given_twice(step.after, node));
+        }
+    }
+}
+
 /// False for a global task on a node that must no longer run the service.
 fn keeps_slot(view: &Snapshot, task: &Task) -> bool {
     !task.template.global || feasibility::may_stay(view, task)
@@ -340,9 +352,8 @@ fn nothing_given_twice(view: &Snapshot, id: NodeId) {
     let tasks: Vec<&Arc<Task>> = view.tasks_on_node(&id).filter(|it| it.may_run()).collect();
     let (mut ports, mut units) = (BTreeSet::new(), BTreeSet::new());
     for task in tasks.iter().filter(|task| !feasibility::waits(task)) {
-        for port in &task.template.endpoint.ports {
-            let is_new = ports.insert((port.protocol, port.published));
-            assert!(is_new, "port {} of {id} is given twice", port.published);
+        for port in feasibility::ports(task) {
+            assert!(ports.insert(port), "port {port:?} of {id} is given twice");
         }
         for unit in &task.generic {
             assert!(units.insert(unit), "a unit of {id} is given twice");

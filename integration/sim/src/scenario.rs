@@ -31,7 +31,7 @@ pub struct Scenario {
     pub even: bool,
     /// Whether services mount volumes. Only for histories with managers.
     pub volumes: bool,
-    /// Whether users deploy a stack. Only for histories without managers.
+    /// Whether users deploy a stack. With managers, an operator also edits its file and runs other commands.
     pub stacks: bool,
 }
 
@@ -50,9 +50,11 @@ impl Scenario {
             let mut fleet = Fleet::new(self);
             (0..self.steps).for_each(|_| fleet.step());
             fleet.heal();
-            fleet.lose();
-            fleet.heal();
-            fleet.part();
+            if !self.stacks {
+                fleet.lose();
+                fleet.heal();
+                fleet.part();
+            }
             return fleet.steps();
         }
         let endings: [fn(&mut Sim); 3] = [Sim::heal, Sim::lose, Sim::clear];

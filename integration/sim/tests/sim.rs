@@ -2,12 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
+use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use sim::{Fleet, InvalidScenario, Scenario, Sim};
+use sim::{Fleet, InvalidScenario, Scenario, Sim, known_failures};
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::volume_operation::OperationKind;
 
@@ -44,6 +45,10 @@ fn with_volumes(seed: u64) -> Scenario {
 
 fn with_stack(seed: u64) -> Scenario {
     Scenario { steps: 500, churn: false, api: false, even: false, stacks: true, ..fresh(seed, 0) }
+}
+
+fn with_operator(seed: u64) -> Scenario {
+    Scenario { steps: 600, churn: false, stacks: true, ..fresh(seed, 3) }
 }
 
 /// Plays histories on all processors until one breaks a rule, and says how many.
@@ -141,6 +146,43 @@ fn histories_with_a_stack_reach_each_end_of_a_deployment() {
 }
 
 #[test]
+fn random_edits_and_commands_break_no_guarantee() {
+    let first = setting("SWARM_SIM_FIRST", 0);
+    // These histories have managers and agents, and cost more than the others with a stack.
+    let count = setting("SWARM_SIM_STACKS", STACKS).div_ceil(6);
+
+    play_all((first..first + count).map(with_operator));
+}
+
+#[test]
+fn each_command_of_the_operator_is_accepted() {
+    let report = Fleet::play_script(
+        "volume data backup 0; wait 5; volume data restore 0; wait 10; volume data move 1; wait 10; \
+         volume data standby 0; wait 25; volume data failover 0; wait 10; \
+         edit web secret key; edit web network back; edit web port 81:ingress; deploy; wait 15; \
+         edit secret; edit web variable 1; up; wait 15; stack rollback; wait 15; \
+         service web image good; wait 15; service web rollback; service web force; \
+         service web scale 2; service web restart-task; node 2 drain; node 2 activate; rebalance 1; \
+         service web rm; service db rm; wait 10; stack rm",
+    );
+
+    assert_eq!((report.refusals, report.failures), Default::default());
+}
+
+#[test]
+fn each_known_failure_still_occurs() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts.txt");
+    let text = std::fs::read_to_string(path).unwrap();
+    let lines = text.lines().filter(|it| !it.starts_with('#'));
+    let scripts = lines.map(|line| line.split_once(": ").unwrap());
+
+    let failing = scripts.filter(|(name, it)| Fleet::play_script(it).failures.contains(name));
+
+    let names: BTreeSet<_> = failing.map(|(name, _)| name).collect();
+    assert_eq!(names, known_failures().collect(), "remove a fixed failure from the list");
+}
+
+#[test]
 fn past_failing_scenarios_pass() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect();
@@ -157,6 +199,7 @@ fn one_seed_gives_one_history() {
         "seed 99 nodes 3 steps 100 churn api even",
         "seed 99 managers 3 nodes 4 steps 100 churn",
         "seed 99 managers 3 nodes 4 steps 200 volumes",
+        "seed 99 managers 3 nodes 4 steps 100 stacks",
     ] {
         let scenario: Scenario = text.parse().unwrap();
 

@@ -10,6 +10,9 @@ use swarm_types::{CopyId, IdSource, NodeId, SessionId, Task, TaskId, TaskState};
 use super::volumes::{Disk, Jobs, Provided};
 use crate::dice::Dice;
 
+/// Steps after which an image that ends in `late` crashes: 8 s, more than the monitor period.
+const LATE_CRASH: u64 = 16;
+
 /// A node.
 pub(crate) struct Agent {
     pub(crate) node: NodeId,
@@ -46,6 +49,8 @@ pub(crate) struct Container {
     pub(crate) copies: Vec<CopyId>,
     /// True once the managers gave it up: it goes when it has ended.
     removed: bool,
+    /// Steps since its start.
+    age: u64,
 }
 
 impl Container {
@@ -75,6 +80,12 @@ impl Container {
                 self.reach(next);
             }
         }
+    }
+
+    fn crashes(&self) -> bool {
+        let image = self.task.spec().container().map_or("", |it| &it.image);
+        self.runs()
+            && (image.ends_with("crash") || image.ends_with("late") && self.age > LATE_CRASH)
     }
 
     fn is_done(&self) -> bool {
@@ -164,6 +175,7 @@ impl Agent {
                 is_reported: true,
                 copies: Vec::new(),
                 removed: false,
+                age: 0,
             };
             let container = self.containers.entry(id).or_insert_with(fresh);
             (container.task, container.removed) = (task, false);
@@ -179,11 +191,14 @@ impl Agent {
         let busy: Vec<String> =
             stopping.flat_map(|it| &it.task.volumes).map(|it| it.mount.name.clone()).collect();
         for container in self.containers.values_mut() {
+            container.age += u64::from(container.runs());
             if container.stops() {
                 // A stop signal takes a while to be followed.
                 if container.state < Starting || dice.roll(3) == 0 {
                     container.reach(Shutdown);
                 }
+            } else if container.crashes() {
+                container.reach(Failed);
             } else if failing && dice.roll(100) == 0 {
                 let ends = if container.runs() { [Complete, Failed] } else { [Rejected, Failed] };
                 container.reach(dice.pick(&ends).unwrap());

@@ -46,21 +46,23 @@ impl Fleet {
     pub(super) fn fault(&mut self) {
         let manager = usize::try_from(self.dice.roll(self.managers.len() as u64)).unwrap();
         let agent = usize::try_from(self.dice.roll(self.agents.len() as u64)).unwrap();
+        let may_fail = self.may_fail();
         match self.dice.roll(160) {
+            2..=9 => self.managers[manager].up = true,
+            12..=19 => self.managers[manager].cut = false,
+            21..=22 => self.managers[manager].ahead = Duration::ZERO,
+            31..=34 => self.agents[agent].up = true,
+            37..=42 => self.agents[agent].cut = false,
+            _ if !may_fail => {}
             0..=1 => {
                 self.managers[manager].crash();
                 self.elect();
             }
-            2..=9 => self.managers[manager].up = true,
             10..=11 => self.managers[manager].cut = true,
-            12..=19 => self.managers[manager].cut = false,
             20 => self.managers[manager].ahead = WRONG,
-            21..=22 => self.managers[manager].ahead = Duration::ZERO,
             23..=24 => self.unseat(),
             30 => self.agents[agent].power_off(),
-            31..=34 => self.agents[agent].up = true,
             35..=36 => self.agents[agent].cut = true,
-            37..=42 => self.agents[agent].cut = false,
             // The agent's process is replaced; its containers live on.
             43 => self.agents[agent].session = None,
             // The leader does nothing for a while: its machine slept.
@@ -71,7 +73,7 @@ impl Fleet {
                     self.ask(relabel);
                 }
             }
-            50..=69 => {
+            50..=69 if !self.has_operator => {
                 if let Some(change) = self.want(agent) {
                     self.ask(change);
                 }

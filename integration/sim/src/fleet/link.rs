@@ -16,7 +16,11 @@ impl Fleet {
         self.find(agent);
         self.beat(agent);
         self.receive(agent);
-        self.agents[agent].run(&mut self.dice, &mut self.cluster.ids, self.faults);
+        let failing = self.may_fail();
+        self.agents[agent].run(&mut self.dice, &mut self.cluster.ids, failing);
+        if self.has_operator {
+            self.guarantees.check_starts(&self.cluster.view(), &self.agents[agent], &self.ledger);
+        }
         if self.cluster.has_volumes {
             self.ledger.write(&self.cluster.view(), &mut self.agents[agent]);
             self.work_on_volumes(agent);

@@ -8,8 +8,10 @@
 
 mod agent;
 mod fault;
+mod guarantees;
 mod link;
 mod manager;
+mod operator;
 mod truth;
 mod volumes;
 
@@ -25,9 +27,13 @@ use crate::Scenario;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
 use crate::end;
-use crate::rules::{Rules, Step};
+use crate::rules::{self, Rules, Step};
 use agent::Agent;
+use guarantees::Guarantees;
+pub use guarantees::known_failures;
 use manager::Manager;
+use operator::Operator;
+pub use operator::Report;
 use truth::Truth;
 use volumes::Ledger;
 
@@ -67,6 +73,10 @@ pub struct Fleet {
     faults: bool,
     /// Whether nodes are removed, join and get other labels, and go in the midst of updates.
     churn: bool,
+    /// Whether the operator makes all requests. Otherwise the next two fields are unused.
+    has_operator: bool,
+    operator: Operator,
+    guarantees: Guarantees,
 }
 
 /// The leader.
@@ -81,10 +91,13 @@ impl Fleet {
     /// The managers and nodes of a scenario, to which nothing has happened yet.
     #[must_use]
     pub fn new(scenario: &Scenario) -> Self {
-        let Scenario { seed, managers, nodes, churn, volumes, .. } = *scenario;
+        let Scenario { seed, managers, nodes, churn, volumes, stacks, .. } = *scenario;
         let mut cluster = Cluster::new(nodes);
-        if volumes {
+        if volumes || stacks {
             cluster.allow_volumes();
+        }
+        if stacks {
+            cluster.create_ingress();
         }
         let ids: Vec<NodeId> = cluster.view().nodes().map(|node| node.id).collect();
         let managers = (0..managers).map(|_| Manager::new(cluster.ids.draw())).collect();
@@ -94,7 +107,7 @@ impl Fleet {
             cluster,
             rules: Rules::new(false),
             truth: Truth::default(),
-            ledger: Ledger::default(),
+            ledger: Ledger::new(stacks),
             managers,
             agents: ids.into_iter().map(Agent::new).collect(),
             seat: None,
@@ -105,6 +118,9 @@ impl Fleet {
             ticks: 0,
             faults: true,
             churn,
+            has_operator: stacks,
+            operator: Operator::new(&mut Dice(!seed)),
+            guarantees: Guarantees::default(),
         }
     }
 
@@ -120,12 +136,16 @@ impl Fleet {
         }
         self.elect();
         self.follow();
+        if self.has_operator {
+            self.act();
+        }
         self.retry_user_requests();
         for agent in 0..self.agents.len() {
             self.serve(agent);
         }
         self.judge();
         self.decide();
+        self.guarantees.check_waits(&self.cluster.view(), self.cluster.now);
         self.truth.check(&self.cluster.view(), &self.agents);
         self.ledger.check(&self.cluster.view(), &self.agents);
     }
@@ -143,7 +163,7 @@ impl Fleet {
     /// When it is not.
     pub fn heal(&mut self) {
         self.heal_faults();
-        self.rest();
+        if self.has_operator { self.await_healing() } else { self.rest() }
     }
 
     /// Of a cluster without faults, one node goes and another is drained: the others take over
@@ -296,7 +316,13 @@ impl Fleet {
         let after = self.cluster.view();
         // Cluster time, which follows the clocks of changing leaders.
         let (batch, now) = (&applied.events, after.at());
-        self.rules.check(&Step { before: &before, after: &after, batch, now, clock: at });
+        let step = Step { before: &before, after: &after, batch, now, clock: at };
+        if self.has_operator {
+            rules::check_placement(&step);
+            self.guarantees.note((&before, &after), requests[0], &applied);
+        } else {
+            self.rules.check(&step);
+        }
         self.ledger.note(&before, &after);
         self.truth.check_cancellations(&after, batch, at, &self.agents);
         let results = applied.results.into_iter();
@@ -309,7 +335,7 @@ impl Fleet {
         if self.seat.is_none() || !self.reaches_all(from) {
             return Err(ProposeError::Busy { retry_after: Duration::ZERO });
         }
-        match if self.faults { self.dice.roll(40) } else { 40 } {
+        match if self.may_fail() { self.dice.roll(40) } else { 40 } {
             0 => Err(ProposeError::Busy { retry_after: Duration::ZERO }),
             1 => {
                 self.late.push((self.cluster.now, group.clone()));

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::{TaskId, Volume, VolumeId};
+use swarm_types::{CopyId, TaskId, Volume, VolumeId};
 
-use super::Writes;
+use super::{Disk, Writes};
 use crate::fleet::agent::Agent;
 
 /// The data that users may rely on.
@@ -21,10 +21,23 @@ pub(crate) struct Ledger {
     snapshots: Vec<Writes>,
     /// Tasks on nodes that were down at a forced switch. They may write to the old copy.
     given_up: BTreeSet<TaskId>,
-    last_write: u64,
+    /// The task that made each write. The number of a write is its index.
+    authors: Vec<TaskId>,
+    /// Whether the replicas of a service may share a copy.
+    has_replicas: bool,
 }
 
 impl Ledger {
+    pub(crate) fn new(has_replicas: bool) -> Self {
+        Self { has_replicas, ..Self::default() }
+    }
+
+    /// The author of each write in a copy, newest first.
+    pub(crate) fn writers(&self, disk: &Disk, id: CopyId) -> impl Iterator<Item = TaskId> {
+        let copy = disk.copies.values().find(|it| it.mark.id == id).unwrap();
+        copy.writes.iter().rev().map(|write| self.authors[*write])
+    }
+
     /// Returns the id of the snapshot.
     pub(super) fn back_up(&mut self, writes: Writes) -> String {
         self.snapshots.push(writes);
@@ -58,15 +71,17 @@ impl Ledger {
         for container in agent.containers.values().filter(|it| it.runs()) {
             let task = &container.task;
             for id in &container.copies {
-                let other = writers.insert((*id, task.service()), task.id);
+                let slot = self.has_replicas.then_some(task.slot);
+                let other = writers.insert((*id, task.service(), slot), task.id);
                 assert_eq!(other, None, "{task:?} is a second writer");
                 let copy = agent.disk.copies.values_mut().find(|it| it.mark.id == *id).unwrap();
                 let volume = view.volume(&copy.mark.volume).unwrap();
-                self.last_write += 1;
-                copy.writes.push(self.last_write);
+                let write = self.authors.len();
+                self.authors.push(task.id);
+                copy.writes.push(write);
                 if matches!(volume.copy, CurrentCopy::Recorded { id: it, .. } if it == *id) {
                     let acknowledged = self.acknowledged.entry(volume.id).or_default();
-                    acknowledged.push(self.last_write);
+                    acknowledged.push(write);
                     assert!(copy.writes == *acknowledged, "{task:?} runs without its data");
                 } else {
                     let may = self.given_up.contains(&task.id) || view.node(&agent.node).is_none();

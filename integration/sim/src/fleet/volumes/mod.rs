@@ -27,7 +27,7 @@ pub(super) use ledger::Ledger;
 const MOUNTS: [&[&str]; 4] = [&["v1"], &["v1", "v2"], &["v2"], &["v3"]];
 
 /// The content of a copy. Each write is a unique number.
-type Writes = Vec<u64>;
+type Writes = Vec<usize>;
 
 impl Fleet {
     /// True if an operation of that kind has succeeded, and is the last of its kind for a volume.
@@ -64,15 +64,13 @@ impl Fleet {
         let Some(volume) = self.dice.pick(&volumes) else { return };
         let agent = usize::try_from(self.dice.roll(self.agents.len() as u64)).unwrap();
         match self.dice.roll(100) {
+            0..=17 if self.has_operator => {}
             0..=5 => self.operate(Move, volume, agent),
             6..=7 => self.operate(Backup, volume, agent),
             8..=9 if volume.activity.last_backup.is_some() => self.operate(Restore, volume, agent),
             10..=13 => self.operate(Failover, volume, agent),
             14..=15 => self.ask_for(cancel_operation(&view, volume, self.cluster.now)),
-            16..=17 => {
-                let labels = [(STANDBY_LABEL.to_owned(), "10s".to_owned())].into();
-                self.ask(Change::SetVolumeLabels(volume.id, labels));
-            }
+            16..=17 => self.keep_standby(volume),
             // The daemon restarts.
             18..=19 => {
                 (self.agents[agent].session, self.agents[agent].jobs) = (None, Jobs::default());
@@ -82,7 +80,12 @@ impl Fleet {
         }
     }
 
-    fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {
+    pub(super) fn keep_standby(&mut self, volume: &Volume) {
+        let labels = [(STANDBY_LABEL.to_owned(), "10s".to_owned())].into();
+        self.ask(Change::SetVolumeLabels(volume.id, labels));
+    }
+
+    pub(super) fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {
         let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, volume.name());
         (request.node, request.force) = (Some(self.agents[target].node), self.dice.roll(2) == 0);
         if let Some(backup) = &volume.activity.last_backup {

@@ -1,0 +1,193 @@
+//! Turns commands into requests, by the pure functions that the client and the control API call.
+//!
+//! The handlers of the control API need Raft, and the command line is a program. So these parts do
+//! not run here: rights, conflicts with hosts, the warnings of the handlers, the lookup of images,
+//! and the constraint by which `swarm up` on a node ties a service to its host folder.
+
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use swarm_compose::{Dialect, Source};
+use swarm_manager::pure::check_removal;
+use swarm_planner::{
+    DeployPlan, DeploymentOrigin, RollbackTarget, plan_deploy, plan_rollback, review_volumes,
+    update_service,
+};
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::stack::DeployOptions;
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::validate::validate;
+use swarm_types::{
+    Change, Expect, Expected, Group, ObjectId, Principal, Reason, Service, TaskState,
+};
+
+use super::STACK;
+use crate::Fleet;
+use crate::fleet::guarantees::{Command, Intent};
+
+/// Shorter than the default, so that histories reach it.
+const PROGRESS_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The error is the refusal that the user sees.
+type Outcome = Result<(), Box<dyn Error>>;
+
+impl Fleet {
+    pub(super) fn run(&mut self, words: &[&str]) -> Outcome {
+        let view = self.cluster.view();
+        let name = format!("{STACK}_{}", words.get(1).unwrap_or(&""));
+        let mut warnings = Vec::new();
+        let changes = match *words {
+            ["up", ref flags @ ..] => return self.deploy(Dialect::Compose, flags),
+            ["deploy", ref flags @ ..] => return self.deploy(Dialect::Stack, flags),
+            ["stack", "rollback"] => return self.roll_back_stack(),
+            ["service", _, ref verb @ ..] => {
+                return self.change_service(view.service_by_name(&name).ok_or("not found")?, verb);
+            }
+            ["volume", _, verb, node] => return self.change_volume(&name, verb, node.parse()?),
+            // As with `--detach`: objects that are still in use stay.
+            ["stack", "rm"] => {
+                let networks = view.networks().map(|it| ("network", &it.spec.annotations));
+                let secrets = view.secrets().map(|it| ("secret", &it.spec.annotations));
+                for (kind, it) in networks.chain(secrets).filter(|(_, it)| it.stack() == STACK) {
+                    let key = &it.name[STACK.len() + 1..];
+                    self.operator.queue.push_back(format!("{kind} {key} rm"));
+                }
+                view.services().map(|it| Change::RemoveService(it.id)).collect()
+            }
+            ["network", _, "rm"] => {
+                vec![Change::RemoveNetwork(view.network_by_name(&name).ok_or("not found")?.id)]
+            }
+            ["secret", _, "rm"] => {
+                let id = view.secret_by_name(&name).ok_or("not found")?.id;
+                warnings = check_removal(&view, ObjectId::Secret(id), &name)?;
+                vec![Change::RemoveSecret(id)]
+            }
+            ["node", node, verb] => {
+                let to = if verb == "drain" { Availability::Drain } else { Availability::Active };
+                vec![self.cluster.turn(self.agents[node.parse::<usize>()?].node, to)]
+            }
+            ["rebalance", moves] => {
+                let mut spec = view.cluster().unwrap().spec.clone();
+                spec.rebalance = moves.parse()?;
+                vec![Change::UpdateCluster(Box::new(spec))]
+            }
+            _ => panic!("{words:?} is no command"),
+        };
+        self.submit(Intent::Other, DeployPlan { changes, warnings, ..DeployPlan::default() })
+    }
+
+    fn deploy(&mut self, dialect: Dialect, flags: &[&str]) -> Outcome {
+        let (origin, is_up) = (self.origin(), dialect == Dialect::Compose);
+        let (view, file, ids) = (self.cluster.view(), &self.operator.file, &mut self.cluster.ids);
+        let source = Source { name: "compose.yaml".to_owned(), text: file.yaml().into() };
+        let project = swarm_compose::load(vec![source], Path::new("/"), file, dialect, true);
+        let mut stack = project.unwrap().stack(STACK, file)?.into_spec(ids);
+        for it in &mut stack.networks {
+            it.spec = validate(it.spec.clone(), ids)?.into_inner();
+        }
+        for it in &mut stack.services {
+            let rules = is_up.then(|| (RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned()));
+            it.spec.annotations.labels.extend(rules);
+            it.spec = validate(it.spec.clone(), ids)?.into_inner();
+        }
+        let options = DeployOptions {
+            prune: flags == ["--prune"],
+            run_ended: is_up,
+            progress_deadline: PROGRESS_DEADLINE,
+            ..DeployOptions::default()
+        };
+        let plan = plan_deploy(&view, (&stack, &options), origin, ids, self.cluster.now)?;
+        self.submit(Intent::Deploy { release: file.release(), is_up }, plan)
+    }
+
+    fn roll_back_stack(&mut self) -> Outcome {
+        let (origin, view, now) = (self.origin(), self.cluster.view(), self.cluster.now);
+        let request = (STACK, RollbackTarget::Previous, PROGRESS_DEADLINE);
+        let plan = plan_rollback(&view, request, origin, &mut self.cluster.ids, now)?;
+        self.submit(Intent::RollBackStack(plan.target_revision), plan)
+    }
+
+    fn origin(&mut self) -> DeploymentOrigin {
+        let (id, caller) = (self.cluster.ids.draw(), String::new());
+        DeploymentOrigin { id, principal: Principal::LocalAdmin, caller }
+    }
+
+    fn change_service(&mut self, service: &Service, words: &[&str]) -> Outcome {
+        let (view, id, mut spec) = (self.cluster.view(), service.id, service.spec.clone());
+        let only = |change| DeployPlan { changes: vec![change], ..DeployPlan::default() };
+        match (words, &mut spec.task.runtime) {
+            (["image", behaviour], TaskRuntime::Container(container)) => {
+                container.image = self.operator.file.build(behaviour);
+            }
+            (["force"], _) => spec.task.force_update += 1,
+            (["scale", count], _) => {
+                spec.mode = ServiceMode::Replicated { replicas: count.parse()? }
+            }
+            (["rollback"], _) => {
+                let (state, started_at) = (UpdateState::RollbackStarted, Some(self.cluster.now));
+                let message = "manually requested rollback".to_owned();
+                let status = UpdateStatus { state, started_at, message, ..UpdateStatus::swapped() };
+                return self.submit_spec(service, only(Change::RollbackService(id, status.into())));
+            }
+            (["rm"], _) => return self.submit(Intent::Other, only(Change::RemoveService(id))),
+            (["restart-task"], _) => {
+                let tasks = view.tasks_of_service(&id).filter(|it| it.wanted()).map(|it| it.id);
+                let task = self.dice.pick(&Vec::from_iter(tasks)).ok_or("no task")?;
+                let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+                let change = Change::SetDesired { task, desired, reason };
+                return self.submit(Intent::Other, only(change));
+            }
+            _ => panic!("{words:?} is no command of a service"),
+        }
+        self.update(service, spec)
+    }
+
+    fn update(&mut self, service: &Service, spec: ServiceSpec) -> Outcome {
+        let view = self.cluster.view();
+        let spec = validate(spec, &mut self.cluster.ids)?.into_inner();
+        let review = review_volumes(&view, service.id, Some(&service.spec), &spec)?;
+        let changes = [update_service(&view, service, spec), review.changes].concat();
+        let plan = DeployPlan { changes, warnings: review.warnings, ..DeployPlan::default() };
+        self.submit_spec(service, plan)
+    }
+
+    fn change_volume(&mut self, name: &str, verb: &str, node: usize) -> Outcome {
+        let view = self.cluster.view();
+        let volume = view.volume_by_name(name).ok_or("not found")?;
+        match verb {
+            "move" => self.operate(OperationKind::Move, volume, node),
+            "backup" => self.operate(OperationKind::Backup, volume, node),
+            "restore" if volume.activity.last_backup.is_none() => return Err("no backup".into()),
+            "restore" => self.operate(OperationKind::Restore, volume, node),
+            "failover" => self.operate(OperationKind::Failover, volume, node),
+            "standby" => self.keep_standby(volume),
+            _ => panic!("{verb} is no command of a volume"),
+        }
+        if self.unanswered.is_empty() { Err("refused".into()) } else { Ok(()) }
+    }
+
+    fn submit_spec(&mut self, service: &Service, mut plan: DeployPlan) -> Outcome {
+        let what = Expected::SpecVersion(service.meta.spec_version);
+        plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
+        self.submit(Intent::Update(service.id), plan)
+    }
+
+    fn submit(&mut self, intent: Intent, plan: DeployPlan) -> Outcome {
+        let DeployPlan { expect, changes, warnings, blocked_by, .. } = plan;
+        blocked_by.map_or(Ok(()), Err)?;
+        let (request, command) = (self.cluster.ids.draw(), Command { intent, warnings });
+        if changes.is_empty() {
+            let view = self.cluster.view();
+            self.guarantees.accept(&view, &view, &command);
+        } else {
+            self.guarantees.in_flight = Some((request, command));
+            self.unanswered.push(Group { request, expect, changes });
+        }
+        Ok(())
+    }
+}
