@@ -37,18 +37,19 @@ minutes() { printf '%d min %02d s' $(($1 / 60)) $(($1 % 60)); }
 # idle_seconds: since the boot, on average of all processors.
 idle_seconds() { awk '/^cpu / { ticks = $5 + $6 } /^cpu[0-9]/ { n++ } END { print int(ticks / 100 / n) }' /proc/stat; }
 
-# open_journal: results only count for the same suites, sources and program.
+# open_journal: results only count for the same suites, variables, sources and program.
 open_journal() {
     local key
     key=$({
         echo "${wanted[*]}"
-        find .config Cargo.* cni crates docs integration proto scripts -name __pycache__ -prune -o -type f -print0 |
+        env | grep '^SWARM_' | grep -v '^SWARM_SIM_FIRST=' | sort
+        find ./*.md .config Cargo.* cni crates docs integration proto scripts -name __pycache__ -prune -o -type f -print0 |
             sort -z | xargs -0 cat ${SWARM_PROGRAM:+"$SWARM_PROGRAM"}
     } | sha256sum)
     JOURNAL=$TARGET/long/${key:0:16}
     mkdir -p "$TARGET/long"
     [ $RESUME = 1 ] || : >"$JOURNAL"
-    [ -e "$JOURNAL" ] || die "no run with these suites, sources and program was begun: leave out --resume"
+    [ -e "$JOURNAL" ] || die "no run with these suites, variables, sources and program was begun: leave out --resume"
     say "testing $PROGRAM; $JOURNAL has $(wc -l <"$JOURNAL") results"
     sweep
 }
@@ -117,6 +118,8 @@ run_pool() {
         [ "${TARGET_OF[$suite]}" != --tests ] || own="all() - ($others)"
         others+=" + ($own)"
         is_wanted "$suite" || continue
+        # The judge's module `long` takes over an hour, and would delay the replay of one script.
+        [[ $suite != guarantees || $LONG = 1 ]] || own+=' & not test(/^long::/)'
         filter+=" + ($own)"
         [[ " ${TARGETS[*]} " == *" ${TARGET_OF[$suite]} "* ]] || TARGETS+=("${TARGET_OF[$suite]}")
     done
