@@ -61,7 +61,10 @@ impl Event {
 
     /// It waited for its result, and exited with 0.
     pub(crate) fn has_succeeded(&self) -> bool {
-        self.code == Some(0) && !self.command.has("--detach")
+        // `docker` 28 exits with 0 after an automatic rollback, also against Docker Engine 26.1.
+        let has_gone_back =
+            self.command.has("docker") && self.output.contains("update rolled back due to");
+        self.code == Some(0) && !self.command.has("--detach") && !has_gone_back
     }
 
     /// No work of the command goes on after its end.
