@@ -2,6 +2,7 @@
 //! image, and whether a path of the host is a folder.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use swarm_runtime::{ImageConfig, Mount};
 use swarm_types::spec::container::ContainerSpec;
@@ -89,7 +90,9 @@ impl Containerd {
         let mounts = config::container(task, &self.node).into_iter().flat_map(|it| it.mounts);
         let source = |mount| match mount {
             Mount::Volume { name, read_only: false, .. } if !name.is_empty() => Some(name),
-            Mount::Bind { source, read_only: false, .. } => Some(source.display().to_string()),
+            Mount::Bind { source, read_only: false, .. } => {
+                Some(source.components().collect::<PathBuf>().display().to_string())
+            }
             _ => None,
         };
         mounts.filter_map(source).collect()

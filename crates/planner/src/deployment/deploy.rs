@@ -88,7 +88,7 @@ fn check_left_over(
             let Some(data) = added_writer(view, running, old, new) else { continue };
             let message = format!(
                 "{data} would have two writers: service {other} still uses it, and is not in the \
-                 files; add --prune to remove {other} first, or define both services"
+                 files; add --prune to remove {other} first"
             );
             return Err(DeployError::Placement { service: name.to_owned(), message });
         }

@@ -1,7 +1,7 @@
 //! Finds a second writer that no compose file declares, as after the rename of a database's service.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
@@ -94,7 +94,9 @@ fn untracked(service: &Service) -> BTreeSet<String> {
     let mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
     let is_fixed = |it: &&Mount| !it.source.is_empty() && !it.source.contains("{{");
     let describe = |it: &Mount| match it.kind {
-        MountKind::Bind if !is_system_path(&it.source) => Some(it.source.clone()),
+        MountKind::Bind if !is_system_path(&it.source) => {
+            Some(Path::new(&it.source).components().collect::<PathBuf>().display().to_string())
+        }
         MountKind::Volume if is_external(it) => Some(format!("volume {}", it.source)),
         _ => None,
     };

@@ -73,11 +73,12 @@ fn host_folder_is_guarded_between_services_of_one_program() {
         (["pg:1", "backup:1"], "/srv/data", false),
         (["pg:1", "pg:1"], "/etc/localtime", false),
     ] {
-        let [before, after] = [("db", images[0]), ("new", images[1])].map(|(name, image)| {
-            let mut it = writer(name, image, source);
-            container(&mut it.spec).mounts[0].kind = MountKind::Bind;
-            stack([it])
-        });
+        let [before, after] =
+            [("db", images[0], ""), ("new", images[1], "/")].map(|(name, image, slash)| {
+                let mut it = writer(name, image, &format!("{source}{slash}"));
+                container(&mut it.spec).mounts[0].kind = MountKind::Bind;
+                stack([it])
+            });
         let mut rig = Rig::new(1);
         rig.deploy(&before);
 
