@@ -85,16 +85,21 @@ impl Networks {
     /// name may belong to a network of the cluster.
     pub(crate) fn name_of(&self, wanted: &str) -> Option<String> {
         let in_cluster = self.shared.attachments().is_some();
-        let local = self.find_local(wanted).map(|network| network.spec.annotations.name);
+        let local = if in_cluster {
+            self.find_local(wanted)
+        } else {
+            self.shared.local.find(wanted).map(|it| it.0)
+        };
+        let local = local.map(|network| network.spec.annotations.name);
         local.or_else(|| in_cluster.then(|| wanted.to_owned()))
     }
 
     /// The local network that `wanted` means. A node does not know the names of all networks of its
-    /// cluster. So in a cluster, the start of an id must be as long as the ids in tables.
+    /// cluster, and none while its daemon starts. So the start of an id must be as long as in tables.
     fn find_local(&self, wanted: &str) -> Option<Network> {
         let (network, how) = self.shared.local.find(wanted)?;
         let is_short = how == Match::IdPrefix && wanted.len() < short_id(network.id.as_str()).len();
-        (!is_short || self.shared.attachments().is_none()).then_some(network)
+        (!is_short).then_some(network)
     }
 
     /// Releases the addresses of all containers on local networks but `running`.

@@ -27,11 +27,15 @@ fn containers_run_on_a_small_mtu_and_others_keep_ipv6() {
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let _ = docker("network create --ipv6 six", &[]).ok();
     let _ = docker("run -d --name six --network six -p 8083:80 busybox:test", &SERVER).ok();
-    let _ = swarm("network create --attachable vpn").ok();
-    let _ = docker(&format!("network create {SMALL} local"), &[]).ok();
+    let local = docker(&format!("network create {SMALL} local"), &[]);
+    // A daemon that starts must not take this name for the id of the local network.
+    let vpn = &local.ok()[..4];
+    let _ = swarm(&format!("network create --attachable {vpn}")).ok();
 
-    node.serve("web", &["--network", "vpn", "-p", "8080:80"], &SERVER);
-    let _ = docker("run -d --network vpn -p 8081:80 busybox:test", &SERVER).ok();
+    node.serve("web", &["--network", vpn, "-p", "8080:80"], &SERVER);
+    let _ =
+        docker(&format!("run -d --name guest --network {vpn} -p 8081:80 busybox:test"), &SERVER)
+            .ok();
     let _ = docker("run -d --network local -p 8082:80 busybox:test", &SERVER).ok();
     let _ = node.running("web", 1);
     node.kill_daemon();
@@ -46,6 +50,7 @@ fn containers_run_on_a_small_mtu_and_others_keep_ipv6() {
         assert_eq!(docker("exec six sh -c", &[&script]).ok(), "50000", "{port}");
     }
     assert_eq!(node.inside("web", "cat /sys/class/net/eth0/mtu").ok(), "1230");
+    assert_eq!(docker("exec guest cat /sys/class/net/eth0/mtu", &[]).ok(), "1230");
     let _ =
         docker("exec six sh -c", &["ping -c1 -W10 $(ip -6 route | awk '/^default/ {print $3}')"])
             .ok();
