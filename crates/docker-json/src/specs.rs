@@ -31,7 +31,9 @@ pub fn network(spec: &Value) -> Result<NetworkSpec, ReadError> {
 
 /// Reads the spec of a service. `networks` has the id and name of each network that it may use.
 pub fn service(spec: &Value, networks: &[(NetworkId, String)]) -> Result<ServiceSpec, ReadError> {
-    read::service(decode(spec)?, &Networks(networks.to_vec()))
+    let mut spec = read::service(decode(spec)?, &Networks(networks.to_vec()))?;
+    spec.annotations.labels.remove(read::SPEC_NETWORKS_LABEL);
+    Ok(spec)
 }
 
 /// The spec of a service as the API returns it, with its defaults.

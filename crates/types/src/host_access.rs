@@ -66,7 +66,6 @@ pub fn service_host_access(spec: &ServiceSpec) -> Vec<HostAccess> {
         update: _,
         rollback: _,
         depends_on: _,
-        networks_beside_task: _,
     } = spec;
     let ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let ports = ports.map(|port| {

@@ -78,7 +78,6 @@ pub(super) fn service(
         )?,
         endpoint: endpoint(service, &path)?,
         depends_on: depends_on(service, config, namespace, &path)?,
-        networks_beside_task: false,
     };
     rollout::default_order(&service.deploy, &mut spec);
     check_shared_network(service, &spec, &path)?;

@@ -27,6 +27,7 @@ pub use plain::{Creation, plain};
 pub(crate) use plain::{NO_STOP_TIMEOUT, image_defaults};
 pub use plain_network::endpoint;
 pub use secret::{config, secret};
+pub(crate) use service::SPEC_NETWORKS_LABEL;
 pub use service::{names_replicas, service};
 pub use task::{Networks, named_networks};
 pub use update::update;

@@ -12,7 +12,7 @@ pub fn node(spec: Spec, present: &NodeSpec) -> Result<NodeSpec, ReadError> {
         role: one_of("Role", &spec.role, &[NodeRole::Worker, NodeRole::Manager], NodeRole::as_str)?,
         availability: availability(&spec.availability)?,
         annotations: Annotations { name: spec.name, labels: spec.labels },
-        ..present.clone()
+        membership: present.membership,
     })
 }
 

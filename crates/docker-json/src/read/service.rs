@@ -11,10 +11,19 @@ use super::task::{Networks, task};
 use crate::schema::service as docker;
 use crate::view::json::words;
 
+/// Label of a service whose client named the networks in Docker's deprecated `Spec.Networks`. Such clients
+/// read them back from there. Only this crate knows the label, and its JSON omits it.
+pub(crate) const SPEC_NETWORKS_LABEL: &str = "io.swarm.docker.spec-networks";
+
 /// `networks` are those that the spec may name.
-pub fn service(spec: docker::ServiceSpec, networks: &Networks) -> Result<ServiceSpec, ReadError> {
+pub fn service(
+    mut spec: docker::ServiceSpec,
+    networks: &Networks,
+) -> Result<ServiceSpec, ReadError> {
+    if spec.task_template.networks.is_empty() && !spec.networks.is_empty() {
+        spec.labels.insert(SPEC_NETWORKS_LABEL.to_owned(), String::new());
+    }
     Ok(ServiceSpec {
-        networks_beside_task: spec.task_template.networks.is_empty() && !spec.networks.is_empty(),
         mode: mode(&spec.mode)?,
         annotations: Annotations { name: spec.name, labels: spec.labels },
         task: task(spec.task_template, spec.networks, networks)?,

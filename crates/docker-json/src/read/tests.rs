@@ -146,7 +146,8 @@ fn there_and_back(spec: &ServiceSpec, networks: &Networks) -> ServiceSpec {
 fn inspected_spec_reads_back_unchanged() {
     let (full, networks) = full();
     assert_eq!(there_and_back(&full, &networks), full);
-    let deprecated = ServiceSpec { networks_beside_task: true, ..full };
+    let mut deprecated = full;
+    deprecated.annotations.labels.insert(super::SPEC_NETWORKS_LABEL.to_owned(), String::new());
     assert_eq!(there_and_back(&deprecated, &networks), deprecated);
 
     let mut least = ServiceSpec { update: Some(UpdateConfig::default()), ..ServiceSpec::default() };

@@ -124,13 +124,7 @@ pub(crate) async fn update(Extension(api): Shared, query: Query, body: Json) -> 
     if rotates_key && !spec.autolock && !cluster.spec.autolock {
         return Err(ApiError::invalid("cannot rotate because autolock is not turned on"));
     }
-    // Docker's clients do not know these settings.
-    spec.raft.election_timeout = cluster.spec.raft.election_timeout;
-    spec.node_stop_grace = cluster.spec.node_stop_grace;
-    spec.https.clone_from(&cluster.spec.https);
-    spec.network_key_period = cluster.spec.network_key_period;
-    spec.rebalance = cluster.spec.rebalance;
-    spec.backup.clone_from(&cluster.spec.backup);
+    super::keep::cluster(&mut spec, &cluster.spec);
     if spec != cluster.spec {
         cluster.meta.spec_version = version;
         api.client.update_cluster(&cluster, &spec).await?;

@@ -7,6 +7,7 @@ pub(crate) mod disk_usage;
 pub(crate) mod events;
 pub(crate) mod images;
 pub(crate) mod info;
+mod keep;
 pub(crate) mod logs;
 pub(crate) mod networks;
 pub(crate) mod nodes;

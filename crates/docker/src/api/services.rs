@@ -4,8 +4,7 @@ use axum::extract::{Extension, Path};
 use axum::http::HeaderMap;
 use swarm_client::{Changed, Consistency, ServiceRow};
 use swarm_types::Sensitive;
-use swarm_types::apparmor;
-use swarm_types::spec::service::{PortConfig, ServiceSpec};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
 use super::{Api, Shared, list_of};
@@ -85,7 +84,7 @@ pub(crate) async fn update(
             let body: docker::ServiceSpec = decode(&body.0)?;
             let names_replicas = read::names_replicas(&body);
             let mut spec = spec(&api, body, registry_auth(&headers)).await?;
-            keep(&mut spec, &service.spec);
+            super::keep::service(&mut spec, &service.spec);
             if !names_replicas {
                 spec.keep_scale(&service.spec);
             }
@@ -117,34 +116,4 @@ async fn spec(
         container.pull.registry_auth = auth;
     }
     Ok(spec)
-}
-
-/// Docker's API has no words for these fields, so an update through it must not drop them.
-fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
-    spec.depends_on.clone_from(&present.depends_on);
-    spec.task.references.clone_from(&present.task.references);
-    spec.task.restart.replace_lost = present.task.restart.replace_lost;
-    for port in &mut spec.endpoint.ports {
-        let is_same = |it: &&PortConfig| PortConfig { host_ip: None, ..(*it).clone() } == *port;
-        port.host_ip = present.endpoint.ports.iter().find(is_same).and_then(|it| it.host_ip);
-    }
-    let Some(known) = present.task.container() else { return };
-    if let TaskRuntime::Container(it) = &mut spec.task.runtime {
-        it.shutdown_delay = known.shutdown_delay;
-        it.stop_after_disconnect = known.stop_after_disconnect;
-        it.privileged = known.privileged;
-        let profile = &known.privileges.apparmor_profile;
-        let is_hidden = ![apparmor::DEFAULT, apparmor::UNCONFINED].contains(&profile.as_str());
-        if is_hidden && it.privileges.apparmor_profile.is_empty() {
-            it.privileges.apparmor_profile.clone_from(profile);
-        }
-        it.devices.clone_from(&known.devices);
-        it.device_requests.clone_from(&known.device_requests);
-        it.network_mode.clone_from(&known.network_mode);
-        it.ipc.clone_from(&known.ipc);
-        it.pid.clone_from(&known.pid);
-        it.userns_mode.clone_from(&known.userns_mode);
-        it.shm_size_bytes = known.shm_size_bytes;
-        it.domain_name.clone_from(&known.domain_name);
-    }
 }

@@ -33,7 +33,6 @@ mirror!(ServiceSpec {
     rollback: maybe,
     endpoint: need,
     depends_on: list,
-    networks_beside_task: same,
 });
 mirror!(Dependency { service: same, condition: word });
 mirror!(UpdateConfig {

@@ -26,8 +26,6 @@ pub struct ServiceSpec {
     pub endpoint: EndpointSpec,
     /// Services that must have come so far before the first tasks of this one start.
     pub depends_on: Vec<Dependency>,
-    /// The client named the task's networks in Docker's deprecated `Spec.Networks`, and expects them there.
-    pub networks_beside_task: bool,
 }
 
 impl ServiceSpec {

@@ -46,23 +46,13 @@ fn pair() -> (String, String) {
 }
 
 fn service(it: &mut ServiceSpec) -> Vec<Leaf<'_>> {
-    let ServiceSpec {
-        annotations,
-        task,
-        mode,
-        update,
-        rollback,
-        endpoint,
-        depends_on,
-        networks_beside_task,
-    } = it;
+    let ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on } = it;
     let Annotations { name, labels } = annotations;
     let EndpointSpec { mode: endpoint_mode, ports } = endpoint;
     let mut leaves = vec![
         served(|| *name = word()),
         served(|| labels.extend([pair()])),
         served(|| *mode = ServiceMode::Replicated { replicas: 9 }),
-        served(|| *networks_beside_task = true),
         served(|| *endpoint_mode = EndpointMode::DnsRr),
         served(|| ports.push(PortConfig { target: 1, ..Default::default() })),
         served(|| {

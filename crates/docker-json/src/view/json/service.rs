@@ -70,13 +70,14 @@ fn typed(service: &Service) -> docker::Service {
 /// The spec of a service.
 pub(crate) fn spec(spec: &ServiceSpec) -> docker::ServiceSpec {
     let mut task_template = template(&spec.task);
-    let networks = match spec.networks_beside_task {
+    let mut labels = spec.annotations.labels.clone();
+    let networks = match labels.remove(crate::read::SPEC_NETWORKS_LABEL).is_some() {
         true => std::mem::take(&mut task_template.networks),
         false => Vec::new(),
     };
     docker::ServiceSpec {
         name: spec.annotations.name.clone(),
-        labels: spec.annotations.labels.clone(),
+        labels,
         task_template,
         mode: mode(spec.mode),
         update_config: spec.update.as_ref().map(update),

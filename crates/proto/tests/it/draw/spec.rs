@@ -16,7 +16,7 @@ use super::{cases, fields};
 fields! {
     Annotations { name, labels }
     Driver { name, options }
-    ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on, networks_beside_task }
+    ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }
     Dependency { service, condition }
     UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_millionths, order }
     EndpointSpec { mode, ports }
