@@ -20,7 +20,8 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 32] = [
+const BOXED: [&str; 34] = [
+    "Annotations.fields",
     "Change.change.add_page_session",
     "Change.change.assign_task",
     "Change.change.create_alert",
@@ -53,6 +54,7 @@ const BOXED: [&str; 32] = [
     "UpdateConfigObject.spec",
     "UpdateSecret.spec",
     "UpdateService.spec",
+    "VolumeOptions.fields",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use swarm_proto::records::{decode_object, encode_object};
 use swarm_proto::{field, v1};
 use swarm_types::problem::{ProblemKind, Subject};
-use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Config, Object, Service};
 
@@ -19,7 +18,7 @@ use crate::{Action, Context, Denied, redact};
 type Checked = Result<(), Denied>;
 
 fn stack(annotations: Option<&v1::Annotations>) -> String {
-    annotations.and_then(|it| it.labels.get(NAMESPACE_LABEL)).cloned().unwrap_or_default()
+    annotations.and_then(|it| it.fields.as_ref()).map(|it| it.stack.clone()).unwrap_or_default()
 }
 
 /// Refuses an object of a stack that the caller may not read, and redacts it for a viewer.

@@ -248,9 +248,9 @@ impl<'a> Ownership<'a> {
         for node in self.state.nodes() {
             let mut copies = node.volumes.iter().filter(|it| overlap(source, &it.name));
             let is_unknown = |name| is_new && self.state.volume_by_name(name).is_none();
-            if let Some(copy) = copies.find(|it| it.is_external || is_unknown(&it.name)) {
+            if let Some(copy) = copies.find(|it| it.is_unmanaged || is_unknown(&it.name)) {
                 let (name, host) = (&copy.name, &node.description.hostname);
-                let why = if copy.is_external { "has options" } else { "belongs to no stack" };
+                let why = if copy.is_unmanaged { "has options" } else { "belongs to no stack" };
                 return Err(self
                     .caller
                     .deny(format!("use volume {name}, which {why} on {host}"), ADMIN));

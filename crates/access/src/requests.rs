@@ -107,7 +107,8 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
     Ok(())
 }
 
-/// Gives a new object without a stack the caller's stack with which its name begins.
+/// Gives a new object without a stack the caller's stack with which its name begins. The fields of a
+/// request are not trusted: managers derive them from the labels.
 pub(crate) fn infer_stack(cx: &Context<'_>, object: Option<&mut v1::Annotations>) {
     let (Some(object), Stacks::Only(stacks)) = (object, &cx.caller.rights.stacks) else { return };
     // The last match is the longest.

@@ -97,7 +97,7 @@ fn check_admin_labels(
         return Err(hook_refusal(own, volume));
     }
     // Tasks of other stacks would resolve its names.
-    let shares = |spec: &ServiceSpec| spec.annotations.labels.contains_key(SHARED_NAMES_LABEL);
+    let shares = |spec: &ServiceSpec| spec.annotations.fields.shares_names;
     if shares(new) && old.is_none_or(|old| !shares(old) || old.task.networks != new.task.networks) {
         let name = &new.annotations.name;
         let action = format!("share the names of service {name} ({SHARED_NAMES_LABEL})");
@@ -169,7 +169,7 @@ fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Resu
 /// The volumes of a spec that have a command before backups, each with that command.
 fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
     let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    mounts.filter_map(|it| Some((&it.source, it.volume.as_ref()?.labels.get(BACKUP_BEFORE_LABEL)?)))
+    mounts.filter_map(|it| Some((&it.source, it.volume.as_ref()?.fields.policy.before.as_ref()?)))
 }
 
 /// The command stays with the volume. It would run in each service that an admin later gives the volume.

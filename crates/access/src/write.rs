@@ -10,8 +10,8 @@ use swarm_types::object::deployment::DeployAction;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::PREDEFINED_LABEL;
+use swarm_types::spec::network::NetworkSpec;
 use swarm_types::volume_names::is_incoming_copy;
-use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
@@ -60,12 +60,15 @@ fn check_object(
         (None, Some(Object::Network(new))) if new.spec.is_macvlan() => {
             Err(own.caller.deny("create a macvlan network", ADMIN))
         }
-        (None, Some(Object::Network(new)))
-            if new.spec.annotations.labels.contains_key(PREDEFINED_LABEL) =>
-        {
+        (None, Some(Object::Network(new))) if new.spec.annotations.fields.predefined => {
             Err(own.caller.deny(format!("set the label {PREDEFINED_LABEL}"), ADMIN))
         }
         (None, Some(Object::Network(_))) => own.check_name("network", &first.name(), first.stack()),
+        (Some(Object::Network(old)), Some(Object::Network(new)))
+            if only_outlives_stack(&old.spec, &new.spec) =>
+        {
+            Ok(())
+        }
         (Some(Object::Network(old)), None) if !old.spec.ingress => Ok(()),
         _ if matches!(first, Object::Secret(_) | Object::Config(_)) => check_payload(own, old, new),
         // Managers begin to track a volume that a checked spec names.
@@ -76,6 +79,12 @@ fn check_object(
         (Some(Object::Deployment(_)), _) => Ok(()),
         _ => Err(own.caller.deny(format!("change {object}"), ADMIN)),
     }
+}
+
+fn only_outlives_stack(old: &NetworkSpec, new: &NetworkSpec) -> bool {
+    let mut marked = old.clone();
+    marked.annotations.outlive_stack();
+    marked == *new && old != new
 }
 
 fn check_update(
@@ -131,7 +140,7 @@ fn check_payload(
 fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), Denied> {
     let name = old.name();
     own.check_volume_data(name)?;
-    let [old_hook, new_hook] = [old, new].map(|it| it.annotations.labels.get(BACKUP_BEFORE_LABEL));
+    let [old_hook, new_hook] = [old, new].map(|it| it.policy().before.as_ref());
     if new_hook.is_some() && new_hook != old_hook {
         return Err(service::hook_refusal(own, name));
     }

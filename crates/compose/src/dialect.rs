@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::path::Path as FilePath;
 
-use swarm_types::health::{RESTART_LABEL, restart_labels};
+use swarm_types::health::RESTART_LABEL;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 
 use crate::ClientHost;
@@ -74,8 +74,11 @@ pub(crate) fn stack(
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
         converted.uses_local_files = uses_local_files(service);
         let spec = &mut converted.spec;
-        if restart_labels(&spec.annotations, &spec.task).next().is_none() {
+        if !service.labels.contains_key(RESTART_LABEL)
+            && !spec.annotations.labels.contains_key(RESTART_LABEL)
+        {
             spec.annotations.labels.insert(RESTART_LABEL.to_owned(), false.to_string());
+            swarm_types::labels::derive(spec);
         }
         if is_never_restarted(service) {
             converted.spec.task.restart = RestartPolicy {

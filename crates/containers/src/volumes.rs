@@ -11,7 +11,8 @@ use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
 use swarm_types::TaskId;
 use swarm_types::defaults::ANONYMOUS_LABEL;
-use swarm_types::object::volume::{ReportedVolume, SCOPE_LABEL, is_volume_option};
+use swarm_types::labels::{Kind, check};
+use swarm_types::object::volume::ReportedVolume;
 use swarm_types::text::with_causes;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
@@ -39,14 +40,7 @@ impl volumes_server::Volumes for Volumes {
             labels: labels.into_iter().collect(),
             options: options.into_iter().collect(),
         };
-        if let Some(key) =
-            wanted.labels.keys().find(|it| is_volume_option(it) && *it != SCOPE_LABEL)
-        {
-            return Err(Status::invalid_argument(format!(
-                "label {key} needs a volume of a service: set it in the service's mount or compose \
-                 file, or with `swarm volume update --label-add`"
-            )));
-        }
+        check(Kind::LocalVolume, &wanted.labels).map_err(Status::invalid_argument)?;
         // Do not log the options: they may contain the password of a share.
         let mut audit = Audit::local("CreateVolume", &wanted.name);
         let made = self.0.runtime.create_volume(&wanted).await;

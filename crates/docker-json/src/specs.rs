@@ -33,6 +33,7 @@ pub fn network(spec: &Value) -> Result<NetworkSpec, ReadError> {
 pub fn service(spec: &Value, networks: &[(NetworkId, String)]) -> Result<ServiceSpec, ReadError> {
     let mut spec = read::service(decode(spec)?, &Networks(networks.to_vec()))?;
     spec.annotations.labels.remove(read::SPEC_NETWORKS_LABEL);
+    swarm_types::labels::derive(&mut spec);
     Ok(spec)
 }
 

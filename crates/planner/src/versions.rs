@@ -5,7 +5,7 @@
 //! label [`VERSION_OF_LABEL`]. So a name always leads to the present data, also for Docker's clients.
 
 use swarm_types::Change;
-use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
+use swarm_types::spec::Annotations;
 
 /// Longest name of a secret or config.
 const MAX_NAME_LEN: usize = 64;
@@ -63,9 +63,10 @@ pub(crate) fn older<I>(present: &Annotations, all: &[Version<'_, I>]) -> Annotat
         let begin = present.name.chars().take(MAX_NAME_LEN - ending.len());
         begin.collect::<String>() + &ending
     });
-    let mut labels = present.labels.clone();
-    labels.insert(VERSION_OF_LABEL.to_owned(), present.name.clone());
-    Annotations { name: names.find(is_free).unwrap_or_default(), labels }
+    let mut older =
+        Annotations { name: names.find(is_free).unwrap_or_default(), ..present.clone() };
+    older.set_version_of(Some(&present.name));
+    older
 }
 
 #[cfg(test)]
@@ -75,8 +76,9 @@ mod tests {
     use super::*;
 
     fn annotations(name: &str, of: Option<&str>) -> Annotations {
-        let labels = of.map(|of| (VERSION_OF_LABEL.to_owned(), of.to_owned()));
-        Annotations { name: name.to_owned(), labels: labels.into_iter().collect() }
+        let mut annotations = Annotations { name: name.to_owned(), ..Annotations::default() };
+        annotations.set_version_of(of);
+        annotations
     }
 
     #[test]

@@ -150,6 +150,26 @@ pub(crate) mod filled {
     }
 }
 
+/// A part that is absent when it is empty, and is boxed on both sides.
+pub(crate) mod filled_box {
+    use std::ops::Deref;
+
+    use super::{DecodeError, Decoded, filled};
+
+    pub(crate) fn enc<'a, B: Deref<Target = T>, T: Default + PartialEq + 'a, W: From<&'a T>>(
+        it: &'a B,
+    ) -> Option<Box<W>> {
+        filled::enc(&**it).map(Box::new)
+    }
+
+    pub(crate) fn dec<W, T: Default + TryFrom<W, Error = DecodeError>>(
+        it: Option<Box<W>>,
+        name: &str,
+    ) -> Decoded<Box<T>> {
+        filled::dec(it.map(|it| *it), name).map(Box::new)
+    }
+}
+
 /// Any number of parts.
 pub(crate) mod list {
     use super::{DecodeError, Decoded};
@@ -324,6 +344,34 @@ pub(crate) mod maybe_time {
 
     pub(crate) fn dec(it: Option<i64>, _: &str) -> Decoded<Option<Timestamp>> {
         Ok(it.map(Timestamp))
+    }
+}
+
+/// A duration that may be absent.
+pub(crate) mod maybe_span {
+    use std::time::Duration;
+
+    use super::{Decoded, span};
+
+    pub(crate) fn enc(it: &Option<Duration>) -> Option<u64> {
+        it.as_ref().map(span::enc)
+    }
+
+    pub(crate) fn dec(it: Option<u64>, _: &str) -> Decoded<Option<Duration>> {
+        Ok(it.map(Duration::from_nanos))
+    }
+}
+
+/// A port that may be absent.
+pub(crate) mod maybe_port {
+    use super::{Decoded, small};
+
+    pub(crate) fn enc(it: &Option<u16>) -> Option<u32> {
+        it.map(u32::from)
+    }
+
+    pub(crate) fn dec(it: Option<u32>, name: &str) -> Decoded<Option<u16>> {
+        it.map(|it| small::dec(it, name)).transpose()
     }
 }
 

@@ -260,6 +260,8 @@ pub enum Change {
     },
     /// A user removes a network; refused while anything uses it.
     RemoveNetwork(NetworkId),
+    /// A deploy names a network of its own stack as external, so the network outlives the stack.
+    SetNetworkLabels(NetworkId, Annotations),
 
     /// A user creates a secret.
     CreateSecret(Box<Secret>),
@@ -316,7 +318,7 @@ pub enum Change {
     /// An assigned task gets the volumes that its image declares.
     AddTaskVolumes(TaskId, Vec<VolumeMount>),
     /// A user or a deploy replaces the labels of a volume.
-    SetVolumeLabels(VolumeId, BTreeMap<String, String>),
+    SetVolumeLabels(VolumeId, Annotations),
     /// An operation on a volume starts, enters its next phase, or ends.
     SetVolumeActivity(VolumeId, Box<VolumeActivity>),
     /// A node reports how far an operation has come. Ignored if the operation has ended.

@@ -45,12 +45,12 @@ impl ContainerSpec {
     /// The value of [`CONTAINER_NAME`].
     #[must_use]
     pub fn container_name(&self) -> Option<&str> {
-        self.labels.get(CONTAINER_NAME).map(String::as_str)
+        self.container_name.as_deref()
     }
 
     /// Whether nodes fill in the placeholders in the values of variables. See [`ENV_TEMPLATES`].
     #[must_use]
     pub fn has_env_templates(&self) -> bool {
-        self.labels.get(ENV_TEMPLATES).is_none_or(|value| value != "false")
+        !self.literal_env
     }
 }

@@ -1,7 +1,5 @@
 //! The rights of a container that mounts a socket of its node's APIs.
 
-use std::collections::BTreeMap;
-
 use crate::Role;
 
 /// Label of a service or container that limits these rights: see [`role`].
@@ -23,30 +21,5 @@ pub fn role(value: &str) -> Option<Role> {
         "read" => Some(Role::Viewer),
         "deploy" => Some(Role::Deployer),
         _ => None,
-    }
-}
-
-/// The lowest role that these sets of labels ask for; `None` without [`LABEL`]. An invalid value counts as
-/// the lowest role.
-#[must_use]
-pub fn role_of(labels: &[&BTreeMap<String, String>]) -> Option<Role> {
-    let values = labels.iter().filter_map(|labels| labels.get(LABEL));
-    values.map(|value| role(value).unwrap_or(Role::Viewer)).min()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lowest_role_of_service_and_container_counts() {
-        let [read, deploy, invalid] = ["read", "deploy", "admin"]
-            .map(|value| BTreeMap::from([(LABEL.to_owned(), value.to_owned())]));
-        let none = BTreeMap::new();
-
-        assert_eq!(role_of(&[&none, &none]), None);
-        assert_eq!(role_of(&[&none, &deploy]), Some(Role::Deployer));
-        assert_eq!(role_of(&[&deploy, &read]), Some(Role::Viewer));
-        assert_eq!(role_of(&[&invalid]), Some(Role::Viewer));
     }
 }

@@ -158,6 +158,8 @@ impl Default for ContainerSpec {
             network_mode: String::new(),
             shm_size_bytes: 0,
             api_role: None,
+            container_name: None,
+            literal_env: false,
             attached: false,
         }
     }

@@ -22,6 +22,7 @@ pub mod host;
 pub mod host_access;
 mod id;
 pub mod image;
+pub mod labels;
 pub mod log;
 pub mod lookup;
 pub mod names;

@@ -23,7 +23,7 @@ impl NameRule {
     /// Whether the object may have its name, by this rule or by [`NAMES_LABEL`].
     #[must_use]
     pub fn allows(self, object: &Annotations) -> bool {
-        let is_marked = object.labels.get(NAMES_LABEL).is_some_and(|it| it == COMPOSE_NAMES);
+        let is_marked = object.fields.compose_names;
         self.allows_name(&object.name) || (is_marked && is_compose_name(&object.name))
     }
 
@@ -31,6 +31,7 @@ impl NameRule {
     pub fn relax(self, object: &mut Annotations) {
         if !self.allows_name(&object.name) {
             object.labels.insert(NAMES_LABEL.to_owned(), COMPOSE_NAMES.to_owned());
+            object.fields.compose_names = true;
         }
     }
 

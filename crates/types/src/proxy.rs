@@ -4,7 +4,6 @@
 //! configuration. This module has the names on which both must agree.
 
 use crate::Template;
-use crate::route::LABEL;
 
 /// Name of the proxy's service, and of the network between the proxy and the routed tasks.
 pub const NAME: &str = "swarm-proxy";
@@ -29,6 +28,6 @@ impl Template {
     /// True if the tasks join the proxy's network, because their service has routes.
     #[must_use]
     pub fn is_routed(&self) -> bool {
-        self.service.is_some() && self.service_annotations.labels.contains_key(LABEL)
+        self.service.is_some() && !self.service_annotations.fields.routes.is_empty()
     }
 }

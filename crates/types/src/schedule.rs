@@ -2,7 +2,6 @@
 //!
 //! Compose files and all tools for Docker can set labels, and have no other field for this.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use croner::Cron;
@@ -41,6 +40,36 @@ pub enum Overlap {
     Replace,
 }
 
+impl Overlap {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "skip" => Some(Self::Skip),
+            "queue" => Some(Self::Queue),
+            "replace" => Some(Self::Replace),
+            _ => None,
+        }
+    }
+}
+
+/// A schedule as it is stored. Decoding it needs no table of time zones, which differs between versions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ScheduleSpec {
+    /// The cron line.
+    pub line: String,
+    /// The time zone; `None` means UTC.
+    pub zone: Option<String>,
+    /// Rule for a run that is due while the previous one still runs.
+    pub overlap: Overlap,
+}
+
+impl ScheduleSpec {
+    /// Its times; `None` if this version cannot read the line or the zone.
+    #[must_use]
+    pub fn times(&self) -> Option<Schedule> {
+        Schedule::new(&self.line, self.zone.as_deref(), self.overlap).ok()
+    }
+}
+
 /// A schedule that was read.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -66,34 +95,9 @@ pub enum InvalidSchedule {
     /// No such time zone.
     #[error("schedule time zone {0:?} is unknown: use a name such as Europe/Berlin")]
     TimeZone(String),
-    /// No such rule.
-    #[error("schedule overlap {0:?}: use skip, queue or replace")]
-    Overlap(String),
-    /// There are settings for a schedule, and no schedule.
-    #[error("label {0} without the label swarm.schedule")]
-    Missing(&'static str),
 }
 
 impl Schedule {
-    /// Reads the schedule in the labels of a service; `None` when there is none.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidSchedule`] says which label is wrong.
-    pub fn of(labels: &BTreeMap<String, String>) -> Result<Option<Self>, InvalidSchedule> {
-        let Some(line) = labels.get(SCHEDULE_LABEL) else {
-            let other = LABELS.into_iter().find(|label| labels.contains_key(*label));
-            return other.map_or(Ok(None), |label| Err(InvalidSchedule::Missing(label)));
-        };
-        let overlap = match labels.get(OVERLAP_LABEL).map(String::as_str) {
-            None | Some("skip") => Overlap::Skip,
-            Some("queue") => Overlap::Queue,
-            Some("replace") => Overlap::Replace,
-            Some(other) => return Err(InvalidSchedule::Overlap(other.to_owned())),
-        };
-        Self::new(line, labels.get(TIME_ZONE_LABEL).map(String::as_str), overlap).map(Some)
-    }
-
     /// Reads a cron line for a time zone; `None` means UTC.
     ///
     /// # Errors
@@ -163,8 +167,10 @@ impl JobStatus {
 mod tests {
     use super::*;
 
-    fn labels(values: &[(&str, &str)]) -> BTreeMap<String, String> {
-        values.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect()
+    fn parse(labels: &[(&str, &str)]) -> Result<Option<Schedule>, crate::Invalid> {
+        let mut spec = crate::spec::service::ServiceSpec::default();
+        spec.annotations.labels = labels.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        crate::labels::parse(&mut spec).map(|_| spec.schedule())
     }
 
     fn time(text: &str) -> Timestamp {
@@ -174,8 +180,8 @@ mod tests {
 
     /// The next runs after a time, as local clocks show them.
     fn runs(line: &str, after: &str, count: usize) -> Vec<String> {
-        let labels = labels(&[(SCHEDULE_LABEL, line), (TIME_ZONE_LABEL, "Europe/Berlin")]);
-        let schedule = Schedule::of(&labels).unwrap().unwrap();
+        let labels = [(SCHEDULE_LABEL, line), (TIME_ZONE_LABEL, "Europe/Berlin")];
+        let schedule = parse(&labels).unwrap().unwrap();
         let first = schedule.next(time(after));
         let runs = std::iter::successors(first, |at| schedule.next(*at)).take(count);
         runs.map(|at| schedule.local(at)).collect()
@@ -195,25 +201,25 @@ mod tests {
 
     #[test]
     fn labels_that_are_no_schedule_are_refused_by_name() {
-        let refused = |values: &[(&str, &str)]| match Schedule::of(&labels(values)) {
+        let refused = |values: &[(&str, &str)]| match parse(values) {
             Err(error) => error.to_string(),
             Ok(found) => panic!("{found:?}"),
         };
 
         for line in ["", "0 3 * *", "0 0 3 * * *", "61 3 * * *", "daily"] {
             let why = refused(&[(SCHEDULE_LABEL, line)]);
-            assert!(why.starts_with(&format!("schedule {line:?}: ")), "{why}");
+            assert!(why.contains(&format!("schedule {line:?}: ")), "{why}");
         }
         let nightly = (SCHEDULE_LABEL, "0 3 * * *");
         assert!(refused(&[nightly, (TIME_ZONE_LABEL, "Berlin")]).contains("\"Berlin\" is unknown"));
         assert!(refused(&[nightly, (OVERLAP_LABEL, "wait")]).contains("skip, queue or replace"));
         assert!(refused(&[(OVERLAP_LABEL, "skip")]).contains("without the label swarm.schedule"));
-        assert!(Schedule::of(&labels(&[("a", "b")])).unwrap().is_none());
+        assert!(parse(&[("a", "b")]).unwrap().is_none());
     }
 
     #[test]
     fn a_date_that_never_comes_has_no_run() {
-        let schedule = Schedule::of(&labels(&[(SCHEDULE_LABEL, "0 0 30 2 *")])).unwrap().unwrap();
+        let schedule = Schedule::new("0 0 30 2 *", None, Overlap::Skip).unwrap();
         assert_eq!(schedule.next(Timestamp::default()), None);
     }
 }

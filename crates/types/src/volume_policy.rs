@@ -3,13 +3,11 @@
 
 mod backup_retention;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use self::backup_retention::Retention;
-use crate::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
-use crate::schedule::{Overlap, Schedule};
-use crate::text::{parse_bytes, parse_duration};
+use crate::schedule::ScheduleSpec;
+use crate::text::parse_duration;
 
 /// Label with the cron line of a volume's backups.
 pub const BACKUP_SCHEDULE_LABEL: &str = "swarm.backup.schedule";
@@ -33,10 +31,10 @@ pub const RATE_LIMIT_LABEL: &str = "swarm.volume.rate-limit";
 pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// The options of a volume, apart from its scope.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VolumePolicy {
     /// When backups start.
-    pub schedule: Option<Schedule>,
+    pub schedule: Option<ScheduleSpec>,
     /// Which backups stay; see [`Retention::of_group`].
     pub retention: Option<Retention>,
     /// See [`BACKUP_BEFORE_LABEL`].
@@ -53,90 +51,21 @@ pub struct VolumePolicy {
     pub rate_limit: Option<u64>,
 }
 
-impl VolumePolicy {
-    /// Reads the options in the labels of a volume.
-    ///
-    /// # Errors
-    ///
-    /// A message for the user that names the invalid or unknown label.
-    pub fn of(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        let mut options = Self::default();
-        for (key, value) in labels.iter().filter(|(key, _)| is_volume_option(key)) {
-            let wrong = |expected: &str| format!("label {key} must be {expected}, not {value:?}");
-            let text =
-                |what| Some(value.clone()).filter(|it| !it.is_empty()).ok_or_else(|| wrong(what));
-            match key.as_str() {
-                SCOPE_LABEL => {
-                    VolumeScope::parse(value).ok_or_else(|| wrong("single or per-node"))?;
-                }
-                BACKUP_SCHEDULE_LABEL => {
-                    let zone = labels.get(BACKUP_TIME_ZONE_LABEL).map(String::as_str);
-                    let schedule = Schedule::new(value, zone, Overlap::Skip);
-                    options.schedule = Some(schedule.map_err(|why| format!("label {key}: {why}"))?);
-                }
-                BACKUP_TIME_ZONE_LABEL => require(labels, key, BACKUP_SCHEDULE_LABEL)?,
-                BACKUP_KEEP_LABEL => {
-                    let expected = "all, or rules such as within=48h,daily=7,weekly=4 (also last, \
-                                    hourly, monthly and yearly)";
-                    options.retention =
-                        Some(Retention::parse(value).ok_or_else(|| wrong(expected))?);
-                }
-                BACKUP_BEFORE_LABEL => options.before = Some(text("a command")?),
-                BACKUP_SERVICE_LABEL => {
-                    require(labels, key, BACKUP_BEFORE_LABEL)?;
-                    options.service = Some(text("the name of a service")?);
-                }
-                BACKUP_PATH_LABEL => {
-                    let expected = "a folder relative to the top of the volume, such as dumps";
-                    options.path = Some(relative_path(value).ok_or_else(|| wrong(expected))?);
-                }
-                STANDBY_LABEL => {
-                    let interval = duration(value, Duration::from_secs(1));
-                    options.standby =
-                        Some(interval.ok_or_else(|| wrong("1s or more, such as 5m"))?);
-                }
-                MAX_PAUSE_LABEL => {
-                    let limit = duration(value, Duration::from_millis(1));
-                    options.max_pause =
-                        Some(limit.ok_or_else(|| wrong("a duration, such as 10s"))?);
-                }
-                RATE_LIMIT_LABEL => {
-                    let rate = parse_bytes(value).ok().and_then(|it| u64::try_from(it).ok());
-                    let expected = "bytes per second, at least 1k, such as 50m";
-                    options.rate_limit =
-                        Some(rate.filter(|it| *it >= 1024).ok_or_else(|| wrong(expected))?);
-                }
-                _ => {
-                    return Err(format!(
-                        "unknown volume label {key:?}: `swarm volume update --help` lists the labels"
-                    ));
-                }
-            }
-        }
-        Ok(options)
-    }
-}
-
-fn require(labels: &BTreeMap<String, String>, key: &str, other: &str) -> Result<(), String> {
-    let missing = || format!("label {key} needs the label {other}");
-    labels.get(other).map(drop).ok_or_else(missing)
-}
-
-fn duration(text: &str, min: Duration) -> Option<Duration> {
+pub(crate) fn duration(text: &str, min: Duration) -> Option<Duration> {
     parse_duration(text).ok().filter(|duration| *duration >= min)
-}
-
-fn relative_path(text: &str) -> Option<String> {
-    let path = text.trim_end_matches('/');
-    path.split('/').all(|part| !matches!(part, "" | "." | "..")).then(|| path.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::labels::{Kind, check};
+    use crate::object::volume::SCOPE_LABEL;
+    use crate::spec::Annotations;
 
     fn read(key: &str, value: &str) -> Result<VolumePolicy, String> {
-        VolumePolicy::of(&[(key.to_owned(), value.to_owned())].into())
+        let labels = [(key.to_owned(), value.to_owned())].into();
+        check(Kind::Volume, &labels)?;
+        Ok(Annotations::of(Kind::Volume, String::new(), labels).fields.policy)
     }
 
     #[test]

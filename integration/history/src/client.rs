@@ -11,6 +11,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use swarm_proto::v1::control_client::ControlClient;
 use swarm_proto::{field, v1};
+use swarm_types::labels::Kind;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -170,7 +171,7 @@ fn spec(name: &str, mark: Mark) -> ServiceSpec {
     let labels = [(LABEL.to_owned(), mark.0.to_string())].into();
     let container = ContainerSpec { image: "busybox:test".to_owned(), ..ContainerSpec::default() };
     ServiceSpec {
-        annotations: Annotations { name: name.to_owned(), labels },
+        annotations: Annotations::of(Kind::Service, name.to_owned(), labels),
         mode: ServiceMode::Replicated { replicas: 0 },
         task: TaskSpec {
             runtime: TaskRuntime::Container(Box::new(container)),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swarm_planner::{DeployPlan, DeploymentOrigin, RollbackTarget, plan_deploy, plan_rollback};
 use swarm_state::Snapshot;
+use swarm_types::labels::Kind;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::node::Availability;
@@ -52,7 +53,7 @@ impl Releases {
     fn files(&self, bad: &str) -> StackSpec {
         let service = |name: &str, mode| {
             let labels = [(NAMESPACE_LABEL.to_owned(), STACK.to_owned())].into();
-            let annotations = Annotations { name: name.to_owned(), labels };
+            let annotations = Annotations::of(Kind::Service, name.to_owned(), labels);
             let mut spec = ServiceSpec { annotations, mode, ..ServiceSpec::default() };
             let image =
                 format!("{name}:{}{}", self.version, if name == bad { "crash" } else { "" });

@@ -1,9 +1,10 @@
 //! Which volumes, secrets and configs a deployer may use.
 
+use swarm_types::labels::Kind;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, VolumeActivity,
 };
-use swarm_types::spec::VERSION_OF_LABEL;
+use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
@@ -72,7 +73,9 @@ fn only_an_admin_sets_the_command_before_a_backup() {
         container(spec).mounts[0].volume = Some(options);
     };
     let volume = world.0.volume_by_name("shop_own").unwrap().id;
-    let label = |command| Change::SetVolumeLabels(volume, hook(command));
+    let label = |command| {
+        Change::SetVolumeLabels(volume, Annotations::of(Kind::Volume, String::new(), hook(command)))
+    };
     world.apply(&[world.update("shop_web", |it| set(it, "dump")), label("dump")]);
 
     assert_spec(&world, |it| set(it, "evil"), BACKUP_BEFORE_LABEL, "spec");
@@ -87,7 +90,7 @@ fn names_that_an_admin_gave_within_the_stack_stay_usable() {
     let mut world = World::new();
     world.apply(&[create_secret(named("key", "shop")), create_volume("pgdata", "shop")]);
     let mut version = named("key.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "key".into());
+    version.set_version_of(Some("key"));
 
     assert_spec(&world, |it| mount(it, "pgdata"), "", "volume");
     assert_verdict(world.write(&ann(), &[create_secret(version)]), "", "version");
@@ -97,7 +100,7 @@ fn names_that_an_admin_gave_within_the_stack_stay_usable() {
 fn an_unused_version_of_a_reserved_secret_can_be_removed() {
     let mut world = World::new();
     let mut version = named("shop_script.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    version.set_version_of(Some("shop_script"));
     world.apply(&[create_secret(version)]);
 
     let removal = Change::RemoveSecret(world.0.secret_by_name("shop_script.v1").unwrap().id);
@@ -140,7 +143,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
 fn a_version_that_a_service_with_host_access_uses_cannot_be_removed() {
     let mut world = World::new();
     let mut version = named("shop_script.v1", "shop");
-    version.labels.insert(VERSION_OF_LABEL.into(), "shop_script".into());
+    version.set_version_of(Some("shop_script"));
     world.apply(&[create_secret(version)]);
     world.apply(&[world.update("shop_agent", |it| world.add_secret(it, "shop_script.v1"))]);
     let secret = world.0.secret_by_name("shop_script.v1").unwrap();

@@ -2,6 +2,7 @@
 
 use swarm_access::{Action, Caller, Denied, authorize};
 use swarm_state::{Snapshot, State};
+use swarm_types::labels::Kind;
 use swarm_types::object::node::NodeDescription;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::spec::container::ContainerSpec;
@@ -45,7 +46,7 @@ pub(crate) fn ann() -> Caller {
 
 pub(crate) fn named(name: &str, stack: &str) -> Annotations {
     let label = (!stack.is_empty()).then(|| (NAMESPACE_LABEL.to_owned(), stack.to_owned()));
-    Annotations { name: name.to_owned(), labels: label.into_iter().collect() }
+    Annotations::of(Kind::Payload, name.to_owned(), label.into_iter().collect())
 }
 
 pub(crate) fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
@@ -65,7 +66,8 @@ pub(crate) fn mount(spec: &mut ServiceSpec, source: &str) {
     container(spec).mounts.push(Mount { source: source.to_owned(), target, ..Mount::default() });
 }
 
-pub(crate) fn create(spec: ServiceSpec) -> Change {
+pub(crate) fn create(mut spec: ServiceSpec) -> Change {
+    swarm_types::labels::derive(&mut spec);
     Change::CreateService(Box::new(Service::new(id(), spec)))
 }
 
@@ -103,9 +105,9 @@ pub(crate) fn create_volume(name: &str, stack: &str) -> Change {
 
 /// A node on which an admin has made two volumes by hand.
 fn create_node() -> Change {
-    let volume = |name: &str, is_external| ReportedVolume {
+    let volume = |name: &str, is_unmanaged| ReportedVolume {
         name: name.to_owned(),
-        is_external,
+        is_unmanaged,
         ..ReportedVolume::default()
     };
     Change::CreateNode(Box::new(Node {
@@ -211,6 +213,7 @@ impl World {
     pub(crate) fn update(&self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Change {
         let mut spec = self.service(name).spec.clone();
         edit(&mut spec);
+        swarm_types::labels::derive(&mut spec);
         Change::UpdateService(self.service(name).id, Box::new(spec))
     }
 

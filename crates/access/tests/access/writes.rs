@@ -3,12 +3,14 @@
 use swarm_access::Caller;
 use swarm_types::compose_labels::{CONTAINER_NAME, PROJECT};
 use swarm_types::defaults::SHARED_NAMES_LABEL;
+use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
 };
 use swarm_types::object::service::UpdateStatus;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::service::{PublishMode, ServiceMode, ServiceSpec};
-use swarm_types::spec::{PREDEFINED_LABEL, VERSION_OF_LABEL};
 use swarm_types::{
     Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service, TaskState,
     Timestamp,
@@ -132,11 +134,11 @@ fn only_unreserved_objects_of_own_stacks_can_be_changed() {
             (world.0.secret_by_name(name).unwrap(), world.0.config_by_name(name).unwrap());
         let volume = world.0.volume_by_name(name).unwrap().id;
         let mut older = secret.spec.annotations.clone();
-        older.labels.insert(VERSION_OF_LABEL.into(), std::mem::take(&mut older.name));
+        older.fields.version_of = Some(std::mem::take(&mut older.name));
         older.name = format!("{name}.v1");
         // Such a version would get the name, and its services, at an admin's next rotation.
         let mut impostor = named("shop_impostor", "shop");
-        impostor.labels.insert(VERSION_OF_LABEL.into(), name.into());
+        impostor.set_version_of(Some(name));
         for change in [
             Change::RenameSecret(secret.id, older.clone()),
             Change::RenameConfig(config.id, older),
@@ -144,7 +146,10 @@ fn only_unreserved_objects_of_own_stacks_can_be_changed() {
             create_config(impostor),
             Change::RemoveVolume(volume),
             Change::ResetVolume(volume),
-            Change::SetVolumeLabels(volume, [("a".into(), "b".into())].into()),
+            Change::SetVolumeLabels(
+                volume,
+                Annotations::of(Kind::Volume, String::new(), [("a".into(), "b".into())].into()),
+            ),
         ] {
             assert_verdict(
                 world.write(&ann(), std::slice::from_ref(&change)),
@@ -310,7 +315,7 @@ fn labels_that_mislead_admins_are_refused() {
         assert_spec(&world, label, expected, stack);
     }
     let mut network = named("shop_new", "shop");
-    network.labels.insert(PREDEFINED_LABEL.to_owned(), "true".to_owned());
+    network.fields.predefined = true;
     let verdict = world.write(&ann(), &[create_network(network, false)]);
     assert_verdict(verdict, PREDEFINED_LABEL, "predefined");
 }

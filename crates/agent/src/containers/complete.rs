@@ -30,6 +30,9 @@ impl Containers {
         let image = image.map_err(|error| ContainerError::Invalid(error.to_string()))?;
         let image = image.ok_or_else(|| ContainerError::NoImage(spec.image.clone()))?;
         request.image_id = image.digest;
+        // The labels of the image are no settings, so they are not checked.
+        let parsed = swarm_types::labels::parse(&mut **spec);
+        let mut warnings = parsed.map_err(|error| ContainerError::Invalid(error.to_string()))?;
         inherit(request, spec, &image.config);
         let tasks = std::mem::take(&mut request.options.get_or_insert_default().source_tasks);
         let tasks = tasks.into_iter().map(Task::try_from).collect::<Result<Vec<_>, _>>()?;
@@ -43,7 +46,7 @@ impl Containers {
         check_volume_driver(request, spec)?;
         links::record_ids(request, &self.0.parts.peers.borrow());
         let host = CgroupSupport::read();
-        let warnings = validate::discard_unsupported(request, &host);
+        warnings.extend(validate::discard_unsupported(request, &host));
         validate::container(&task, request, &host).map_err(ContainerError::Invalid)?;
         request.spec = Some((&task).into());
         Ok(warnings)

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use swarm_proto::v1::{ContainerRecord, CreateContainerRequest};
 use swarm_proto::{DecodeError, field};
-use swarm_types::container_api;
 use swarm_types::object::Meta;
 use swarm_types::object::task::{ContainerStatus, Template};
 use swarm_types::spec::Annotations;
@@ -34,7 +33,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
     }
     let mut spec: TaskSpec = spec.unwrap_or_default().try_into()?;
     if let TaskRuntime::Container(container) = &mut spec.runtime {
-        container.api_role = container_api::role_of(&[&container.labels]);
+        swarm_types::labels::derive(&mut **container);
     }
     let template = Template {
         service: None,

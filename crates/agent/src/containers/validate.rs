@@ -241,12 +241,10 @@ pub(super) fn discard_unsupported(
     lacking.into_iter().map(|it| format!("Your kernel does not support {it} discarded.")).collect()
 }
 
-/// Applies the rules of services about the labels `swarm.api` and `swarm.https`, and no others.
+/// Applies the rules of services about the label `swarm.api`, and no others.
 fn swarm_labels(spec: &TaskSpec) -> Checked {
     let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
     let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };
     let mut broken = invalid.violations.into_iter();
-    broken
-        .find(|it| it.rule.0.starts_with("api-") || it.rule.0.starts_with("https-"))
-        .map_or(Ok(()), |it| Err(it.message))
+    broken.find(|it| it.rule.0.starts_with("api-")).map_or(Ok(()), |it| Err(it.message))
 }

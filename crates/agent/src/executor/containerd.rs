@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
-use swarm_types::route::{self, Route, exposed_tcp_ports};
+use swarm_types::route::{self, exposed_tcp_ports};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
@@ -201,7 +201,7 @@ impl Containerd {
         }
         let exposed_ports = exposed_tcp_ports(&image.exposed);
         // The proxy could not reach this task. It must not replace a task that serves.
-        let routes = Route::parse(&task.template.service_annotations.labels).unwrap_or_default();
+        let routes = &task.template.service_annotations.fields.routes;
         if let Some(Err(error)) = routes.first().map(|it| it.port_among(&exposed_ports)) {
             return Err(ExecError::Spec { field: route::LABEL, why: error.to_string() });
         }

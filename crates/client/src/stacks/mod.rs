@@ -1,5 +1,5 @@
 //! Stacks: services, networks, secrets and configs that have the same name in the label
-//! [`NAMESPACE_LABEL`].
+//! [`swarm_compose::NAMESPACE_LABEL`].
 //!
 //! [`deploy`] sends the objects of a compose file in one request, and [`deployments`] follows the result.
 //! [`remove`] uses one request for all services, and one for each other object. After an interruption,
@@ -13,7 +13,6 @@ mod remove;
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use swarm_compose::NAMESPACE_LABEL;
 use swarm_types::spec::Annotations;
 
 use crate::{Client, ClientError, Consistency, ServiceRow};
@@ -73,8 +72,8 @@ impl Client {
         Box::pin(async move {
             let mut stacks = BTreeMap::new();
             for row in self.services(Consistency::Linearizable).await?.value {
-                let labels = row.service.spec.annotations.labels;
-                if let Some(name) = labels.get(NAMESPACE_LABEL).filter(|name| !name.is_empty()) {
+                let name = &row.service.spec.annotations.fields.stack;
+                if !name.is_empty() {
                     *stacks.entry(name.clone()).or_default() += 1;
                 }
             }
@@ -105,5 +104,5 @@ fn name(row: &ServiceRow) -> &str {
 }
 
 fn is_of(annotations: &Annotations, stack: &str) -> bool {
-    annotations.labels.get(NAMESPACE_LABEL).is_some_and(|name| name == stack)
+    !stack.is_empty() && annotations.stack() == stack
 }

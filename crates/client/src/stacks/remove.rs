@@ -8,7 +8,7 @@ use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::{Annotations, is_external};
+use swarm_types::spec::Annotations;
 use swarm_types::{Config, Node, Secret, ServiceId, Task};
 use tokio::time::Instant;
 
@@ -205,7 +205,7 @@ fn patience(task: &Task) -> Duration {
 
 /// Names and ids of the objects that are removed with the stack, by name.
 fn of<T>(stack: &str, all: impl Iterator<Item = (Annotations, T)>) -> Vec<(String, T)> {
-    let own = all.filter(|(it, _)| is_of(it, stack) && !is_external(&it.labels));
+    let own = all.filter(|(it, _)| is_of(it, stack) && !it.fields.outlives_stack);
     let mut own: Vec<(String, T)> = own.map(|(annotations, id)| (annotations.name, id)).collect();
     own.sort_by(|a, b| a.0.cmp(&b.0));
     own

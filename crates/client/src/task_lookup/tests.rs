@@ -77,9 +77,10 @@ fn container_name_selects_the_running_task_and_is_ambiguous_between_services() {
         task.meta.created_at = Timestamp(age);
         let template = Arc::make_mut(&mut task.template);
         template.service_annotations.name = name.to_owned();
-        let mut container = swarm_types::spec::container::ContainerSpec::default();
-        let label = swarm_types::compose_labels::CONTAINER_NAME;
-        container.labels.insert(label.to_owned(), "my-db".to_owned());
+        let container = swarm_types::spec::container::ContainerSpec {
+            container_name: Some("my-db".to_owned()),
+            ..Default::default()
+        };
         template.spec.runtime = swarm_types::spec::task::TaskRuntime::Container(container.into());
         task
     };

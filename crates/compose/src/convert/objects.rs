@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_types::Sensitive;
+use swarm_types::labels::Kind;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
@@ -57,7 +58,7 @@ fn own_network(
     let is_default = configs.is_empty() && ipam.driver.is_empty();
     let driver = Driver { name: ipam.driver.clone(), ..Driver::default() };
     Ok(NetworkSpec {
-        annotations: Annotations { name, labels: namespace.labels(&network.labels) },
+        annotations: Annotations::of(Kind::Network, name, namespace.labels(&network.labels)),
         driver: Driver { name: network.driver.clone(), options: network.driver_opts.clone() },
         internal: network.internal,
         attachable: network.attachable,
@@ -106,7 +107,7 @@ pub(super) fn secrets(
             .then(|| Driver { name: secret.driver.clone(), options: secret.driver_opts.clone() });
         let data = if driver.is_some() { Vec::new() } else { data(secret, &path, host)? };
         Ok(Object::Own(SecretSpec {
-            annotations: Annotations { name, labels: namespace.labels(&secret.labels) },
+            annotations: Annotations::of(Kind::Payload, name, namespace.labels(&secret.labels)),
             data: Sensitive::new(data),
             templating: templating(secret),
             driver,
@@ -127,7 +128,7 @@ pub(super) fn configs(
             return Ok(Object::External(name));
         }
         Ok(Object::Own(ConfigSpec {
-            annotations: Annotations { name, labels: namespace.labels(&config.labels) },
+            annotations: Annotations::of(Kind::Payload, name, namespace.labels(&config.labels)),
             data: data(config, &path, host)?,
             templating: templating(config),
         }))

@@ -55,7 +55,7 @@ pub(super) fn service(
     add_route_labels(&mut labels, service, config, namespace, &path)?;
     let logging = service.logging.as_ref();
     let mut spec = ServiceSpec {
-        annotations: Annotations { name: namespace.name("", key), labels },
+        annotations: Annotations { name: namespace.name("", key), labels, fields: Box::default() },
         task: TaskSpec {
             runtime: TaskRuntime::Container(Box::new(container(
                 service, config, namespace, &path,
@@ -79,6 +79,7 @@ pub(super) fn service(
         endpoint: endpoint(service, &path)?,
         depends_on: depends_on(service, config, namespace, &path)?,
     };
+    swarm_types::labels::derive(&mut spec);
     rollout::default_order(&service.deploy, &mut spec);
     check_shared_network(service, &spec, &path)?;
     Ok(StackService {

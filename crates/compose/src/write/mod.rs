@@ -104,6 +104,7 @@ fn adopt(service: &mut ServiceSpec, stack: &str) {
         }
         service.annotations.labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
     }
+    swarm_types::labels::derive(service);
 }
 
 /// Doubles dollar signs: a single one begins a variable.

@@ -108,6 +108,7 @@ fn a_service_without_a_stack_keeps_its_name_on_its_networks() {
     for service in &mut objects.services {
         service.annotations.name = "web".to_owned();
         service.annotations.labels.clear();
+        swarm_types::labels::derive(service);
     }
 
     objects.adopt("others");

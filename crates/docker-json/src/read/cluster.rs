@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_types::Sensitive;
+use swarm_types::labels::Kind;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec, ExternalCa, RaftConfig};
 
@@ -14,10 +15,11 @@ pub fn cluster(spec: wire::Spec) -> ClusterSpec {
     let history = spec.orchestration.task_history_retention_limit;
     let heartbeat = Duration::from_nanos(spec.dispatcher.heartbeat_period);
     ClusterSpec {
-        annotations: Annotations {
-            name: or(spec.name, default.annotations.name),
-            labels: spec.labels,
-        },
+        annotations: Annotations::of(
+            Kind::Cluster,
+            or(spec.name, default.annotations.name),
+            spec.labels,
+        ),
         task_history_limit: history.unwrap_or(default.task_history_limit),
         raft: raft(&spec.raft),
         heartbeat_period: or(heartbeat, default.heartbeat_period),

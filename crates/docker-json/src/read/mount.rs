@@ -58,7 +58,13 @@ fn bind(spec: &docker::BindOptions, path: &str) -> Result<BindOptions, ReadError
 
 fn volume(spec: docker::VolumeOptions) -> VolumeOptions {
     let driver = spec.driver_config.map(Into::into);
-    VolumeOptions { no_copy: spec.no_copy, labels: spec.labels, subpath: spec.subpath, driver }
+    VolumeOptions {
+        no_copy: spec.no_copy,
+        labels: spec.labels,
+        subpath: spec.subpath,
+        driver,
+        fields: Box::default(),
+    }
 }
 
 fn tmpfs(spec: docker::TmpfsOptions) -> TmpfsOptions {

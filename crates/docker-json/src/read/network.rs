@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
+use swarm_types::labels::Kind;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::{Annotations, Driver};
 
@@ -20,7 +21,7 @@ pub fn network(spec: Network) -> Result<NetworkSpec, ReadError> {
         return Err(ReadError::Invalid { field: "EnableIPv4".to_owned(), expected });
     }
     Ok(NetworkSpec {
-        annotations: Annotations { name: spec.name, labels: spec.labels.unwrap_or_default() },
+        annotations: Annotations::of(Kind::Network, spec.name, spec.labels.unwrap_or_default()),
         driver: Driver { name: spec.driver, options: spec.options },
         ipv6: spec.enable_ipv6,
         internal: spec.internal,

@@ -1,5 +1,6 @@
 //! A node's spec.
 
+use swarm_types::labels::Kind;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 
@@ -11,7 +12,7 @@ pub fn node(spec: Spec, present: &NodeSpec) -> Result<NodeSpec, ReadError> {
     Ok(NodeSpec {
         role: one_of("Role", &spec.role, &[NodeRole::Worker, NodeRole::Manager], NodeRole::as_str)?,
         availability: availability(&spec.availability)?,
-        annotations: Annotations { name: spec.name, labels: spec.labels },
+        annotations: Annotations::of(Kind::Node, spec.name, spec.labels),
         membership: present.membership,
     })
 }

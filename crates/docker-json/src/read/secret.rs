@@ -3,6 +3,7 @@
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine};
 use swarm_types::Sensitive;
+use swarm_types::labels::Kind;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 
@@ -12,7 +13,7 @@ use crate::schema::payload::Spec;
 /// `SecretSpec`.
 pub fn secret(spec: Spec) -> Result<SecretSpec, ReadError> {
     Ok(SecretSpec {
-        annotations: Annotations { name: spec.name, labels: spec.labels },
+        annotations: Annotations::of(Kind::Payload, spec.name, spec.labels),
         data: Sensitive::new(data(&spec.data)?),
         templating: spec.templating.map(Into::into),
         driver: spec.driver.map(Into::into),
@@ -22,7 +23,7 @@ pub fn secret(spec: Spec) -> Result<SecretSpec, ReadError> {
 /// `ConfigSpec`.
 pub fn config(spec: Spec) -> Result<ConfigSpec, ReadError> {
     Ok(ConfigSpec {
-        annotations: Annotations { name: spec.name, labels: spec.labels },
+        annotations: Annotations::of(Kind::Payload, spec.name, spec.labels),
         data: data(&spec.data)?,
         templating: spec.templating.map(Into::into),
     })

@@ -25,7 +25,7 @@ pub fn service(
     }
     Ok(ServiceSpec {
         mode: mode(&spec.mode)?,
-        annotations: Annotations { name: spec.name, labels: spec.labels },
+        annotations: Annotations { name: spec.name, labels: spec.labels, fields: Box::default() },
         task: task(spec.task_template, spec.networks, networks)?,
         update: spec.update_config.map(|it| update(&it, "UpdateConfig")).transpose()?,
         rollback: spec.rollback_config.map(|it| update(&it, "RollbackConfig")).transpose()?,

@@ -40,7 +40,7 @@ macro_rules! carried {
 }
 
 carried! {
-    Annotations { name labels }
+    Annotations { name labels fields }
     Driver { name options }
     UpdateConfig { parallelism delay failure_action monitor max_failure_millionths order }
     EndpointSpec { mode ports }
@@ -57,7 +57,7 @@ carried! {
     BindOptions {
         propagation non_recursive create_mountpoint read_only_non_recursive read_only_force_recursive
     }
-    VolumeOptions { no_copy labels subpath driver }
+    VolumeOptions { no_copy labels subpath driver fields }
     TmpfsOptions { size_bytes mode options }
     SecretReference { id name target }
     ConfigReference { id name target }
@@ -135,7 +135,7 @@ fn container(new: &mut ContainerSpec, stored: &ContainerSpec) {
         by_hand: privileges;
         carried: image labels command args hostname env dir user groups init stop_signal tty open_stdin
             read_only mounts stop_grace_period healthcheck hosts dns secrets configs isolation sysctls
-            capability_add capability_drop ulimits oom_score_adj pull api_role
+            capability_add capability_drop ulimits oom_score_adj pull api_role container_name literal_env
     }
     let profile = stored.privileges.apparmor_profile.as_str();
     let is_hidden = ![apparmor::DEFAULT, apparmor::UNCONFINED].contains(&profile);

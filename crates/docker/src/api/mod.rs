@@ -18,13 +18,12 @@ pub(crate) mod system;
 pub(crate) mod tasks;
 pub(crate) mod volumes;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::Extension;
 use serde::Serialize;
 use swarm_client::Client;
-use swarm_types::spec::{Annotations, NAMESPACE_LABEL, is_external};
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{Principal, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -76,9 +75,9 @@ fn list_of(items: impl Iterator<Item = impl Serialize>) -> Outcome {
 }
 
 /// Whether a list of a stack's objects leaves this one out. `docker stack rm` removes all of that list.
-fn outlives_stack(labels: &BTreeMap<String, String>, filters: &Filters) -> bool {
+fn outlives_stack(object: &Annotations, filters: &Filters) -> bool {
     let mut keys = filters.values("label").filter_map(|it| it.split_once('='));
-    is_external(labels) && keys.any(|(key, _)| key == NAMESPACE_LABEL)
+    object.fields.outlives_stack && keys.any(|(key, _)| key == NAMESPACE_LABEL)
 }
 
 /// Whether the filters of a list hold for an object with a name and labels.

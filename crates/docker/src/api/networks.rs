@@ -8,7 +8,9 @@ use std::time::Duration;
 use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use swarm_client::{ClientError, Consistency, ContainerChange, RefusalCode, TaskFilter};
+use swarm_types::labels::{self, Kind};
 use swarm_types::lookup::{self, Match, Miss};
+use swarm_types::spec::Annotations;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Network, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -87,11 +89,15 @@ pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version)
     let used = if dangling.is_some() { used(&api).await? } else { BTreeSet::new() };
     let networks = all(&api).await?.into_iter().filter(|it| {
         let is_used = is_predefined(it) || used.contains(&it.id) || used.contains(&it.name);
+        let labels = it.labels.clone().unwrap_or_default();
         dangling.is_none_or(|dangling| dangling != is_used)
             && names.matches(&it.name)
             && ids.matches(&it.id)
             && matches(it, &filters)
-            && !it.labels.as_ref().is_some_and(|it| super::outlives_stack(it, &filters))
+            && !super::outlives_stack(
+                &Annotations::of(Kind::Network, String::new(), labels),
+                &filters,
+            )
     });
     reply::json(&networks.map(|it| answer(it, version)).collect::<Vec<_>>())
 }
@@ -176,6 +182,8 @@ fn for_services(network: wire::Network) -> wire::Network {
 }
 
 pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
+    // `docker network create` always sends these options. `docker stack deploy` never does.
+    let is_by_hand = body.0["IPAM"]["Options"].is_object();
     let body: wire::Network = decode(&body.0)?;
     let is_of_cluster = body.scope == "swarm" || body.ingress;
     let is_of_node = body.scope == "local";
@@ -206,8 +214,10 @@ pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
             return Err(ApiError::invalid(format!("invalid name: {name}")));
         }
         "" | "bridge" | "macvlan" => {
+            let warnings = labels::check(Kind::Network, &spec.annotations.labels);
+            let warning = warnings.map_err(ApiError::invalid)?.join("; ");
             let network = api.client.create_bridge_network(&spec).await.map_err(in_use)?;
-            return reply::created(&Created { id: network.id.to_string(), warning: String::new() });
+            return reply::created(&Created { id: network.id.to_string(), warning });
         }
         "host" | "null" => {
             let text = format!("only one instance of \"{driver}\" network is allowed");
@@ -221,9 +231,28 @@ pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
             return Err(ApiError::not_supported(text));
         }
     }
+    if is_by_hand {
+        spec.annotations.outlive_stack();
+    } else if let Some(id) = omitted_from_stack(&api, &spec.annotations).await? {
+        let warning = format!("network {} exists, and keeps its settings", spec.annotations.name);
+        return reply::created(&Created { id, warning });
+    }
     let created = api.client.create_network(&spec).await.map_err(no_manager)?;
     let warning = created.warnings.join("; ");
     reply::created(&Created { id: created.network.id.to_string(), warning })
+}
+
+/// The id of the network that `docker stack deploy` wants to create only because the list of its stack
+/// omits that network.
+async fn omitted_from_stack(api: &Api, wanted: &Annotations) -> Result<Option<String>, ApiError> {
+    if wanted.stack().is_empty() || wanted.fields.outlives_stack {
+        return Ok(None);
+    }
+    let networks = api.client.networks(Consistency::Linearizable).await.map_err(no_manager)?.value;
+    let is_omitted = |it: &Annotations| {
+        it.name == wanted.name && it.stack() == wanted.stack() && it.fields.outlives_stack
+    };
+    Ok(networks.iter().find(|it| is_omitted(&it.spec.annotations)).map(|it| it.id.to_string()))
 }
 
 /// Docker answers with 403 if a node in no swarm is asked to create a network of the cluster.

@@ -46,7 +46,7 @@ pub(crate) async fn list<P: Resource>(Extension(api): Shared, query: Query) -> O
     all.retain(|it| {
         !it.is_internal()
             && annotated(&it.id().to_string(), it.spec().annotations(), &filters)
-            && !outlives_stack(&it.spec().annotations().labels, &filters)
+            && !outlives_stack(it.spec().annotations(), &filters)
     });
     if P::LISTS_DATA {
         for listed in std::mem::take(&mut all) {

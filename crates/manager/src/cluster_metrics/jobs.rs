@@ -2,7 +2,6 @@
 
 use prometheus::proto::{MetricFamily, MetricType};
 use swarm_types::object::job::JobStatus;
-use swarm_types::schedule::Schedule;
 use swarm_types::{Service, Timestamp};
 
 use super::{metric_family, number};
@@ -30,7 +29,7 @@ pub(super) fn families<'s>(
     let ended = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.ended_at));
     let succeeded = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.succeeded_at));
     let next = |service: &Service, job: &JobStatus| {
-        let schedule = Schedule::of(&service.spec.annotations.labels).ok()??;
+        let schedule = service.spec.schedule()?;
         schedule.next_run(job, wall).map(seconds)
     };
     let mut families = vec![

@@ -38,10 +38,11 @@ impl Control {
         request: RequestId,
         update: v1::UpdateClusterRequest,
     ) -> Result<v1::UpdateClusterResponse, Status> {
-        let spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
+        let mut spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
+        let mut warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
-        let warnings = backup::check_settings(&snapshot, spec.backup.as_ref()).await?;
+        warnings.extend(backup::check_settings(&snapshot, spec.backup.as_ref()).await?);
         // That check takes seconds. `spec_version` refuses the update if the settings have changed.
         let snapshot = self.core.raft.snapshot();
         let old = cluster(&snapshot)?;

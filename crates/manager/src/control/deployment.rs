@@ -238,6 +238,7 @@ impl Control {
         }
         for it in &mut stack.services {
             let context = check_name("service", &it.spec.annotations)?;
+            swarm_types::labels::derive(&mut it.spec);
             if it.spec.annotations.stack() != stack.name {
                 return Err(invalid(format!("{context} lacks the label of stack {}", stack.name)));
             }

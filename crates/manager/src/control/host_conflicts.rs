@@ -225,6 +225,7 @@ mod tests {
         let mut spec = ServiceSpec::default();
         check_ports(&snapshot, &spec, None).unwrap();
         spec.annotations.labels.insert("swarm.https".into(), "shop.internal".into());
+        swarm_types::labels::derive(&mut spec);
 
         let refused = check_ports(&snapshot, &spec, None).unwrap_err();
 

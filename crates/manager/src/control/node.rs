@@ -71,7 +71,8 @@ impl Control {
         id: NodeId,
         update: v1::UpdateNodeRequest,
     ) -> Result<v1::UpdateNodeResponse, Status> {
-        let spec: NodeSpec = field::part(update.spec, "spec").map_err(invalid)?;
+        let mut spec: NodeSpec = field::part(update.spec, "spec").map_err(invalid)?;
+        let of_labels = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let what = Expected::SpecVersion(update.spec_version);
         let seen = Expect { object: ObjectId::Node(id), what };
@@ -86,6 +87,9 @@ impl Control {
                     && stored.spec.availability != spec.availability
                 {
                     warnings = volume::drain_warnings(&snapshot, stored);
+                }
+                if stored.spec.annotations.labels != spec.annotations.labels {
+                    warnings.extend_from_slice(&of_labels);
                 }
                 if stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
                     expect.extend(self.demotable(&snapshot, id)?);

@@ -132,8 +132,7 @@ mod tests {
     fn label_makes_the_values_of_variables_text() {
         let refused = refusal(|it| {
             it.env = vec!["A={{ nope".to_owned()];
-            let label = swarm_types::compose_labels::ENV_TEMPLATES;
-            it.labels.insert(label.to_owned(), "false".to_owned());
+            it.literal_env = true;
         });
         assert!(refused.is_none(), "{refused:?}");
     }

@@ -72,6 +72,7 @@ mod tests {
         spec.annotations.name = name.to_owned();
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         spec.annotations.labels = labels.collect();
+        swarm_types::labels::derive(&mut spec);
         spec
     }
 

@@ -1,7 +1,5 @@
 //! Services: create, update, remove, get, list.
 
-use std::time::Duration;
-
 use swarm_planner::{
     VolumeReview, check_scheduled_job, review_sidecars, review_volumes, service_progress,
     update_service,
@@ -9,10 +7,9 @@ use swarm_planner::{
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;
-use swarm_types::defaults::{SHUTDOWN_DELAY_LABEL, STOP_AFTER_DISCONNECT_LABEL};
+use swarm_types::labels::drop_times_of_labels;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
-use swarm_types::spec::task::TaskRuntime;
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::unsupported::unsupported;
 use swarm_types::update::may_update;
@@ -327,31 +324,12 @@ fn not_found(id: &ServiceId) -> Status {
     Status::not_found(format!("service {id} not found"))
 }
 
-/// Removes the shutdown delay and `stop_after_disconnect` if the label that set them is removed.
-/// Clients send the complete spec, which still contains the time.
-fn drop_times_of_labels(stored: &ServiceSpec, update: &mut ServiceSpec) {
-    let is_removed = |label| {
-        stored.annotations.labels.contains_key(label)
-            && !update.annotations.labels.contains_key(label)
-    };
-    let (Some(old), TaskRuntime::Container(new)) =
-        (stored.task.container(), &mut update.task.runtime)
-    else {
-        return;
-    };
-    for (label, old, new) in [
-        (SHUTDOWN_DELAY_LABEL, old.shutdown_delay, &mut new.shutdown_delay),
-        (STOP_AFTER_DISCONNECT_LABEL, old.stop_after_disconnect, &mut new.stop_after_disconnect),
-    ] {
-        if is_removed(label) && *new == old {
-            *new = Duration::ZERO;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use swarm_types::spec::service::UpdateConfig;
+    use swarm_types::spec::task::TaskRuntime;
 
     use super::*;
 
@@ -391,29 +369,5 @@ mod tests {
 
         assert_eq!([seconds(&stored), seconds(&valid(update))], [20, 0]);
         assert!(disconnect::check(&stored, Duration::from_secs(7)).is_err());
-    }
-
-    #[test]
-    fn a_delay_ends_with_its_label() {
-        let spec = |labels: &[&str], seconds| {
-            let mut spec = ServiceSpec::default();
-            let labels = labels.iter().map(|label| ((*label).to_owned(), "15s".to_owned()));
-            spec.annotations.labels = labels.collect();
-            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
-                container.shutdown_delay = Duration::from_secs(seconds);
-            }
-            spec
-        };
-        let label = [SHUTDOWN_DELAY_LABEL];
-        for (stored, mut update, expected) in [
-            (spec(&label, 15), spec(&[], 15), 0),
-            (spec(&label, 15), spec(&[], 20), 20),
-            (spec(&label, 15), spec(&label, 15), 15),
-            (spec(&[], 15), spec(&[], 15), 15),
-        ] {
-            drop_times_of_labels(&stored, &mut update);
-            let delay = update.task.container().map(|it| it.shutdown_delay);
-            assert_eq!(delay, Some(Duration::from_secs(expected)));
-        }
     }
 }

@@ -102,6 +102,7 @@ mod tests {
         name.clone_into(&mut spec.annotations.name);
         let labels = [(NAMESPACE_LABEL, "shop"), ("version", version)];
         spec.annotations.labels = labels.map(|(key, it)| (key.to_owned(), it.to_owned())).into();
+        swarm_types::labels::derive(&mut spec);
         let change = match world.core.raft.snapshot().service_by_name(name) {
             Some(present) => Change::UpdateService(present.id, Box::new(spec)),
             None => Change::CreateService(Box::new(Service::new(world.ids.draw(), spec))),

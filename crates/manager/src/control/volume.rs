@@ -147,11 +147,7 @@ fn listed(
 ) -> v1::ListedVolume {
     use v1::listed_volume::State;
     let mut faults = status.faults(clock);
-    faults.extend(missing_repository(
-        snapshot,
-        status.volume.name(),
-        &status.volume.annotations.labels,
-    ));
+    faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));
     let VolumeStatus { volume, state, node, problem, services, copies, standby_problem } = status;
     let state = match state {
         VolumeState::New => State::New,

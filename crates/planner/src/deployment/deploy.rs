@@ -6,9 +6,9 @@ use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
 use swarm_types::object::deployment::{DeployAction, DeployedService, Workload};
 use swarm_types::object::service::UpdateState;
-use swarm_types::object::volume::RULES_LABEL;
+use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
-use swarm_types::spec::stack::{DeployOptions, IMAGE_LABEL, StackServiceSpec, StackSpec};
+use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
 use swarm_types::{Change, IdSource, Service, Timestamp};
@@ -228,12 +228,12 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
         spec.rollback.clone_from(&present.rollback);
     }
     // Without this label, the next tasks would start with empty anonymous volumes.
-    if let Some(rules) = present.annotations.labels.get(RULES_LABEL) {
-        spec.annotations.labels.insert(RULES_LABEL.to_owned(), rules.clone());
+    if present.annotations.fields.compose_volumes {
+        spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
+        spec.annotations.fields.compose_volumes = true;
     }
     // No registry answered, so the stored digest stays while the files name the same image.
-    let is_same_image =
-        spec.annotations.labels.get(IMAGE_LABEL) == present.annotations.labels.get(IMAGE_LABEL);
+    let is_same_image = spec.annotations.fields.file_image == present.annotations.fields.file_image;
     let is_pinned =
         present.image().strip_prefix(spec.image()).is_some_and(|it| it.starts_with('@'));
     if is_same_image

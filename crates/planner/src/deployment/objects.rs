@@ -7,7 +7,7 @@ use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskRuntime};
-use swarm_types::spec::{Annotations, EXTERNAL_LABEL, VERSION_OF_LABEL, is_external};
+use swarm_types::spec::{Annotations, EXTERNAL_LABEL};
 use swarm_types::{Change, Config, IdSource, Meta, Network, NetworkId, ObjectId, Secret};
 
 use super::DeployError;
@@ -76,7 +76,7 @@ impl ObjectChanges {
             .map(|it| (ObjectId::Config(it.id), &it.spec.annotations));
         for (id, present) in BTreeMap::from_iter(secrets.chain(configs)) {
             let mut marked = present.clone();
-            marked.mark_external();
+            marked.outlive_stack();
             if marked != *present && present.stack() == stack.name && present.version_of().is_none()
             {
                 self.changes.push(rename(id, marked));
@@ -105,7 +105,7 @@ impl ObjectChanges {
             let Some(target) = all.iter().find(|it| it.is_wanted) else { continue };
             let mut wanted =
                 Annotations { name: change.name.clone(), ..target.annotations.clone() };
-            wanted.labels.remove(VERSION_OF_LABEL);
+            wanted.set_version_of(None);
             // A user may have removed the label that makes the target a version of this name.
             let Some(rotation) = rotation(&wanted, &all, rename).filter(|it| it.next.is_some())
             else {
@@ -125,13 +125,10 @@ impl ObjectChanges {
             let id = match (view.network_by_name(&name), network.is_external) {
                 (None, true) => return Err(DeployError::Missing { kind, name }),
                 (Some(found), true) => {
-                    // The labels of a network cannot change.
-                    let annotations = &found.spec.annotations;
-                    if annotations.stack() == stack.name && !is_external(&annotations.labels) {
-                        self.warnings.push(format!(
-                            "external network {name} has the label of this stack, and is removed \
-                             with it: to keep it, create it with the label {EXTERNAL_LABEL}=true"
-                        ));
+                    let mut marked = found.spec.annotations.clone();
+                    marked.outlive_stack();
+                    if marked.stack() == stack.name && marked != found.spec.annotations {
+                        self.changes.push(Change::SetNetworkLabels(found.id, marked));
                     }
                     found.id
                 }
@@ -142,10 +139,11 @@ impl ObjectChanges {
                     let [present, wanted] = [&found.spec, &network.spec].map(|spec| {
                         let mut spec = spec.clone();
                         spec.annotations.labels.remove(EXTERNAL_LABEL);
+                        spec.annotations.fields.outlives_stack = false;
                         spec
                     });
                     self.warnings.extend((present != wanted).then(|| {
-                        let also = if is_external(&found.spec.annotations.labels) {
+                        let also = if found.spec.annotations.fields.outlives_stack {
                             " and the network"
                         } else {
                             ""

@@ -12,7 +12,7 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
-use crate::volumes::mounts::{Mounter, concurrency, is_external};
+use crate::volumes::mounts::{Mounter, concurrency, is_unmanaged};
 
 /// Maximum number of slots whose volumes are compared.
 const MAX_SLOTS: u64 = 64;
@@ -97,7 +97,7 @@ fn untracked(service: &Service) -> BTreeSet<String> {
         MountKind::Bind if !is_system_path(&it.source) => {
             Some(Path::new(&it.source).components().collect::<PathBuf>().display().to_string())
         }
-        MountKind::Volume if is_external(it) => Some(format!("volume {}", it.source)),
+        MountKind::Volume if is_unmanaged(it) => Some(format!("volume {}", it.source)),
         _ => None,
     };
     mounts.filter(|it| !it.read_only).filter(is_fixed).filter_map(describe).collect()

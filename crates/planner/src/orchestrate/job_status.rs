@@ -3,7 +3,6 @@
 //! The result is stored because the tasks of a run are soon deleted as history.
 
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
-use swarm_types::schedule::Schedule;
 use swarm_types::{Change, ObjectId, Reason, Service, Timestamp};
 
 use super::scheduled_runs;
@@ -40,8 +39,7 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
-    // The labels were validated when they were stored.
-    if let Ok(Some(schedule)) = Schedule::of(&service.spec.annotations.labels) {
+    if let Some(schedule) = service.spec.schedule() {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
             if has_run && next.outcome().is_none() {

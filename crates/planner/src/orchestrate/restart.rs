@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use swarm_types::schedule::{DEFAULT_ATTEMPTS, SCHEDULE_LABEL};
+use swarm_types::schedule::DEFAULT_ATTEMPTS;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{Reason, Task, TaskState, Template, Timestamp};
 
@@ -35,7 +35,7 @@ fn run_of(task: &Task) -> Run {
 /// block all later runs.
 fn policy(template: &Template) -> RestartPolicy {
     let policy = template.spec.restart.clone();
-    let is_scheduled = template.service_annotations.labels.contains_key(SCHEDULE_LABEL);
+    let is_scheduled = template.service_annotations.fields.schedule.is_some();
     match is_scheduled && policy.max_attempts == 0 {
         true => {
             RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }

@@ -2,7 +2,6 @@
 
 use swarm_state::Snapshot;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::schedule::Schedule;
 use swarm_types::{Service, TaskState, Timestamp};
 
 use super::{Observations, in_words, service_fault};
@@ -39,7 +38,7 @@ fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
     if run.succeeded_at != Timestamp::default() {
         text += &format!("; the last success was {} ago", in_words(wall.since(run.succeeded_at)));
     }
-    let schedule = Schedule::of(&job.spec.annotations.labels).ok().flatten();
+    let schedule = job.spec.schedule();
     let next = schedule.and_then(|it| Some(it.local(it.next_run(&status, wall)?)));
     text.extend(next.map(|next| format!("; next run: {next}")));
     let advice = format!(

@@ -26,7 +26,7 @@ pub(super) fn problems(
         let cause = status.node.and_then(|node| nodes::cause(view, node));
         let target = volume.activity.standby.as_ref().and_then(|it| nodes::cause(view, it.node));
         let mut backup = status.backup_faults(clock);
-        backup.extend(missing_repository(view, volume.name(), &volume.annotations.labels));
+        backup.extend(missing_repository(view, volume.name(), volume.policy()));
         let standby = status.standby_faults(clock);
         let faults = [
             (unavailable(status), cause.clone()),

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
+use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
@@ -32,9 +34,12 @@ pub fn update_labels(
         labels.remove(key).ok_or_else(|| format!("volume {name} has no label {key}"))?;
     }
     labels.extend(set.clone());
-    VolumePolicy::of(&labels)?;
+    let mut warnings = check(Kind::Volume, &labels)?;
+    let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
     check_scope(name, volume.scope, set)?;
-    let warnings = Vec::from_iter(missing_repository(view, name, set));
+    if set.contains_key(BACKUP_SCHEDULE_LABEL) {
+        warnings.extend(missing_repository(view, name, &labels.fields.policy));
+    }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);
     decision.changes.push(Change::SetVolumeLabels(volume.id, labels));
@@ -72,7 +77,9 @@ pub(super) fn follow_spec(
             }
         }
         if labels != volume.annotations.labels {
-            VolumePolicy::of(&labels).map_err(|why| format!("volume {}: {why}", volume.name()))?;
+            check(Kind::Volume, &labels)
+                .map_err(|why| format!("volume {}: {why}", volume.name()))?;
+            let labels = Annotations::of(Kind::Volume, volume.name().to_owned(), labels);
             changes.push(Change::SetVolumeLabels(volume.id, labels));
         }
     }
@@ -90,10 +97,10 @@ pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Re
     }
 }
 
-/// A warning if the labels ask for backups that cannot start.
+/// A warning if the policy asks for backups that cannot start.
 #[must_use]
-pub fn missing_repository(view: &Snapshot, name: &str, labels: &Labels) -> Option<String> {
+pub fn missing_repository(view: &Snapshot, name: &str, policy: &VolumePolicy) -> Option<String> {
     let is_missing = view.cluster().is_none_or(|cluster| cluster.spec.backup.is_none());
-    (is_missing && labels.contains_key(BACKUP_SCHEDULE_LABEL))
+    (is_missing && policy.schedule.is_some())
         .then(|| format!("volume {name} gets no backups yet, because {NO_REPOSITORY}"))
 }

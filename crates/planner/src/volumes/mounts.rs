@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
+use swarm_types::labels::LabelFields;
 use swarm_types::object::volume::{
     SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
 };
@@ -27,6 +28,7 @@ pub(crate) struct TrackedMount {
     pub(crate) is_anonymous: bool,
     pub(crate) read_only: bool,
     pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) fields: Box<LabelFields>,
 }
 
 impl TrackedMount {
@@ -87,7 +89,7 @@ impl<'s> Mounter<'s> {
     /// The tracked volumes that the spec mounts in a slot.
     pub(crate) fn of_spec_in(&self, slot: u64) -> Vec<TrackedMount> {
         let tracked = |mount: &Mount| {
-            let name = self.tracked_name(mount, slot).filter(|_| !is_external(mount))?;
+            let name = self.tracked_name(mount, slot).filter(|_| !is_unmanaged(mount))?;
             // The node rejects the task with the reason.
             is_volume_name(&name).then_some(())?;
             Some(TrackedMount {
@@ -96,6 +98,7 @@ impl<'s> Mounter<'s> {
                 is_anonymous: mount.source.is_empty(),
                 read_only: mount.read_only,
                 labels: mount.volume.as_ref().map(|it| it.labels.clone()).unwrap_or_default(),
+                fields: mount.volume.as_ref().map(|it| it.fields.clone()).unwrap_or_default(),
             })
         };
         self.volume_mounts().filter_map(tracked).collect()
@@ -141,6 +144,7 @@ impl<'s> Mounter<'s> {
             is_anonymous: true,
             read_only: false,
             labels: BTreeMap::new(),
+            fields: Box::default(),
         }
     }
 
@@ -223,10 +227,10 @@ pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v
 }
 
 pub(crate) fn is_anonymous(mount: &Mount) -> bool {
-    mount.kind == MountKind::Volume && mount.source.is_empty() && !is_external(mount)
+    mount.kind == MountKind::Volume && mount.source.is_empty() && !is_unmanaged(mount)
 }
 
-pub(crate) fn is_external(mount: &Mount) -> bool {
+pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
     let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
     driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::labels::Kind;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::VolumeActivity;
@@ -124,9 +125,9 @@ fn rule(
     }
     let prepared = |volume: &Volume| {
         let name = volume.name();
-        let is_external = |node: &&Node| node.volume(name).is_some_and(|it| it.is_external);
+        let is_unmanaged = |node: &&Node| node.volume(name).is_some_and(|it| it.is_unmanaged);
         let nodes: BTreeSet<NodeId> =
-            view.nodes_reporting(name).filter(is_external).map(|it| it.id).collect();
+            view.nodes_reporting(name).filter(is_unmanaged).map(|it| it.id).collect();
         (!nodes.is_empty()).then(|| VolumeRule::Prepared { volume: name.to_owned(), nodes })
     };
     let mut prepared = volumes().filter(|_| !template.global).filter_map(|it| prepared(it));
@@ -285,16 +286,18 @@ pub(crate) fn initial_scope<'s>(
     let name = &mount.name;
     let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
     let of_users = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
-    let mut labels = of_users.filter(|it| it.name == *name).map(|it| it.labels);
-    let chosen = VolumeScope::of_labels(&mount.labels)
-        .or_else(|| labels.find_map(|it| VolumeScope::of_labels(&it)))
+    let mut same = of_users.filter(|it| it.name == *name);
+    let chosen = mount
+        .fields
+        .scope
+        .or_else(|| same.find_map(|it| it.fields.scope))
         .or_else(|| reported().find_map(|it| it.scope));
     let has_own_data = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
         mounter.has_compose_rules()
             || concurrency(spec).is_some_and(|tasks| tasks <= 1)
             || !is_shared_by_slots(&mounter, name)
     };
-    let is_per_node = reported().any(|it| it.is_external)
+    let is_per_node = reported().any(|it| it.is_unmanaged)
         || users.clone().any(|(mounter, _)| mounter.is_global)
         || users.clone().next().is_some() && !users.clone().any(has_own_data);
     chosen.unwrap_or(if is_per_node { VolumeScope::PerNode } else { VolumeScope::Single })
@@ -329,7 +332,7 @@ pub(crate) fn new_volume(
     Volume {
         id,
         meta: Meta::default(),
-        annotations: Annotations { name: mount.name.clone(), labels },
+        annotations: Annotations::of(Kind::Volume, mount.name.clone(), labels),
         stack: mounter.annotations.stack().to_owned(),
         scope,
         slot,

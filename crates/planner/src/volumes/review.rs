@@ -73,9 +73,8 @@ fn changed_scopes<'v>(
     new: &ServiceSpec,
 ) -> Vec<(&'v Volume, VolumeScope)> {
     let mounter = Mounter::of_spec(id, new);
-    let has_label = |it: &Mount| {
-        it.volume.as_ref().is_some_and(|options| options.labels.contains_key(SCOPE_LABEL))
-    };
+    let has_label =
+        |it: &Mount| it.volume.as_ref().is_some_and(|options| options.fields.scope.is_some());
     if !mounter.volume_mounts().any(has_label) {
         return Vec::new();
     }
@@ -83,7 +82,7 @@ fn changed_scopes<'v>(
         let label = |spec: &ServiceSpec| {
             let mounts = Mounter::of_spec(id, spec).of_spec_in(volume.slot).into_iter();
             let mut mounts = mounts.filter(|mount| mount.name == volume.name());
-            mounts.find_map(|mount| VolumeScope::of_labels(&mount.labels))
+            mounts.find_map(|mount| mount.fields.scope)
         };
         let scope =
             label(new).filter(|it| *it != volume.scope && Some(*it) != old.and_then(label))?;
@@ -157,7 +156,11 @@ impl Findings {
                 }
                 findings.errors.extend(name_clash(view, spec, &mount.name));
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
-                findings.warnings.extend(missing_repository(view, &mount.name, &mount.labels));
+                findings.warnings.extend(missing_repository(
+                    view,
+                    &mount.name,
+                    &mount.fields.policy,
+                ));
                 match scope {
                     VolumeScope::Single => findings.single(view, &mounter, spec, mount, node, slot),
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
@@ -190,7 +193,7 @@ impl Findings {
     }
 
     fn per_node(&mut self, mounter: &Mounter<'_>, mount: &TrackedMount) {
-        if !mounter.is_global && !mount.labels.contains_key(SCOPE_LABEL) {
+        if !mounter.is_global && mount.fields.scope.is_none() {
             self.warnings.push(format!(
                 "volume {} has a separate copy on each node, and a task on a new node starts with \
                  an empty one: for one copy, give the volume the label {SCOPE_LABEL}=single",

@@ -259,7 +259,7 @@ fn update_of_a_scheduled_job_is_refused_if_its_new_constraints_leave_no_node() {
             spec
         };
         let mut unscheduled = with(typo);
-        unscheduled.annotations.labels.clear();
+        unscheduled.annotations.fields.schedule = None;
 
         for (old, new, is_refused) in [
             (any, with(typo), true),

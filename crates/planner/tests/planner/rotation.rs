@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_types::labels::Kind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::secret::{ConfigReference, ConfigSpec, SecretReference, SecretSpec};
 use swarm_types::spec::service::{
@@ -63,8 +64,11 @@ impl Shop {
     /// Writes the same changes as the control API.
     fn rotate(&mut self) {
         let labels = [(VERSION_OF_LABEL.to_owned(), NAME.to_owned())].into();
-        let older =
-            Annotations { name: format!("{NAME}.v{}", self.world.view().applied()), labels };
+        let older = Annotations::of(
+            Kind::Payload,
+            format!("{NAME}.v{}", self.world.view().applied()),
+            labels,
+        );
         let (rename, is_secret) = match self.version {
             ObjectId::Secret(id) => (Change::RenameSecret(id, older), true),
             ObjectId::Config(id) => (Change::RenameConfig(id, older), false),

@@ -382,6 +382,7 @@ impl World {
             ..ContainerSpec::default()
         }));
         edit(&mut spec);
+        swarm_types::labels::parse(&mut spec).expect("the labels are valid");
         let service = Service::new(id, spec);
         self.change(Change::CreateService(Box::new(service)));
         id
@@ -391,6 +392,7 @@ impl World {
         let view = self.view();
         let mut spec = view.service(&service).expect("the service is there").spec.clone();
         edit(&mut spec);
+        swarm_types::labels::parse(&mut spec).expect("the labels are valid");
         self.change(Change::UpdateService(service, Box::new(spec)));
     }
 

@@ -124,7 +124,8 @@ changes! {
         RenameSecret RenameSecret "rename_secret" { secret: id, annotations: need }
         RenameConfig RenameConfig "rename_config" { config: id, annotations: need }
         AddTaskVolumes AddTaskVolumes "add_task_volumes" { task: id, volumes: list }
-        SetVolumeLabels SetVolumeLabels "set_volume_labels" { volume: id, labels: same }
+        SetVolumeLabels SetVolumeLabels "set_volume_labels" { volume: id, annotations: need }
+        SetNetworkLabels SetNetworkLabels "set_network_labels" { network: id, annotations: need }
         SetVolumeActivity SetVolumeActivity "set_volume_activity" { volume: id, activity: boxed }
         SetAlertDelivery SetAlertDelivery "set_alert_delivery" { alert: id, delivery: need }
         SetSentProblems SetSentProblems "set_sent_problems" { alert: id, sent: list }

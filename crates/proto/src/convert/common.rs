@@ -6,7 +6,7 @@ use swarm_types::{Meta, Sensitive};
 use crate::codec::mirror;
 use crate::{DecodeError, v1};
 
-mirror!(Annotations { name: same, labels: same });
+mirror!(Annotations { name: same, labels: same, fields: filled_box });
 mirror!(Driver { name: same, options: same });
 mirror!(Meta {
     version: same,

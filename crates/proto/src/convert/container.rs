@@ -54,6 +54,8 @@ mirror!(ContainerSpec {
     network_mode: same,
     shm_size_bytes: same,
     api_role: maybe_word,
+    container_name: same,
+    literal_env: same,
     attached: same,
 } as {
     stop_grace_period_ns = stop_grace_period: span,

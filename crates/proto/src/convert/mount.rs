@@ -32,7 +32,13 @@ mirror!(BindOptions {
     read_only_non_recursive: same,
     read_only_force_recursive: same,
 });
-mirror!(VolumeOptions { no_copy: same, labels: same, subpath: same, driver: maybe });
+mirror!(VolumeOptions {
+    no_copy: same,
+    labels: same,
+    subpath: same,
+    driver: maybe,
+    fields: filled_box
+});
 mirror!(TmpfsOptions { size_bytes: same, mode: same, options: list });
 
 impl From<&Vec<String>> for tmpfs_options::Option {

@@ -169,14 +169,14 @@ fn find(dir: &Path, name: &str) -> Result<Option<ReportedVolume>, Error> {
 }
 
 fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> {
-    let is_external = !volume.options.is_empty();
+    let is_unmanaged = !volume.options.is_empty();
     // The server of an external volume may not answer.
-    if !is_external && !volume.mountpoint.is_dir() {
+    if !is_unmanaged && !volume.mountpoint.is_dir() {
         return Ok(None);
     }
     Ok(Some(ReportedVolume {
         name: volume.name.clone(),
-        is_external,
+        is_unmanaged,
         scope: VolumeScope::of_labels(&volume.labels),
         mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
     }))

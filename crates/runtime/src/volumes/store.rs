@@ -15,8 +15,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use swarm_disk::mountinfo;
 use swarm_types::defaults::ANONYMOUS_LABEL;
+use swarm_types::labels::{self, Kind};
 use swarm_types::object::volume::is_volume_name;
-use swarm_types::volume_policy::VolumePolicy;
 
 use super::{NewVolume, Volume, clear, options};
 use crate::Error;
@@ -63,7 +63,7 @@ pub(crate) fn create(dir: &Path, wanted: &NewVolume) -> Result<Volume, Error> {
         return Err(bad(name, format!("there is no driver {:?}, only local", wanted.driver)));
     }
     options::check(&wanted.options).map_err(|why| bad(name, why))?;
-    VolumePolicy::of(&wanted.labels).map_err(|why| bad(name, why))?;
+    labels::check(Kind::Volume, &wanted.labels).map_err(|why| bad(name, why))?;
     if let Some(found) = read(dir, name)? {
         return Ok(found);
     }

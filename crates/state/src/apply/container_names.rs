@@ -53,7 +53,6 @@ impl Txn {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::compose_labels::CONTAINER_NAME;
     use swarm_types::spec::service::ServiceSpec;
     use swarm_types::spec::task::TaskRuntime;
     use swarm_types::{Change, IdSource, Service};
@@ -64,7 +63,7 @@ mod tests {
         let mut spec = ServiceSpec::default();
         service.clone_into(&mut spec.annotations.name);
         if let TaskRuntime::Container(it) = &mut spec.task.runtime {
-            it.labels.insert(CONTAINER_NAME.to_owned(), container.to_owned());
+            it.container_name = Some(container.to_owned());
         }
         spec
     }

@@ -319,6 +319,7 @@ impl Txn {
             Change::SetNetwork { network, ipam, vnis, driver_options } => {
                 self.set_network(*network, ipam, vnis, driver_options)
             }
+            Change::SetNetworkLabels(id, labels) => self.set_network_labels(*id, labels),
             Change::RemoveNetwork(id) => self.remove_network(*id),
             Change::CreateSecret(secret) => self.create(Secret::clone(secret)),
             Change::UpdateSecret(id, spec) => self.update_payload::<Secret>(*id, spec),

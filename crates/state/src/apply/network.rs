@@ -1,8 +1,8 @@
-//! Networks. Their spec never changes; names, identifiers and the mesh are claims.
+//! Networks. Only the labels of their spec change; names, identifiers and the mesh are claims.
 
 use std::collections::BTreeMap;
 
-use swarm_types::spec::PREDEFINED_LABEL;
+use swarm_types::spec::Annotations;
 use swarm_types::spec::network::IpamConfig;
 use swarm_types::spec::service::PublishMode;
 use swarm_types::{Network, NetworkId, Node, ObjectId, Refusal};
@@ -30,9 +30,19 @@ impl Txn {
         self.update(Network { ipam, vnis, driver_options, ..(**old).clone() }, Writer::Planner)
     }
 
+    pub(super) fn set_network_labels(
+        &mut self,
+        id: NetworkId,
+        labels: &Annotations,
+    ) -> Result<(), Refusal> {
+        let mut network = Network::clone(self.need::<Network>(id)?);
+        network.spec.annotations.copy_labels(labels);
+        self.update(network, Writer::User)
+    }
+
     pub(super) fn remove_network(&mut self, id: NetworkId) -> Result<(), Refusal> {
         let network = self.need::<Network>(id)?;
-        if network.spec.annotations.labels.contains_key(PREDEFINED_LABEL) {
+        if network.spec.annotations.fields.predefined {
             return invalid(format!("network {id} is predefined and cannot be removed"));
         }
         let ingress = network.spec.ingress;

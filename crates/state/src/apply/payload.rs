@@ -14,7 +14,7 @@ impl Txn {
         spec: &P::Spec,
     ) -> Result<(), Refusal> {
         let mut payload = P::clone(self.need::<P>(id)?);
-        payload.spec_mut().annotations_mut().labels.clone_from(&spec.annotations().labels);
+        payload.spec_mut().annotations_mut().copy_labels(spec.annotations());
         if payload.spec() != spec {
             return invalid(format!("only updates to labels are allowed on a {}", P::KIND));
         }

@@ -2,7 +2,6 @@
 
 use swarm_types::object::job::{Gaps, JobStatus};
 use swarm_types::object::service::{Endpoint, PreviousSpec, UpdateStatus};
-use swarm_types::schedule::LABELS;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
@@ -115,9 +114,8 @@ impl Txn {
     /// The status of a job that gets `spec` without an order to run.
     pub(super) fn same_run(&self, old: &Service, spec: &ServiceSpec) -> Option<JobStatus> {
         let job = JobStatus { completions: old.completions(), ..old.job? };
-        let labels =
-            |spec: &ServiceSpec| LABELS.map(|label| spec.annotations.labels.get(label).cloned());
-        Some(if labels(spec) == labels(&old.spec) { job } else { self.new_schedule(job) })
+        let is_same = spec.annotations.fields.schedule == old.spec.annotations.fields.schedule;
+        Some(if is_same { job } else { self.new_schedule(job) })
     }
 
     fn new_run(&self, iteration: u64, job: JobStatus) -> JobStatus {

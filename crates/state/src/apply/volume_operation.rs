@@ -1,12 +1,11 @@
 //! Operations on volumes. These rules hold whatever a planner proposes: the last pass of a move begins
 //! only after all tasks on the current copy have ended, and no task is assigned until the move ends.
 
-use std::collections::BTreeMap;
-
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
     OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
 };
+use swarm_types::spec::Annotations;
 use swarm_types::{Node, NodeId, OperationId, Refusal, Task, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
@@ -16,10 +15,10 @@ impl Txn {
     pub(super) fn set_volume_labels(
         &mut self,
         id: VolumeId,
-        labels: &BTreeMap<String, String>,
+        labels: &Annotations,
     ) -> Result<(), Refusal> {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
-        volume.annotations.labels.clone_from(labels);
+        volume.annotations.copy_labels(labels);
         self.update(volume, Writer::Planner)
     }
 

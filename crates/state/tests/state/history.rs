@@ -3,7 +3,6 @@
 use swarm_proto::records::decode_object;
 use swarm_state::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::VERSION_OF_LABEL;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::secret::SecretReference;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -177,7 +176,7 @@ fn a_service_keeps_the_older_version_of_a_secret() {
     let id = world.ids.draw();
     world.must(Change::CreateService(Box::new(service(id, using(1)))));
     let mut older = named("key.v1");
-    older.labels.insert(VERSION_OF_LABEL.to_owned(), "key".to_owned());
+    older.set_version_of(Some("key"));
 
     let rename = Change::RenameSecret(old, older);
     world.act(vec![rename, Change::CreateSecret(Box::new(secret(new, "key")))]).unwrap();

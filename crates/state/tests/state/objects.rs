@@ -96,8 +96,7 @@ fn a_manager_loses_its_key_with_its_role_and_older_certificates_are_revoked() {
 fn predefined_networks_stay() {
     let mut world = World::new();
     let mut host = network(world.ids.draw(), "host");
-    let label = ("com.docker.swarm.predefined".to_owned(), String::new());
-    host.spec.annotations.labels.extend([label]);
+    host.spec.annotations.fields.predefined = true;
     world.must(Change::CreateNetwork(Box::new(host.clone())));
     refuse(&mut world, Change::RemoveNetwork(host.id), "is predefined");
 }
@@ -168,6 +167,7 @@ fn a_new_job_runs_at_once_and_a_scheduled_one_when_due() {
         let mut spec = ServiceSpec { mode: ServiceMode::GlobalJob, ..spec(name) };
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         spec.annotations.labels = labels.iter().map(owned).collect();
+        swarm_types::labels::derive(&mut spec);
         let change = create(&mut world, spec);
         world.must(change);
         let job = world.view().service_by_name(name).unwrap().job.unwrap();

@@ -13,6 +13,7 @@ fn routed(name: &str, stack: &str, addresses: &str) -> ServiceSpec {
     let mut spec = spec(name);
     let labels = [(NAMESPACE_LABEL, stack), (LABEL, addresses)];
     spec.annotations.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    swarm_types::labels::derive(&mut spec);
     spec
 }
 
@@ -113,6 +114,7 @@ fn secret_of_a_certificate_can_be_rotated_but_not_removed() {
     let mut world = World::new();
     let mut web = routed("web", "shop", "a.example");
     web.annotations.labels.insert(CERTIFICATE_LABEL.to_owned(), "pem".to_owned());
+    swarm_types::labels::derive(&mut web);
     refuse_new(&mut world, web.clone(), "secret not found: pem");
     let old = world.secret("pem");
     add(&mut world, web);

@@ -8,6 +8,7 @@ use ipnetwork::IpNetwork;
 use serde_json::{Map, Value, json};
 use swarm_client::{Client, ClientError, Consistency, TaskFilter};
 use swarm_template::structure;
+use swarm_types::labels::Kind;
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
@@ -135,7 +136,7 @@ pub(crate) async fn run(
     match command {
         Command::Create(args) => {
             let mut spec = spec(args)?;
-            spec.annotations.mark_external();
+            spec.annotations.outlive_stack();
             let created = client.create_network(&spec).await?;
             created.warnings.iter().for_each(|warning| out.warn(warning));
             Ok(out.line(created.network.id)?)
@@ -171,7 +172,7 @@ fn spec(args: Create) -> anyhow::Result<NetworkSpec> {
         config_of(&mut configs, address)?.reserved.insert(name, address);
     }
     Ok(NetworkSpec {
-        annotations: Annotations { name: args.name, labels: args.label.into_iter().collect() },
+        annotations: Annotations::of(Kind::Network, args.name, args.label.into_iter().collect()),
         driver: Driver { name: args.driver, options: args.opt.into_iter().collect() },
         internal: args.internal,
         attachable: args.attachable,

@@ -8,6 +8,7 @@ use std::io::{self, Read};
 
 use anyhow::Context;
 use swarm_client::{Client, ClientError, Consistency, PayloadApi};
+use swarm_types::labels::Kind;
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
@@ -137,8 +138,8 @@ pub(crate) struct Rm {
 impl Create {
     fn annotations(&self) -> Annotations {
         let labels = self.label.iter().cloned().collect();
-        let mut annotations = Annotations { name: self.name.clone(), labels };
-        annotations.mark_external();
+        let mut annotations = Annotations::of(Kind::Payload, self.name.clone(), labels);
+        annotations.outlive_stack();
         annotations
     }
 
@@ -345,10 +346,11 @@ mod tests {
         Entry {
             id: format!("id-{name}"),
             meta: Meta::default(),
-            annotations: Annotations {
-                name: name.to_owned(),
-                labels: [("stage".to_owned(), name.to_owned())].into(),
-            },
+            annotations: Annotations::of(
+                Kind::Payload,
+                name.to_owned(),
+                [("stage".to_owned(), name.to_owned())].into(),
+            ),
             driver: None,
         }
     }

@@ -12,6 +12,7 @@ mod switch;
 mod target;
 
 use swarm_client::{Client, LocalVolume};
+use swarm_types::labels::{self, Kind};
 
 use super::prune::confirmed;
 use crate::flags::grammar;
@@ -102,6 +103,9 @@ pub(crate) async fn run(
                 options: args.opt.into_iter().collect(),
                 ..LocalVolume::default()
             };
+            // The node refuses invalid labels.
+            let warnings = labels::check(Kind::LocalVolume, &wanted.labels).unwrap_or_default();
+            warnings.iter().for_each(|warning| out.warn(warning));
             Ok(out.line(client.create_volume(&wanted).await?.name)?)
         }
         Command::Ls(args) => ls::run(&args, client, out).await,

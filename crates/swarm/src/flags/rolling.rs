@@ -81,6 +81,8 @@ impl Rolling {
 
     /// Applies the given flags.
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
+        // The order depends on the routes, which other flags have set as labels.
+        swarm_types::labels::derive(spec);
         let order = spec.default_update_order();
         self.update.given().apply(&mut spec.update, order);
         self.rollback.given().apply(&mut spec.rollback, order);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use swarm_types::labels::{Kind, check, derive};
 use swarm_types::schedule::{
-    LABELS, OVERLAP_LABEL, SCHEDULE_LABEL, Schedule, TIME_ZONE_LABEL, TIMEOUT_LABEL,
+    LABELS, OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL, TIMEOUT_LABEL,
 };
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::text::{format_duration, parse_duration};
@@ -62,8 +63,9 @@ impl ScheduleFlags {
             labels.retain(|label, _| !LABELS.contains(&label.as_str()));
         } else if !given.is_empty() {
             labels.extend(given);
-            Schedule::of(labels)?;
+            check(Kind::Service, labels).map_err(anyhow::Error::msg)?;
         }
+        derive(spec);
         Ok(())
     }
 }
@@ -107,7 +109,7 @@ mod tests {
         let refused = apply(&["--schedule", ""]).unwrap_err();
         assert!(refused.contains("no schedule to remove"), "{refused}");
         let refused = apply(&["--schedule", "0 3"]).unwrap_err();
-        assert!(refused.starts_with("schedule \"0 3\": "), "{refused}");
+        assert!(refused.contains("schedule \"0 3\": "), "{refused}");
         let set = apply(&["--schedule", "0 3 * * *", "--schedule-timezone", "Europe/Berlin"]);
         assert_eq!(set.unwrap(), ["b", "0 3 * * *", "Europe/Berlin"]);
         let changed = apply(&["--schedule-overlap", "queue"]).unwrap();

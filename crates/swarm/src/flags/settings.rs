@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_types::cdi::DeviceRequest;
+use swarm_types::defaults::{SHUTDOWN_DELAY_LABEL, STOP_AFTER_DISCONNECT_LABEL};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{CredentialSpec, HealthConfig, Isolation};
 use swarm_types::spec::service::{EndpointMode, ServiceSpec};
@@ -203,6 +204,16 @@ fn set<T>(field: &mut T, given: Option<T>) {
 
 impl Process {
     fn apply(self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
+        for (label, time) in [
+            (SHUTDOWN_DELAY_LABEL, self.shutdown_delay),
+            (STOP_AFTER_DISCONNECT_LABEL, self.stop_after_disconnect),
+        ] {
+            anyhow::ensure!(
+                time.is_none() || !spec.annotations.labels.contains_key(label),
+                "--{} conflicts with the label {label}: change or remove that label",
+                label.trim_start_matches("swarm.")
+            );
+        }
         let it = container(spec)?;
         set(&mut it.dir, self.workdir);
         set(&mut it.user, self.user);

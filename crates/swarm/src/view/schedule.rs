@@ -1,6 +1,5 @@
 //! Formats a job's schedule and the results of its runs.
 
-use swarm_types::schedule::{SCHEDULE_LABEL, Schedule};
 use swarm_types::text::format_duration;
 use swarm_types::{Service, Timestamp};
 
@@ -8,7 +7,7 @@ use super::ago;
 
 /// Returns the job's next run in its time zone, or `None` without a schedule.
 pub(crate) fn next_run(service: &Service, now: Timestamp) -> Option<String> {
-    let schedule = Schedule::of(&service.spec.annotations.labels).ok()??;
+    let schedule = service.spec.schedule()?;
     Some(schedule.local(schedule.next_run(&service.job?, now)?))
 }
 
@@ -33,9 +32,8 @@ pub(crate) fn lines(service: &Service, now: Timestamp) -> Vec<String> {
     lines.extend(last_run(service, now).map(|last| format!("Last Run:\t{last}")));
     let started = job.started_at().filter(|_| job.outcome().is_none());
     lines.extend(started.map(|at| format!("Present Run:\tstarted {}", ago(at, now))));
-    let labels = &service.spec.annotations.labels;
-    let Ok(Some(schedule)) = Schedule::of(labels) else { return lines };
-    let line = labels.get(SCHEDULE_LABEL).map_or("", String::as_str);
+    let Some(schedule) = service.spec.schedule() else { return lines };
+    let line = service.spec.annotations.fields.schedule.as_ref().map_or("", |it| &it.line);
     lines.push(format!("Schedule:\t{line}"));
     lines.extend(next_run(service, now).map(|next| format!(" Next Run:\t{next}")));
     if job.queued {
@@ -66,7 +64,8 @@ mod tests {
         let mut service = fixture::service("backup", 1);
         assert_eq!(lines(&service, fixture::at(0)), [""; 0]);
         let labels = &mut service.spec.annotations.labels;
-        labels.insert(SCHEDULE_LABEL.to_owned(), "0 3 * * *".to_owned());
+        labels.insert("swarm.schedule".to_owned(), "0 3 * * *".to_owned());
+        swarm_types::labels::derive(&mut service.spec);
         service.job = Some(JobStatus {
             iteration: 1,
             last_execution: fixture::at(3600),

@@ -9,6 +9,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
 use crate::compose_labels;
+use crate::labels::LabelFields;
 use crate::spec::Annotations;
 use crate::spec::mount::VolumeOptions;
 use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
@@ -141,10 +142,10 @@ fn without_volume_options(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     if let TaskRuntime::Container(container) = &mut spec.runtime {
         for mount in &mut container.mounts {
-            mount
-                .volume
-                .iter_mut()
-                .for_each(|it| it.labels.retain(|key, _| !is_volume_option(key)));
+            if let Some(volume) = &mut mount.volume {
+                volume.labels.retain(|key, _| !is_volume_option(key));
+                *volume.fields = LabelFields::default();
+            }
             mount.volume.take_if(|it| *it == VolumeOptions::default());
         }
     }

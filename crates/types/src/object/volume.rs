@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::Meta;
 use super::volume_operation::{Operation, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
+use crate::volume_policy::VolumePolicy;
 use crate::{CopyId, NodeId, VolumeId};
 
 /// Label of a volume that sets its [`VolumeScope`].
@@ -55,6 +56,12 @@ impl Volume {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.annotations.name
+    }
+
+    /// Its backups and standby copies.
+    #[must_use]
+    pub fn policy(&self) -> &VolumePolicy {
+        &self.annotations.fields.policy
     }
 
     /// True if the mark is of a later generation of this volume, as after a restore of the cluster.
@@ -173,17 +180,17 @@ impl VolumeScope {
         [Self::Single, Self::PerNode].into_iter().find(|scope| scope.as_str() == text)
     }
 
-    /// The scope that the labels of a volume set; `None` without a valid [`SCOPE_LABEL`].
+    /// The scope that the labels of a local volume set; `None` without a valid [`SCOPE_LABEL`].
     #[must_use]
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
         Self::parse(labels.get(SCOPE_LABEL)?)
     }
 }
 
-/// True if the volumes of the service with these labels have the rules of Docker Compose.
+/// True if the volumes of the service have the rules of Docker Compose.
 #[must_use]
 pub fn has_compose_rules(service: &Annotations) -> bool {
-    service.labels.get(RULES_LABEL).is_some_and(|rules| rules == COMPOSE_RULES)
+    service.fields.compose_volumes
 }
 
 /// True for 2 to 255 letters, digits, `_`, `.` and `-` that begin with a letter or digit. This is
@@ -274,7 +281,7 @@ pub struct ReportedVolume {
     /// Its name on the node.
     pub name: String,
     /// Its options name a server, a folder of the host or tmpfs, so Swarm does not own its data.
-    pub is_external: bool,
+    pub is_unmanaged: bool,
     /// The scope that its labels set.
     pub scope: Option<VolumeScope>,
     /// `None` if it has never been the copy of a `single` volume.

@@ -1,6 +1,6 @@
 //! Routes: the HTTPS addresses under which the proxy serves a service.
 //!
-//! The labels of a service are the only record of its routes:
+//! The labels of a service set its routes:
 //!
 //! ```text
 //! swarm.https              shop.example.com, example.com/shop
@@ -11,7 +11,7 @@
 
 mod host_name;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 pub use self::host_name::{HostName, InvalidHostName};
 use crate::spec::service::ServiceSpec;
@@ -61,7 +61,7 @@ pub struct OwnCertificate {
     pub key: String,
 }
 
-/// Why the labels of a service describe no routes.
+/// Why a list of addresses describes no routes.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidRoute {
     /// An address has an invalid host name.
@@ -76,15 +76,6 @@ pub enum InvalidRoute {
     /// The list is empty or too long.
     #[error("{0} addresses: list 1 to {MAX_ADDRESSES}")]
     Count(usize),
-    /// The port is no port.
-    #[error("{PORT_LABEL}={0:?}: use a number from 1 to 65535")]
-    Port(String),
-    /// A label has no effect without another one.
-    #[error("{0} without {1}")]
-    Alone(String, &'static str),
-    /// A label is not known.
-    #[error("the unknown label {0}: use {PORT_LABEL}, {CERTIFICATE_LABEL} or {KEY_LABEL}")]
-    Unknown(String),
 }
 
 /// Why the port of a task is not known.
@@ -133,34 +124,8 @@ impl RouteStatus {
 }
 
 impl Route {
-    /// The routes that the labels of a service describe.
-    ///
-    /// # Errors
-    ///
-    /// The first fault in the labels that begin with `swarm.https`.
-    pub fn parse(labels: &BTreeMap<String, String>) -> Result<Vec<Self>, InvalidRoute> {
-        for key in labels.keys().filter(|key| is_label(key)) {
-            let needed = match key.as_str() {
-                LABEL | PORT_LABEL | CERTIFICATE_LABEL => LABEL,
-                KEY_LABEL => CERTIFICATE_LABEL,
-                _ => return Err(InvalidRoute::Unknown(key.clone())),
-            };
-            if !labels.contains_key(needed) {
-                return Err(InvalidRoute::Alone(key.clone(), needed));
-            }
-        }
-        let Some(list) = labels.get(LABEL) else { return Ok(Vec::new()) };
-        let port = labels.get(PORT_LABEL).map(|text| {
-            text.parse::<u16>()
-                .ok()
-                .filter(|it| *it != 0)
-                .ok_or_else(|| InvalidRoute::Port(text.clone()))
-        });
-        let port = port.transpose()?;
-        let certificate = labels.get(CERTIFICATE_LABEL).map(|chain| OwnCertificate {
-            chain: chain.clone(),
-            key: labels.get(KEY_LABEL).unwrap_or(chain).clone(),
-        });
+    /// The routes for a value of [`LABEL`], without port and certificate.
+    pub(crate) fn parse(list: &str) -> Result<Vec<Self>, InvalidRoute> {
         let addresses: Vec<&str> = list.split(',').flat_map(str::split_whitespace).collect();
         if !(1..=MAX_ADDRESSES).contains(&addresses.len()) {
             return Err(InvalidRoute::Count(addresses.len()));
@@ -168,7 +133,7 @@ impl Route {
         let mut routes = Vec::<Self>::new();
         for address in addresses {
             let (host, path) = parse_address(address)?;
-            let route = Self { host, path, port, certificate: certificate.clone() };
+            let route = Self { host, path, port: None, certificate: None };
             if routes.contains(&route) {
                 return Err(InvalidRoute::Twice(route.address()));
             }
@@ -214,19 +179,20 @@ impl ServiceSpec {
     /// True if the service has routes.
     #[must_use]
     pub fn is_routed(&self) -> bool {
-        self.annotations.labels.contains_key(LABEL)
+        !self.annotations.fields.routes.is_empty()
     }
 
     /// The routes of a validated spec.
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
-        Route::parse(&self.annotations.labels).unwrap_or_default()
+        self.annotations.fields.routes.clone()
     }
 
     /// The names of the secrets with its own certificate. Its tasks do not mount them.
     pub fn certificate_secrets(&self) -> impl Iterator<Item = &str> {
-        let labels = [CERTIFICATE_LABEL, KEY_LABEL].into_iter();
-        labels.filter_map(|label| self.annotations.labels.get(label)).map(String::as_str)
+        let own = self.annotations.fields.routes.first().and_then(|it| it.certificate.as_ref());
+        let key = own.filter(|it| it.key != it.chain).map(|it| it.key.as_str());
+        own.map(|it| it.chain.as_str()).into_iter().chain(key)
     }
 }
 
@@ -262,8 +228,10 @@ fn parse_address(address: &str) -> Result<(HostName, String), InvalidRoute> {
 mod tests {
     use super::*;
 
-    fn parse(labels: &[(&str, &str)]) -> Result<Vec<Route>, InvalidRoute> {
-        Route::parse(&labels.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect())
+    fn parse(labels: &[(&str, &str)]) -> Result<Vec<Route>, crate::Invalid> {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.labels = labels.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        crate::labels::parse(&mut spec).map(|_| spec.routes())
     }
 
     #[test]
@@ -306,9 +274,9 @@ mod tests {
             (vec![(LABEL, "a.example/*")], "invalid path"),
             (vec![name, (PORT_LABEL, "0")], "1 to 65535"),
             (vec![name, (PORT_LABEL, "http")], "1 to 65535"),
-            (vec![name, ("swarm.https.prot", "80")], "unknown label swarm.https.prot"),
-            (vec![name, (KEY_LABEL, "key")], "without swarm.https.certificate"),
-            (vec![(PORT_LABEL, "80")], "swarm.https.port without swarm.https"),
+            (vec![name, ("swarm.https.prot", "80")], "nearest name is swarm.https.port"),
+            (vec![name, (KEY_LABEL, "key")], "without the label swarm.https.certificate"),
+            (vec![(PORT_LABEL, "80")], "without the label swarm.https"),
         ] {
             let error = parse(&labels).unwrap_err().to_string();
             assert!(error.contains(expected), "{labels:?}: {error}");

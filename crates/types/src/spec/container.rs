@@ -97,6 +97,10 @@ pub struct ContainerSpec {
     /// The role at the API's sockets that it mounts; `None` means admin. Validation derives it from the
     /// [label](crate::container_api::LABEL) of service or container.
     pub api_role: Option<Role>,
+    /// A further name by which commands find the container. A [label](crate::labels) sets it.
+    pub container_name: Option<String>,
+    /// Placeholders in the values of variables are text. A [label](crate::labels) sets it.
+    pub literal_env: bool,
     /// Starts the task when a client is attached to it, and ends it when none is left.
     pub attached: bool,
 }

@@ -15,17 +15,13 @@ pub mod task;
 
 use std::collections::BTreeMap;
 
+use crate::labels::LabelFields;
+
 /// Label of every object of a stack; its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
 /// Label of a network, secret or config that its stack may use, but that is not removed with the stack.
 pub const EXTERNAL_LABEL: &str = "swarm.stack.external";
-
-/// Whether these labels have [`EXTERNAL_LABEL`] with the value `true`.
-#[must_use]
-pub fn is_external(labels: &BTreeMap<String, String>) -> bool {
-    labels.get(EXTERNAL_LABEL).is_some_and(|it| it == "true")
-}
 
 /// Label of a task's container; its value is the id of the service.
 pub const SERVICE_ID_LABEL: &str = "com.docker.swarm.service.id";
@@ -44,6 +40,8 @@ pub struct Annotations {
     pub name: String,
     /// Free key-value pairs.
     pub labels: BTreeMap<String, String>,
+    /// The settings in the labels. See [`crate::labels`].
+    pub fields: Box<LabelFields>,
 }
 
 impl Annotations {
@@ -56,20 +54,34 @@ impl Annotations {
     /// The name that an older version of a secret or config had.
     #[must_use]
     pub fn version_of(&self) -> Option<&str> {
-        self.labels.get(VERSION_OF_LABEL).map(String::as_str)
+        self.fields.version_of.as_deref()
     }
 
-    /// Adds [`EXTERNAL_LABEL`] if the object has a stack.
-    pub fn mark_external(&mut self) {
-        if !self.stack().is_empty() {
-            self.labels.entry(EXTERNAL_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
+    /// Makes the object an older version of that name, or with `None` the present one.
+    pub fn set_version_of(&mut self, name: Option<&str>) {
+        self.labels.remove(VERSION_OF_LABEL);
+        self.labels.extend(name.map(|name| (VERSION_OF_LABEL.to_owned(), name.to_owned())));
+        self.fields.version_of = name.map(str::to_owned);
+    }
+
+    /// Takes over the labels of `other`, with their fields.
+    pub fn copy_labels(&mut self, other: &Self) {
+        self.labels.clone_from(&other.labels);
+        self.fields.clone_from(&other.fields);
+    }
+
+    /// Lets an object of a stack outlive it, unless its user has set [`EXTERNAL_LABEL`].
+    pub fn outlive_stack(&mut self) {
+        if !self.stack().is_empty() && !self.labels.contains_key(EXTERNAL_LABEL) {
+            self.labels.insert(EXTERNAL_LABEL.to_owned(), true.to_string());
+            self.fields.outlives_stack = true;
         }
     }
 
     /// Name of the stack that the object is part of; empty without one.
     #[must_use]
     pub fn stack(&self) -> &str {
-        self.labels.get(NAMESPACE_LABEL).map(String::as_str).unwrap_or_default()
+        &self.fields.stack
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sha2::{Digest, Sha256};
 
 use super::Driver;
+use crate::labels::LabelFields;
 
 /// One mount of a container.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -105,6 +106,8 @@ pub struct VolumeOptions {
     pub subpath: String,
     /// Driver of a volume made on first use.
     pub driver: Option<Driver>,
+    /// The settings in the labels. See [`crate::labels`].
+    pub fields: Box<LabelFields>,
 }
 
 /// Options of a tmpfs mount.

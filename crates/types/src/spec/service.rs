@@ -7,7 +7,7 @@ use super::Annotations;
 use super::mount::MountKind;
 use super::task::{TaskRuntime, TaskSpec};
 use crate::image::ImageRef;
-use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
+use crate::schedule::Schedule;
 
 /// Wanted state of a service. Defaults are filled in before it is stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,7 +32,13 @@ impl ServiceSpec {
     /// True for a job that has a schedule.
     #[must_use]
     pub fn is_scheduled(&self) -> bool {
-        self.mode.is_job() && self.annotations.labels.contains_key(SCHEDULE_LABEL)
+        self.mode.is_job() && self.annotations.fields.schedule.is_some()
+    }
+
+    /// The times of its runs; `None` without a schedule.
+    #[must_use]
+    pub fn schedule(&self) -> Option<Schedule> {
+        self.annotations.fields.schedule.as_ref()?.times()
     }
 
     /// Whether its tasks wait until the service of that name has completed.
@@ -78,7 +84,7 @@ impl ServiceSpec {
     /// The longest time of a run; `None` without a limit.
     #[must_use]
     pub fn job_timeout(&self) -> Option<Duration> {
-        crate::text::parse_duration(self.annotations.labels.get(TIMEOUT_LABEL)?).ok()
+        self.annotations.fields.job_timeout
     }
 
     /// Takes over the number of replicas of `present`, an earlier spec of the service.
@@ -295,6 +301,7 @@ mod tests {
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
                 container.mounts = vec![Mount { kind, read_only, ..Mount::default() }];
             }
+            crate::labels::derive(&mut spec);
             assert_eq!(spec.default_update_order(), expected, "{label} {kind:?} {read_only}");
         }
     }

@@ -47,7 +47,7 @@ fn pair() -> (String, String) {
 
 fn service(it: &mut ServiceSpec) -> Vec<Leaf<'_>> {
     let ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on } = it;
-    let Annotations { name, labels } = annotations;
+    let Annotations { name, labels, fields: _ } = annotations;
     let EndpointSpec { mode: endpoint_mode, ports } = endpoint;
     let mut leaves = vec![
         served(|| *name = word()),
@@ -210,6 +210,9 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         network_mode: _,
         shm_size_bytes,
         api_role,
+        // Labels set them.
+        container_name: _,
+        literal_env: _,
         attached,
     } = it;
     let PullOptions { registry_auth } = pull;

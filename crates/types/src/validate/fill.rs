@@ -3,14 +3,12 @@
 //! Values come from [`crate::defaults`]. The image keeps the text the user typed.
 
 use crate::IdSource;
-use crate::container_api;
 use crate::defaults;
 use crate::spec::cluster::ClusterSpec;
 use crate::spec::container::ContainerSpec;
 use crate::spec::network::NetworkSpec;
 use crate::spec::service::{ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use crate::spec::task::TaskRuntime;
-use crate::text::parse_duration;
 
 pub(super) fn service(spec: &mut ServiceSpec, ids: &mut IdSource) {
     if spec.annotations.name.is_empty() {
@@ -31,14 +29,8 @@ pub(super) fn service(spec: &mut ServiceSpec, ids: &mut IdSource) {
             spec.rollback.get_or_insert(default);
         }
     }
-    let duration = |label| parse_duration(spec.annotations.labels.get(label)?).ok();
-    let delay = duration(defaults::SHUTDOWN_DELAY_LABEL);
-    let stop_after = duration(defaults::STOP_AFTER_DISCONNECT_LABEL);
     if let TaskRuntime::Container(it) = &mut spec.task.runtime {
         container(it);
-        it.api_role = container_api::role_of(&[&spec.annotations.labels, &it.labels]);
-        it.shutdown_delay = delay.unwrap_or(it.shutdown_delay);
-        it.stop_after_disconnect = stop_after.unwrap_or(it.stop_after_disconnect);
     }
 }
 

@@ -17,6 +17,7 @@ use std::ops::Deref;
 
 pub use self::rules::MAX_CONFIG_SIZE;
 use crate::IdSource;
+use crate::labels::{self, Labeled};
 
 /// A spec with its defaults filled in that keeps every rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,7 +79,7 @@ impl fmt::Display for Invalid {
 impl std::error::Error for Invalid {}
 
 /// A kind of spec: its defaults and its rules.
-pub trait Spec: Sized {
+pub trait Spec: Labeled + Sized {
     /// Fills in what was left out and brings what was typed into its stored form.
     fn fill(&mut self, ids: &mut IdSource);
     /// The rules it breaks as it stands.
@@ -97,8 +98,10 @@ pub trait Spec: Sized {
 ///
 /// [`Invalid`] lists every rule that is broken.
 pub fn validate<S: Spec>(mut spec: S, ids: &mut IdSource) -> Result<Validated<S>, Invalid> {
+    // No caller can store a field that disagrees with its label.
+    let mut violations = labels::parse(&mut spec).err().map(|it| it.violations).unwrap_or_default();
     spec.fill(ids);
-    let violations = spec.broken();
+    violations.extend(spec.broken());
     if violations.is_empty() { Ok(Validated(spec)) } else { Err(Invalid { violations }) }
 }
 

@@ -65,7 +65,7 @@ impl Retention {
         }
     }
 
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut rules = Self::ALL;
         for rule in text.split(',').filter(|_| text != "all") {
             let (name, value) = rule.trim().split_once('=')?;

@@ -1,5 +1,4 @@
 use swarm_client::ServiceRow;
-use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{IdSource, Rights, Role, Stacks};
 
@@ -8,7 +7,7 @@ use super::*;
 fn web(replicas: u64) -> ServiceRow {
     let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..Default::default() };
     "shop_web".clone_into(&mut spec.annotations.name);
-    spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+    spec.annotations.fields.stack = "shop".to_owned();
     ServiceRow {
         service: Service::new(IdSource::seeded(1).draw(), spec),
         running: replicas,

@@ -3,7 +3,7 @@
 use swarm_client::{Client, ClientError, Consistency, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::format_duration;
-use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, VolumePolicy};
+use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
 
 use super::{Question, Refusal, Write, names};
 
@@ -13,7 +13,7 @@ pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refus
     let listed =
         listed.ok_or_else(|| ClientError::not_found("volume", id, std::iter::empty::<&str>()))?;
     let (volume, name) = (&listed.volume, listed.volume.name());
-    let policy = VolumePolicy::of(&volume.annotations.labels).map_err(Refusal::conflict)?;
+    let policy = volume.policy();
     let mut effects = vec![format!(
         "Node {} will save the volume in the backup repository, together with the other volumes of \
          its services.",

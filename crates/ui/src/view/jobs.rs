@@ -7,7 +7,7 @@ use swarm_client::ServiceRow;
 use swarm_types::convergence::ending;
 use swarm_types::object::job::RunOutcome;
 use swarm_types::problem::Subject;
-use swarm_types::schedule::{SCHEDULE_LABEL, Schedule};
+use swarm_types::schedule::SCHEDULE_LABEL;
 use swarm_types::{Service, Task, TaskState, Timestamp};
 
 use super::layout::Page;
@@ -72,13 +72,12 @@ fn outcome(outcome: RunOutcome) -> Markup {
 /// Terms of a `dl`; nothing for a service that is no job.
 pub(super) fn facts(service: &Service, now: Timestamp) -> Markup {
     let Some(job) = service.job else { return Markup::default() };
-    let labels = &service.spec.annotations.labels;
-    let next = Schedule::of(labels).ok().flatten().and_then(|it| it.next_run(&job, now));
+    let next = service.spec.schedule().and_then(|it| it.next_run(&job, now));
     let success = job.last_run.map(|it| it.succeeded_at).filter(|at| *at != Timestamp::default());
     let missed = job.skipped + job.missed;
     html! {
-        @if let Some(line) = labels.get(SCHEDULE_LABEL) {
-            (fact("Schedule", html! { span.mono { (line) } }))
+        @if let Some(schedule) = &service.spec.annotations.fields.schedule {
+            (fact("Schedule", html! { span.mono { (schedule.line) } }))
         }
         @if let Some(next) = next { (fact("Next run", time(next))) }
         (fact("Last success", success.map_or_else(|| html! { "never" }, time)))

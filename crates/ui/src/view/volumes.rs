@@ -6,7 +6,7 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationOutcome;
 use swarm_types::problem::Subject;
 use swarm_types::text::{decimal_size, short_id};
-use swarm_types::volume_policy::{BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, VolumePolicy};
+use swarm_types::volume_policy::{BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL};
 use swarm_types::{Role, Timestamp, Volume};
 
 use super::layout::Page;
@@ -82,7 +82,7 @@ fn last_backup(volume: &Volume) -> Markup {
 }
 
 fn next_backup(volume: &Volume, now: Timestamp) -> Markup {
-    let schedule = VolumePolicy::of(&volume.annotations.labels).ok().and_then(|it| it.schedule);
+    let schedule = volume.policy().schedule.as_ref().and_then(|it| it.times());
     schedule
         .and_then(|it| it.next(now))
         .map_or_else(|| html! { span.dim { "not scheduled" } }, time)

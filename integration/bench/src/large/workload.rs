@@ -100,6 +100,7 @@ fn service_spec(mut spec: ServiceSpec, nodes: u32, number: u32, network: Network
     spec.annotations.name = format!("s{number}");
     let stack = format!("stack{}", number / STACK_SIZE);
     spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), stack);
+    swarm_types::labels::derive(&mut spec);
     spec.mode = ServiceMode::Replicated { replicas: replicas(nodes, number).into() };
     let target = NetworkTarget::Network(network);
     spec.task.networks = vec![NetworkAttachmentConfig { target, ..Default::default() }];

@@ -21,6 +21,7 @@ mod identity;
 mod images;
 mod jobs;
 mod joins;
+mod labels;
 mod leftovers;
 mod locked;
 mod managers;

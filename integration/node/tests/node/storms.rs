@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use node_test::{Node, until};
 use swarm_client::{Client, Consistency};
+use swarm_types::labels::Kind;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
@@ -87,7 +88,7 @@ fn compare(node: &Node, acknowledged: &BTreeMap<String, String>) {
     let mut names = BTreeSet::new();
     let mut stored = BTreeMap::new();
     for row in rows {
-        let Annotations { name, labels } = row.service.spec.annotations;
+        let Annotations { name, labels, .. } = row.service.spec.annotations;
         assert!(names.insert(name.to_ascii_lowercase()), "{name} is there twice");
         assert_eq!(labels["name"], name, "torn");
         stored.insert(name, row.service.id.to_string());
@@ -103,7 +104,7 @@ fn service(name: &str) -> ServiceSpec {
     let container = ContainerSpec { image: "busybox:test".to_owned(), ..ContainerSpec::default() };
     let labels = [("name".to_owned(), name.to_owned())].into();
     ServiceSpec {
-        annotations: Annotations { name: name.to_owned(), labels },
+        annotations: Annotations::of(Kind::Service, name.to_owned(), labels),
         mode: ServiceMode::Replicated { replicas: 0 },
         task: TaskSpec {
             runtime: TaskRuntime::Container(Box::new(container)),

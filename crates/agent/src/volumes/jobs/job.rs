@@ -159,9 +159,8 @@ pub(super) fn done(phase: OperationPhase) -> PhaseResult {
     PhaseResult { phase, pause, age, snapshots, warning }
 }
 
-/// The managers store only valid labels.
 pub(super) fn policy(volume: &Volume) -> VolumePolicy {
-    VolumePolicy::of(&volume.annotations.labels).unwrap_or_default()
+    volume.policy().clone()
 }
 
 /// The mark of the copy that an operation makes. No task accepts the generation 0, and the id shows

@@ -1,7 +1,5 @@
 //! Health checks, as the worker acts on them.
 
-use swarm_types::health::RESTART_LABEL;
-
 use super::*;
 use crate::task::health::HealthState;
 
@@ -108,11 +106,9 @@ async fn users_of_the_node_see_the_last_probes() {
 
 /// A task with Compose's rule for health checks.
 fn kept() -> Task {
-    task(1, |task| {
-        if let TaskRuntime::Container(container) = &mut task.runtime {
-            container.labels.insert(RESTART_LABEL.to_owned(), "false".to_owned());
-        }
-    })
+    let mut kept = task(1, |_| {});
+    Arc::make_mut(&mut kept.template).service_annotations.fields.keeps_unhealthy = true;
+    kept
 }
 
 /// Lets the probes have that result until the reported status is `expected`: its state, and whether it is

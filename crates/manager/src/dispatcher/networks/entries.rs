@@ -141,10 +141,9 @@ pub(super) fn network_service(id: NetworkId, service: &Service) -> Option<v1::Ne
         virtual_ip: virtual_ip(false),
         virtual_ipv6: virtual_ip(true),
         aliases: attachment.aliases.clone(),
-        stack: match service.spec.annotations.labels.get(swarm_types::defaults::SHARED_NAMES_LABEL)
-        {
-            Some(is_shared) if is_shared == "true" => String::new(),
-            _ => service.spec.annotations.stack().to_owned(),
+        stack: match service.spec.annotations.fields.shares_names {
+            true => String::new(),
+            false => service.spec.annotations.stack().to_owned(),
         },
     })
 }

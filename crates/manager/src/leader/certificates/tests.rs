@@ -37,6 +37,7 @@ async fn add_route(world: &mut World, name: &str, labels: &[(&str, &str)]) -> Se
     let (id, mut spec) = (world.ids.draw(), ServiceSpec::default());
     spec.annotations.name = name.to_owned();
     spec.annotations.labels = labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+    swarm_types::labels::derive(&mut spec);
     let service = Service::new(id, spec);
     world.change(Change::CreateService(Box::new(service))).await;
     id

@@ -9,7 +9,6 @@ use swarm_types::object::volume_operation::{
     StandbyCopy, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
-use swarm_types::volume_policy::BACKUP_PATH_LABEL;
 use swarm_types::{Change, IdSource, Meta, NodeId, OperationId, Timestamp, Volume};
 
 use super::advance::fault;
@@ -121,7 +120,7 @@ fn record(
         match operation.kind {
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
-                let is_partial = volume.annotations.labels.contains_key(BACKUP_PATH_LABEL);
+                let is_partial = volume.policy().path.is_some();
                 let taken_at = taken_at.before(ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
             }

@@ -9,7 +9,6 @@ use swarm_types::object::volume_operation::{
 use swarm_types::spec::Annotations;
 use swarm_types::text::human_duration;
 use swarm_types::volume_names::copy_name;
-use swarm_types::volume_policy::BACKUP_PATH_LABEL;
 use swarm_types::{Change, IdSource, Meta, Node, NodeId, OperationId, Timestamp, Volume};
 
 use super::advance::{is_unreachable, needs_force, tasks_of};
@@ -207,9 +206,7 @@ pub(super) fn check<'v>(
     let takes_part = |it: &&Volume| match kind {
         Move | Standby | Backup | Failover => true,
         // A backup of one folder cannot replace its volume.
-        Restore if request.with_group && !it.annotations.labels.contains_key(BACKUP_PATH_LABEL) => {
-            true
-        }
+        Restore if request.with_group && it.policy().path.is_none() => true,
         _ => it.id == volume.id,
     };
     let (volumes, others): (Vec<_>, Vec<_>) = group.volumes.iter().copied().partition(takes_part);

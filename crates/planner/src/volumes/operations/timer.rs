@@ -114,7 +114,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let (activity, policy) = (&volume.activity, policy(volume));
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
-    let backup = match (failed_at(Backup), &policy.schedule) {
+    let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
         (Some(at), Some(schedule)) => {
             let next = schedule.next(at.before(builder.clock_ahead));
             next.map(|next| builder.cluster_time(next).min(at.after(HOUR)))
@@ -145,7 +145,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
 /// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
 /// schedule. The cluster's time `now` is that far `ahead` of the wall clock.
 fn backup_due_at(volume: &Volume, (now, ahead): (Timestamp, Duration)) -> Option<Timestamp> {
-    let (schedule, wall) = (policy(volume).schedule?, now.before(ahead));
+    let (schedule, wall) = (policy(volume).schedule?.times()?, now.before(ahead));
     let created_at = volume.meta.created_at;
     match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
         // The wall clock was ahead at the last backup. Without a new one, all backups would wait for that
@@ -242,8 +242,8 @@ fn failure(volume: &Volume, kind: OperationKind) -> Option<&OperationOutcome> {
     volume.activity.outcome(kind).filter(|outcome| !outcome.error.is_empty())
 }
 
-/// The managers store only valid labels. They apply to a `single` volume with data.
+/// A policy applies to a `single` volume with data.
 fn policy(volume: &Volume) -> VolumePolicy {
     let applies = volume.scope == VolumeScope::Single && volume.copy.has_data();
-    VolumePolicy::of(&volume.annotations.labels).ok().filter(|_| applies).unwrap_or_default()
+    if applies { volume.policy().clone() } else { VolumePolicy::default() }
 }

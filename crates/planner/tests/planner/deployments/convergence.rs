@@ -158,6 +158,7 @@ fn forced_run_of_a_job_is_awaited_also_with_a_schedule() {
             (spec.mode, spec.task.restart.condition) = (JOB, RestartCondition::None);
             let label = schedule.map(|it| ("swarm.schedule".to_owned(), it.to_owned()));
             spec.annotations.labels.extend(label);
+            swarm_types::labels::derive(spec);
         });
         command.rig.pass(20);
         let before = command.rig.started("ends").len();

@@ -14,6 +14,7 @@ use swarm_planner::{
     DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
     plan_rollback,
 };
+use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::secret::{SecretReference, SecretSpec};
@@ -38,7 +39,7 @@ pub(crate) struct Rig {
 
 fn annotations(name: &str) -> Annotations {
     let labels = [(NAMESPACE_LABEL.to_owned(), "s".to_owned())].into();
-    Annotations { name: name.to_owned(), labels }
+    Annotations::of(Kind::Payload, name.to_owned(), labels)
 }
 
 /// A service with two replicas.
@@ -234,7 +235,7 @@ impl Rig {
         let (id, old) = (self.ids.draw(), self.world.view());
         let old = old.secret_by_name("key").expect("the secret exists");
         let mut retired = annotations(&format!("key.{}", old.id));
-        retired.labels.insert(swarm_types::spec::VERSION_OF_LABEL.to_owned(), "key".to_owned());
+        retired.set_version_of(Some("key"));
         self.world.change(Change::RenameSecret(old.id, retired));
         let spec = SecretSpec { data: Sensitive::new(data.into()), ..old.spec.clone() };
         self.world.change(Change::CreateSecret(Box::new(swarm_types::Secret {

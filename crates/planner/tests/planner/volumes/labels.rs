@@ -16,6 +16,7 @@ fn deploy(rig: &mut Rig, db: ServiceId, pause: Option<&str>) {
     let mut new = old.clone();
     let labels = pause.iter().map(|it| (MAX_PAUSE_LABEL.to_owned(), (*it).to_owned())).collect();
     mounts_of(&mut new)[0].volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+    swarm_types::labels::derive(&mut new);
     let review = review_volumes(&view, db, Some(old), &new).expect("it is accepted");
     rig.world.update(db, |spec| *spec = new);
     review.changes.into_iter().for_each(|change| rig.world.change(change));

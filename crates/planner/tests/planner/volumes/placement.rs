@@ -235,7 +235,7 @@ fn volume_with_options_of_its_node_keeps_tasks_on_the_nodes_that_have_it() {
     let mut rig = Rig::new(3);
     for node in [0, 2] {
         rig.create_on(node, "nfs");
-        rig.edit_disk(node, |disk| disk.values_mut().for_each(|it| it.is_external = true));
+        rig.edit_disk(node, |disk| disk.values_mut().for_each(|it| it.is_unmanaged = true));
     }
     let db = rig.service("db", 1, &["nfs"], |_| {});
     rig.run();

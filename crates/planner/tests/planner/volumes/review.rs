@@ -27,6 +27,7 @@ fn reviews(edit: impl Fn(&mut ServiceSpec)) -> [Result<VolumeReview, String>; 2]
     let (rig, db, old) = rig();
     let (view, mut new) = (rig.world.view(), old.clone());
     edit(&mut new);
+    swarm_types::labels::derive(&mut new);
     [review_volumes(&view, db, Some(&old), &new), review_volumes(&view, ServiceId::MAX, None, &new)]
 }
 
@@ -70,6 +71,7 @@ fn spec_whose_tasks_cannot_reach_their_data_is_refused() {
 fn volume_name_that_two_stacks_derive_is_refused() {
     let join = |spec: &mut ServiceSpec, stack: &str| {
         spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
+        swarm_types::labels::derive(spec);
     };
     let mut rig = Rig::new(1);
     let first = rig.service("shop_db", 1, &["shop_x_data"], |spec| join(spec, "shop"));
@@ -148,6 +150,7 @@ fn only_a_changed_label_changes_the_scope() {
 
     let (rig, db, mut spec) = rig();
     *mounts_of(&mut spec) = vec![mount("pg:per-node")];
+    swarm_types::labels::derive(&mut spec);
     let unchanged = review_volumes(&rig.world.view(), db, Some(&spec), &spec);
     assert_eq!(unchanged.expect("it is accepted").changes, []);
 }

@@ -116,6 +116,7 @@ cases! {
             driver_options: from.draw()
         },
         |from| Change::RemoveNetwork(from.draw()),
+        |from| Change::SetNetworkLabels(from.draw(), from.draw()),
         |from| Change::CreateSecret(from.draw()),
         |from| Change::UpdateSecret(from.draw(), from.draw()),
         |from| Change::RemoveSecret(from.draw()),

@@ -124,7 +124,7 @@ fields! {
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }
-    ReportedVolume { name, is_external, scope, mark }
+    ReportedVolume { name, is_unmanaged, scope, mark }
     VolumeMount { name, target }
     TaskVolume { mount, copy }
 }

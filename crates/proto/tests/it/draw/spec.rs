@@ -1,6 +1,9 @@
 //! Specs.
 
 use swarm_types::cdi::DeviceRequest;
+use swarm_types::labels::LabelFields;
+use swarm_types::route::{HostName, OwnCertificate, Route};
+use swarm_types::schedule::{Overlap, ScheduleSpec};
 use swarm_types::spec::cluster::*;
 use swarm_types::spec::container::*;
 use swarm_types::spec::mount::*;
@@ -10,11 +13,21 @@ use swarm_types::spec::secret::*;
 use swarm_types::spec::service::*;
 use swarm_types::spec::task::*;
 use swarm_types::spec::{Annotations, Driver};
+use swarm_types::volume_policy::{Retention, VolumePolicy};
 
 use super::{cases, fields};
 
 fields! {
-    Annotations { name, labels }
+    Annotations { name, labels, fields }
+    LabelFields {
+        stack, outlives_stack, compose_names, version_of, predefined, file_image, routes, schedule,
+        job_timeout, shares_names, keeps_unhealthy, compose_volumes, scope, policy
+    }
+    Route { host, path, port, certificate }
+    OwnCertificate { chain, key }
+    ScheduleSpec { line, zone, overlap }
+    VolumePolicy { schedule, retention, before, service, path, standby, max_pause, rate_limit }
+    Retention { within, last, hourly, daily, weekly, monthly, yearly }
     Driver { name, options }
     ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }
     Dependency { service, condition }
@@ -38,7 +51,7 @@ fields! {
         stop_signal, tty, open_stdin, read_only, mounts, stop_grace_period, healthcheck, hosts,
         dns, secrets, configs, isolation, sysctls, capability_add, capability_drop, ulimits,
         oom_score_adj, pull, shutdown_delay, stop_after_disconnect, privileged, devices, ipc, pid, userns_mode,
-        network_mode, shm_size_bytes, api_role, attached, domain_name
+        network_mode, shm_size_bytes, api_role, attached, domain_name, container_name, literal_env
     }
     Device { source, target, permissions }
     DeviceRequest { driver, count, ids, capabilities }
@@ -55,7 +68,7 @@ fields! {
         propagation, non_recursive, create_mountpoint, read_only_non_recursive,
         read_only_force_recursive
     }
-    VolumeOptions { no_copy, labels, subpath, driver }
+    VolumeOptions { no_copy, labels, subpath, driver, fields }
     TmpfsOptions { size_bytes, mode, options }
     NetworkSpec {
         annotations, driver, ipv6, internal, attachable, ingress, ipam, config_from
@@ -85,6 +98,8 @@ fields! {
 }
 
 cases! {
+    HostName [|from| format!("h{}.example", from.byte()).parse().unwrap()]
+    Overlap [|_| Overlap::Skip, |_| Overlap::Queue, |_| Overlap::Replace]
     ServiceMode [
         |from| ServiceMode::Replicated { replicas: from.draw() },
         |_| ServiceMode::Global,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use swarm_client::{Client, Consistency, TaskFilter};
+use swarm_types::labels::Kind;
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::{Placement, RestartCondition, RestartPolicy, TaskSpec};
@@ -87,10 +88,11 @@ fn job(
     let task =
         TaskSpec { restart, placement, log_driver: None, force_update: 0, ..service.task.clone() };
     let mut spec = ServiceSpec {
-        annotations: Annotations {
-            name: format!("{name}-run-{}", id.get(..8).unwrap_or(id)),
-            labels: stack.into_iter().collect(),
-        },
+        annotations: Annotations::of(
+            Kind::Service,
+            format!("{name}-run-{}", id.get(..8).unwrap_or(id)),
+            stack.into_iter().collect(),
+        ),
         mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         task,
         ..ServiceSpec::default()

@@ -141,7 +141,6 @@ async fn logins(
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::spec::NAMESPACE_LABEL;
     use swarm_types::spec::container::ContainerSpec;
     use swarm_types::spec::stack::StackServiceSpec;
     use swarm_types::spec::task::TaskRuntime;
@@ -151,7 +150,7 @@ mod tests {
     fn service(name: &str, container_label: &str) -> ServiceSpec {
         let mut spec = ServiceSpec::default();
         name.clone_into(&mut spec.annotations.name);
-        spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+        spec.annotations.fields.stack = "shop".to_owned();
         let labels = [(container_label.to_owned(), String::new())].into();
         let container = ContainerSpec { labels, ..ContainerSpec::default() };
         spec.task.runtime = TaskRuntime::Container(Box::new(container));

@@ -12,7 +12,6 @@ use swarm_types::NodeId;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::decimal_size;
-use swarm_types::volume_policy::VolumePolicy;
 use tempfile::NamedTempFile;
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
@@ -98,7 +97,7 @@ async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
         (Some(cluster), None) => current_copy(cluster, name)?,
     };
     let tracked = cluster.as_ref().and_then(|it| it.volume(name));
-    let policy = tracked.and_then(|it| VolumePolicy::of(&it.volume.annotations.labels).ok());
+    let policy = tracked.map(|it| it.volume.policy());
     Ok(client.export_volume(node, copy, policy.and_then(|it| it.max_pause)).await?)
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::Rule;
 use super::form::{bad_label, first_bad, quote_value, too_long, twice};
 use crate::cdi::DeviceRequest;
-use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
 use crate::container_api;
 use crate::host_access;
 use crate::image::ImageRef;
@@ -32,21 +31,6 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         says: "a label needs a key without blanks around it",
         found: |it| bad_label(&it.labels),
         breaks: |it| it.labels = pair("", ""),
-    },
-    Rule {
-        id: "container-name-label",
-        field: "TaskTemplate.ContainerSpec.Labels",
-        says: "label swarm.container-name must be a name of letters, digits and - _ . that does not \
-               look like an id",
-        found: |it| first_bad(it.labels.get(CONTAINER_NAME), is_container_name),
-        breaks: |it| it.labels = pair(CONTAINER_NAME, "0123456789ab"),
-    },
-    Rule {
-        id: "env-templates-label",
-        field: "TaskTemplate.ContainerSpec.Labels",
-        says: "label swarm.env.templates must be true or false",
-        found: |it| first_bad(it.labels.get(ENV_TEMPLATES), |text| text.parse::<bool>().is_ok()),
-        breaks: |it| it.labels = pair(ENV_TEMPLATES, "no"),
     },
     Rule {
         id: "api-role-escape",

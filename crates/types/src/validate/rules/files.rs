@@ -4,11 +4,9 @@ use std::path::Path;
 
 use super::Rule;
 use super::form::{quote_value, twice};
-use crate::object::volume::SCOPE_LABEL;
 use crate::spec::container::ContainerSpec;
-use crate::spec::mount::{Mount, MountKind, TmpfsOptions, VolumeOptions};
+use crate::spec::mount::{Mount, MountKind, TmpfsOptions};
 use crate::spec::secret::{ConfigReference, FileTarget, SecretReference};
-use crate::volume_policy::VolumePolicy;
 use crate::{ConfigId, SecretId};
 
 /// Each reference becomes a file of up to 1 MiB in the memory of a node.
@@ -87,20 +85,6 @@ pub(super) const RULES: &[Rule<ContainerSpec>] = &[
         breaks: |it| {
             let tmpfs = Some(TmpfsOptions::default());
             it.mounts = vec![Mount { tmpfs, ..mount(MountKind::Volume, "data", "/data") }];
-        },
-    },
-    Rule {
-        id: "volume-option",
-        field: "TaskTemplate.ContainerSpec.Mounts",
-        says: "invalid label of a volume",
-        found: |it| {
-            let mut options = it.mounts.iter().filter_map(|mount| mount.volume.as_ref());
-            options.find_map(|options| VolumePolicy::of(&options.labels).err())
-        },
-        breaks: |it| {
-            let labels = [(SCOPE_LABEL.to_owned(), "global".to_owned())].into();
-            let volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
-            it.mounts = vec![Mount { volume, ..mount(MountKind::Volume, "data", "/data") }];
         },
     },
     Rule {

@@ -2,36 +2,11 @@
 
 use super::Rule;
 use super::form::quote_value;
-use crate::route::{self, LABEL, Route};
+use crate::route::LABEL;
 use crate::spec::service::{ServiceMode, ServiceSpec};
-use crate::spec::task::{NetworkTarget, TaskRuntime};
+use crate::spec::task::NetworkTarget;
 
 pub(super) const RULES: &[Rule<ServiceSpec>] = &[
-    Rule {
-        id: "https-labels",
-        field: "Labels",
-        says: "label swarm.https lists addresses such as shop.example.com or example.com/shop",
-        found: |spec| Route::parse(&spec.annotations.labels).err().map(|error| error.to_string()),
-        breaks: |spec| {
-            spec.task.networks.clear();
-            set_label(spec, "*.example.com");
-        },
-    },
-    Rule {
-        id: "https-container-label",
-        field: "TaskTemplate.ContainerSpec.Labels",
-        says: "swarm.https is a label of a service, not of a container: use deploy.labels in a \
-               compose file, or `swarm service create --label`",
-        found: |spec| {
-            let mut keys = spec.task.container()?.labels.keys();
-            keys.find(|key| route::is_label(key)).map(|key| quote_value(key))
-        },
-        breaks: |spec| {
-            if let TaskRuntime::Container(it) = &mut spec.task.runtime {
-                it.labels.insert(LABEL.to_owned(), "shop.example.com".to_owned());
-            }
-        },
-    },
     Rule {
         id: "https-mode",
         field: "Mode",

@@ -5,16 +5,12 @@ use std::time::Duration;
 
 use super::Rule;
 use super::form::{bad_dns_name, bad_label, quote_value, too_long, twice};
-use crate::Timestamp;
-use crate::defaults;
-use crate::health::{RESTART_LABEL, restart_labels};
-use crate::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use crate::schedule::{SCHEDULE_LABEL, Schedule, TIMEOUT_LABEL};
+use crate::schedule::{SCHEDULE_LABEL, TIMEOUT_LABEL};
 use crate::spec::service::{
     Dependency, EndpointMode, FailureAction, PortConfig, PublishMode, ServiceMode, ServiceSpec,
     UpdateConfig,
 };
-use crate::text::parse_duration;
+use crate::text::format_duration;
 use crate::{Role, container_api};
 
 pub(super) const RULES: &[Rule<ServiceSpec>] = &[
@@ -33,81 +29,6 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         breaks: |spec| drop(spec.annotations.labels.insert(String::new(), String::new())),
     },
     Rule {
-        id: "shutdown-delay-label",
-        field: "Labels",
-        says: "label swarm.shutdown-delay must be a duration such as 15s",
-        found: |spec| {
-            let delay = spec.annotations.labels.get(defaults::SHUTDOWN_DELAY_LABEL)?;
-            parse_duration(delay).is_err().then(|| quote_value(delay))
-        },
-        breaks: |spec| {
-            let label = (defaults::SHUTDOWN_DELAY_LABEL.to_owned(), "soon".to_owned());
-            spec.annotations.labels.extend([label]);
-        },
-    },
-    Rule {
-        id: "stop-after-disconnect-label",
-        field: "Labels",
-        says: "label swarm.stop-after-disconnect must be a duration such as 20s",
-        found: |spec| {
-            let time = spec.annotations.labels.get(defaults::STOP_AFTER_DISCONNECT_LABEL)?;
-            parse_duration(time).is_err().then(|| quote_value(time))
-        },
-        breaks: |spec| {
-            let label = (defaults::STOP_AFTER_DISCONNECT_LABEL.to_owned(), "soon".to_owned());
-            spec.annotations.labels.extend([label]);
-        },
-    },
-    Rule {
-        id: "shared-names-label",
-        field: "Labels",
-        says: "label swarm.dns.shared must be true or false",
-        found: |spec| {
-            let value = spec.annotations.labels.get(defaults::SHARED_NAMES_LABEL)?;
-            value.parse::<bool>().is_err().then(|| quote_value(value))
-        },
-        breaks: |spec| {
-            let label = (defaults::SHARED_NAMES_LABEL.to_owned(), "yes".to_owned());
-            spec.annotations.labels.extend([label]);
-        },
-    },
-    Rule {
-        id: "health-restart-label",
-        field: "Labels",
-        says: "label swarm.health.restart must be true or false",
-        found: |spec| {
-            let mut values = restart_labels(&spec.annotations, &spec.task);
-            values.find(|value| value.parse::<bool>().is_err()).map(quote_value)
-        },
-        breaks: |spec| drop(spec.annotations.labels.insert(RESTART_LABEL.to_owned(), "no".into())),
-    },
-    Rule {
-        id: "volumes-label",
-        field: "Labels",
-        says: "label swarm.volumes must be compose",
-        found: |spec| {
-            let rules = spec.annotations.labels.get(RULES_LABEL)?;
-            (rules != COMPOSE_RULES).then(|| quote_value(rules))
-        },
-        breaks: |spec| drop(spec.annotations.labels.insert(RULES_LABEL.to_owned(), String::new())),
-    },
-    Rule {
-        id: "api-label",
-        field: "Labels",
-        says: "label swarm.api must be read or deploy",
-        found: |spec| {
-            let container = spec.task.container().map(|it| &it.labels);
-            let labels = [Some(&spec.annotations.labels), container].into_iter().flatten();
-            let mut values = labels.filter_map(|labels| labels.get(container_api::LABEL));
-            values
-                .find(|value| container_api::role(value).is_none())
-                .map(|value| quote_value(value))
-        },
-        breaks: |spec| {
-            spec.annotations.labels.insert(container_api::LABEL.to_owned(), "write".to_owned());
-        },
-    },
-    Rule {
         id: "api-deploy-stack",
         field: "Labels",
         says: "label swarm.api=deploy needs a stack to deploy to: use it in a stack file, or use \
@@ -121,30 +42,12 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         },
     },
     Rule {
-        id: "schedule-labels",
-        field: "Labels",
-        says: "labels swarm.schedule, swarm.schedule.timezone and swarm.schedule.overlap say when a job \
-               runs",
-        found: |spec| match Schedule::of(&spec.annotations.labels) {
-            Err(error) => Some(error.to_string()),
-            Ok(Some(schedule)) if schedule.next(Timestamp::default()).is_none() => {
-                Some("the schedule has no date that ever comes".to_owned())
-            }
-            Ok(_) => None,
-        },
-        breaks: |spec| {
-            spec.mode = ServiceMode::GlobalJob;
-            let label = (SCHEDULE_LABEL.to_owned(), "soon".to_owned());
-            spec.annotations.labels.extend([label]);
-        },
-    },
-    Rule {
         id: "schedule-mode",
         field: "Mode",
         says: "a service with a schedule must have the mode replicated-job or global-job",
         found: |spec| {
-            let schedule = spec.annotations.labels.get(SCHEDULE_LABEL);
-            schedule.filter(|_| !spec.mode.is_job()).map(|schedule| quote_value(schedule))
+            let schedule = spec.annotations.fields.schedule.as_ref();
+            schedule.filter(|_| !spec.mode.is_job()).map(|schedule| quote_value(&schedule.line))
         },
         breaks: |spec| {
             let label = (SCHEDULE_LABEL.to_owned(), "0 3 * * *".to_owned());
@@ -152,26 +55,10 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
         },
     },
     Rule {
-        id: "job-timeout-label",
-        field: "Labels",
-        says: "label swarm.job.timeout must be a duration above zero, such as 30m",
-        found: |spec| {
-            let timeout = spec.annotations.labels.get(TIMEOUT_LABEL)?;
-            spec.job_timeout().is_none_or(|it| it.is_zero()).then(|| quote_value(timeout))
-        },
-        breaks: |spec| {
-            (spec.mode, spec.update, spec.rollback) = (ServiceMode::GlobalJob, None, None);
-            spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "0s".to_owned());
-        },
-    },
-    Rule {
         id: "job-timeout-mode",
         field: "Mode",
         says: "a service with a job timeout must have the mode replicated-job or global-job",
-        found: |spec| {
-            let timeout = spec.annotations.labels.get(TIMEOUT_LABEL);
-            timeout.filter(|_| !spec.mode.is_job()).map(|timeout| quote_value(timeout))
-        },
+        found: |spec| spec.job_timeout().filter(|_| !spec.mode.is_job()).map(format_duration),
         breaks: |spec| {
             spec.annotations.labels.insert(TIMEOUT_LABEL.to_owned(), "30m".to_owned());
         },

@@ -14,11 +14,11 @@ const FILE: &str = "services:
     deploy: {update_config: {monitor: 1ms}}
     secrets: [own, s_hand, s_docker]
     configs: [own, s_hand]
-    networks: [own, s_hand]
+    networks: [own, s_hand, s_docker]
     volumes: ['s_data:/data']
 secrets: {own: {file: compose.yaml}, s_hand: {external: true}, s_docker: {external: true}}
 configs: {own: {file: compose.yaml}, s_hand: {external: true}}
-networks: {own: , s_hand: {external: true}}
+networks: {own: , s_docker: , s_hand: {external: true}}
 volumes: {s_data: {external: true}}";
 const LABEL: &str = "--label com.docker.stack.namespace=s";
 
@@ -38,6 +38,7 @@ fn objects_made_by_hand_outlive_their_stack() {
         let _ = run(&format!("{kind} create {LABEL} s_label{file}")).ok();
     }
     let _ = run(&format!("docker secret create {LABEL} s_docker compose.yaml")).ok();
+    let _ = run(&format!("docker network create -d overlay {LABEL} s_docker")).ok();
     let _ = dora.with_input("secret rotate s_hand -", "new").ok();
 
     for (deploy, remove) in [
@@ -51,7 +52,7 @@ fn objects_made_by_hand_outlive_their_stack() {
         for (kind, expected) in [
             ("secret", "s_docker s_hand s_label"),
             ("config", "s_hand s_label"),
-            ("network", "s_hand s_label"),
+            ("network", "s_docker s_hand s_label"),
             ("volume", "s_data"),
         ] {
             until(&format!("{remove} leaves of each {kind} only {expected}"), || {
@@ -60,5 +61,13 @@ fn objects_made_by_hand_outlive_their_stack() {
                 names.eq(words(expected)).then_some(()).ok_or(listed.to_string())
             });
         }
+    }
+
+    // A network of an earlier deploy stays once the file names it as external.
+    let _ = run("up -p s").ok();
+    let file = FILE.replace("{own: ,", "{own: {external: true, name: s_own},");
+    std::fs::write(dora.home.path().join("compose.yaml"), file).unwrap();
+    for line in ["up -p s", "down -p s", "network inspect s_own"] {
+        let _ = run(line).ok();
     }
 }

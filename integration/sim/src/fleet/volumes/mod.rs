@@ -7,11 +7,11 @@ mod disk;
 mod jobs;
 mod ledger;
 
-use std::collections::BTreeMap;
-
 use swarm_planner::{OperationRequest, VolumeDecision, cancel_operation, start_operation};
+use swarm_types::labels::Kind;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, VolumeOptions};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::volume_policy::STANDBY_LABEL;
@@ -57,7 +57,7 @@ impl Fleet {
         if !self.faults {
             // A cluster with standby rounds never comes to rest.
             for volume in volumes.iter().filter(|it| !it.annotations.labels.is_empty()) {
-                self.ask(Change::SetVolumeLabels(volume.id, BTreeMap::new()));
+                self.ask(Change::SetVolumeLabels(volume.id, Annotations::default()));
             }
             return;
         }
@@ -82,6 +82,7 @@ impl Fleet {
 
     pub(super) fn keep_standby(&mut self, volume: &Volume) {
         let labels = [(STANDBY_LABEL.to_owned(), "10s".to_owned())].into();
+        let labels = Annotations::of(Kind::Volume, String::new(), labels);
         self.ask(Change::SetVolumeLabels(volume.id, labels));
     }
 
@@ -109,6 +110,7 @@ impl Fleet {
 
 fn mount(name: &str) -> Mount {
     let labels = [(SCOPE_LABEL.to_owned(), VolumeScope::Single.as_str().to_owned())].into();
-    let volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+    let Annotations { labels, fields, .. } = Annotations::of(Kind::Volume, String::new(), labels);
+    let volume = Some(VolumeOptions { labels, fields, ..VolumeOptions::default() });
     Mount { source: name.to_owned(), target: format!("/{name}"), volume, ..Mount::default() }
 }

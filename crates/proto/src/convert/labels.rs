@@ -1,0 +1,47 @@
+//! The settings in labels.
+
+use swarm_types::labels::LabelFields;
+use swarm_types::route::{OwnCertificate, Route};
+use swarm_types::schedule::{Overlap, ScheduleSpec};
+use swarm_types::volume_policy::{Retention, VolumePolicy};
+
+use crate::codec::{mirror, words};
+
+words! {
+    Overlap { Skip, Queue, Replace }
+}
+
+mirror!(LabelFields {
+    stack: same,
+    outlives_stack: same,
+    compose_names: same,
+    version_of: same,
+    predefined: same,
+    file_image: same,
+    routes: list,
+    schedule: maybe,
+    shares_names: same,
+    keeps_unhealthy: same,
+    compose_volumes: same,
+    scope: maybe_word,
+    policy: filled,
+} as { job_timeout_ns = job_timeout: maybe_span });
+mirror!(Route { host: addr, path: same, port: maybe_port, certificate: maybe });
+mirror!(OwnCertificate { chain: same, key: same });
+mirror!(ScheduleSpec { line: same, zone: same, overlap: word });
+mirror!(VolumePolicy {
+    schedule: maybe,
+    retention: maybe,
+    before: same,
+    service: same,
+    path: same,
+    rate_limit: same,
+} as { standby_ns = standby: maybe_span, max_pause_ns = max_pause: maybe_span });
+mirror!(Retention {
+    last: same,
+    hourly: same,
+    daily: same,
+    weekly: same,
+    monthly: same,
+    yearly: same,
+} as { within_ns = within: span });

@@ -1,0 +1,376 @@
+//! Every label that is a setting. A test makes `docs/reference/labels.md` from this table.
+
+use std::time::Duration;
+
+use super::Kind::{Container, LocalVolume, Network, Payload, PlainContainer, Service, Volume};
+use super::{Kind, LabelFields};
+use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
+use crate::object::volume::{COMPOSE_RULES, RULES_LABEL, SCOPE_LABEL, VolumeScope};
+use crate::route::{self, OwnCertificate, Route};
+use crate::schedule::{
+    OVERLAP_LABEL, Overlap, SCHEDULE_LABEL, Schedule, ScheduleSpec, TIME_ZONE_LABEL, TIMEOUT_LABEL,
+};
+use crate::spec::container::ContainerSpec;
+use crate::text::parse_bytes;
+use crate::volume_policy::{self as policy, Retention, duration};
+use crate::{Role, Timestamp, container_api, defaults, health, names, spec};
+
+/// A label that is a setting.
+#[derive(Debug)]
+pub struct Label {
+    /// Its key.
+    pub key: &'static str,
+    /// The objects on which it has an effect, the usual one first.
+    pub kinds: &'static [Kind],
+    /// The type of its value, in words that follow "must be".
+    pub value: &'static str,
+    /// Its field in [`LabelFields`], or after `container.` in [`ContainerSpec`].
+    pub field: &'static str,
+    /// Its effect, in one sentence.
+    pub effect: &'static str,
+    pub(super) set: fn(&mut LabelFields, &mut ContainerSpec, &str) -> Result<(), Fault>,
+}
+
+/// Why a label sets no field.
+pub(super) enum Fault {
+    /// The value is not of the label's type.
+    Value,
+    /// The same, with the reason of its parser.
+    Explained(String),
+    /// The label refines this other one, which has set no field.
+    Needs(&'static str),
+}
+
+/// All labels, in the order in which they are read: each after the one that it refines.
+pub const LABELS: &[Label] = &[
+    Label {
+        key: spec::NAMESPACE_LABEL,
+        kinds: &[Service, Network, Payload],
+        value: "the name of a stack",
+        field: "stack",
+        effect: "This stack and its deployers may use the object.",
+        set: |it, _, text| set(&mut it.stack, Some(text.to_owned())),
+    },
+    Label {
+        key: spec::EXTERNAL_LABEL,
+        kinds: &[Network, Payload],
+        value: "true or false",
+        field: "outlives_stack",
+        effect: "The object is not removed with its stack.",
+        set: |it, _, text| set(&mut it.outlives_stack, text.parse().ok()),
+    },
+    Label {
+        key: spec::stack::IMAGE_LABEL,
+        kinds: &[Service],
+        value: "an image",
+        field: "file_image",
+        effect: "A deploy records the image as the compose file names it.",
+        set: |it, _, text| some(&mut it.file_image, Some(text.to_owned())),
+    },
+    Label {
+        key: spec::VERSION_OF_LABEL,
+        kinds: &[Payload],
+        value: "a name",
+        field: "version_of",
+        effect: "A rotation records the name that this older version had.",
+        set: |it, _, text| some(&mut it.version_of, name(text)),
+    },
+    Label {
+        key: spec::PREDEFINED_LABEL,
+        kinds: &[Network],
+        value: "any text",
+        field: "predefined",
+        effect: "The network cannot be removed.",
+        set: |it, _, _| set(&mut it.predefined, Some(true)),
+    },
+    Label {
+        key: names::NAMES_LABEL,
+        kinds: &[Service, Network, Payload],
+        value: "compose",
+        field: "compose_names",
+        effect: "The name may have dots and up to 128 characters, as in Docker Compose.",
+        set: |it, _, text| set(&mut it.compose_names, (text == "compose").then_some(true)),
+    },
+    Label {
+        key: route::LABEL,
+        kinds: &[Service],
+        value: "a list of HOST or HOST/PATH",
+        field: "routes",
+        effect: "The proxy serves the service at these HTTPS addresses.",
+        set: |it, _, text| set(&mut it.routes, Some(Route::parse(text).map_err(explained)?)),
+    },
+    Label {
+        key: route::PORT_LABEL,
+        kinds: &[Service],
+        value: "a number from 1 to 65535",
+        field: "routes.port",
+        effect: "The tasks serve plain HTTP on this port; the default is the only port of \
+                  the image.",
+        set: |it, _, text| {
+            let port = text.parse().ok().filter(|port| *port != 0);
+            routes(it)?.try_for_each(|it| some(&mut it.port, port))
+        },
+    },
+    Label {
+        key: route::CERTIFICATE_LABEL,
+        kinds: &[Service],
+        value: "the name of a secret",
+        field: "routes.certificate.chain",
+        effect: "The proxy uses the certificate chain in this secret.",
+        set: |it, _, text| {
+            let own = name(text).map(|chain| OwnCertificate { key: chain.clone(), chain });
+            routes(it)?.try_for_each(|it| some(&mut it.certificate, own.clone()))
+        },
+    },
+    Label {
+        key: route::KEY_LABEL,
+        kinds: &[Service],
+        value: "the name of a secret",
+        field: "routes.certificate.key",
+        effect: "This secret has the private key, if the key is not beside the chain.",
+        set: |it, _, text| {
+            routes(it)?.try_for_each(|it| {
+                set(&mut need(&mut it.certificate, route::CERTIFICATE_LABEL)?.key, name(text))
+            })
+        },
+    },
+    Label {
+        key: SCHEDULE_LABEL,
+        kinds: &[Service],
+        value: "a cron line, such as 0 3 * * *",
+        field: "schedule",
+        effect: "The job runs at these times.",
+        set: |it, _, text| some(&mut it.schedule, Some(cron(text)?)),
+    },
+    Label {
+        key: TIME_ZONE_LABEL,
+        kinds: &[Service],
+        value: "a time zone, such as Europe/Berlin",
+        field: "schedule.zone",
+        effect: "The schedule follows this zone; the default is UTC.",
+        set: |it, _, text| zone(need(&mut it.schedule, SCHEDULE_LABEL)?, text),
+    },
+    Label {
+        key: OVERLAP_LABEL,
+        kinds: &[Service],
+        value: "skip, queue or replace",
+        field: "schedule.overlap",
+        effect: "This happens to a run that is due before the last one ends; the default is skip.",
+        set: |it, _, text| {
+            set(&mut need(&mut it.schedule, SCHEDULE_LABEL)?.overlap, Overlap::parse(text))
+        },
+    },
+    Label {
+        key: TIMEOUT_LABEL,
+        kinds: &[Service],
+        value: "a duration above zero, such as 30m",
+        field: "job_timeout",
+        effect: "A run of the job is stopped after this time.",
+        set: |it, _, text| some(&mut it.job_timeout, duration(text, Duration::from_nanos(1))),
+    },
+    Label {
+        key: defaults::SHUTDOWN_DELAY_LABEL,
+        kinds: &[Service],
+        value: "a duration such as 15s",
+        field: "container.shutdown_delay",
+        effect: "A task stops serving this long before it gets its stop signal.",
+        set: |_, it, text| set(&mut it.shutdown_delay, duration(text, Duration::ZERO)),
+    },
+    Label {
+        key: defaults::STOP_AFTER_DISCONNECT_LABEL,
+        kinds: &[Service],
+        value: "a duration such as 20s",
+        field: "container.stop_after_disconnect",
+        effect: "A node stops the task within this time after its last contact with the managers.",
+        set: |_, it, text| set(&mut it.stop_after_disconnect, duration(text, Duration::ZERO)),
+    },
+    Label {
+        key: defaults::SHARED_NAMES_LABEL,
+        kinds: &[Service],
+        value: "true or false",
+        field: "shares_names",
+        effect: "Tasks of other stacks resolve the short name and the aliases of the service.",
+        set: |it, _, text| set(&mut it.shares_names, text.parse().ok()),
+    },
+    Label {
+        key: health::RESTART_LABEL,
+        kinds: &[Service, Container],
+        value: "true or false",
+        field: "keeps_unhealthy",
+        effect: "With false, an unhealthy task keeps running; the label of the container wins.",
+        set: |it, _, text| set(&mut it.keeps_unhealthy, text.parse().ok().map(|it: bool| !it)),
+    },
+    Label {
+        key: container_api::LABEL,
+        kinds: &[Service, Container, PlainContainer],
+        value: "read or deploy",
+        field: "container.api_role",
+        effect: "The container has this role at a mounted socket of the API; the lower role wins.",
+        set: |_, it, text| {
+            let role = container_api::role(text);
+            // No role would mean an admin.
+            it.api_role = it.api_role.into_iter().chain([role.unwrap_or(Role::Viewer)]).min();
+            role.map(drop).ok_or(Fault::Value)
+        },
+    },
+    Label {
+        key: CONTAINER_NAME,
+        kinds: &[Container],
+        value: "a name of letters, digits and - _ . that does not look like an id",
+        field: "container.container_name",
+        effect: "Commands also find the container by this name.",
+        set: |_, it, text| {
+            some(&mut it.container_name, name(text).filter(|it| is_container_name(it)))
+        },
+    },
+    Label {
+        key: ENV_TEMPLATES,
+        kinds: &[Container],
+        value: "true or false",
+        field: "container.literal_env",
+        effect: "With false, placeholders in the values of variables are text.",
+        set: |_, it, text| set(&mut it.literal_env, text.parse().ok().map(|it: bool| !it)),
+    },
+    Label {
+        key: RULES_LABEL,
+        kinds: &[Service],
+        value: "compose",
+        field: "compose_volumes",
+        effect: "The default scope is single, and anonymous volumes outlive their tasks.",
+        set: |it, _, text| set(&mut it.compose_volumes, (text == COMPOSE_RULES).then_some(true)),
+    },
+    Label {
+        key: SCOPE_LABEL,
+        kinds: &[Volume, LocalVolume],
+        value: "single or per-node",
+        field: "scope",
+        effect: "The cluster has one copy of the volume, or each node has its own.",
+        set: |it, _, text| some(&mut it.scope, VolumeScope::parse(text)),
+    },
+    Label {
+        key: policy::STANDBY_LABEL,
+        kinds: &[Volume],
+        value: "1s or more, such as 5m",
+        field: "policy.standby",
+        effect: "Another node gets a standby copy at this interval.",
+        set: |it, _, text| some(&mut it.policy.standby, duration(text, Duration::from_secs(1))),
+    },
+    Label {
+        key: policy::MAX_PAUSE_LABEL,
+        kinds: &[Volume],
+        value: "a duration, such as 10s",
+        field: "policy.max_pause",
+        effect: "A copy freezes the tasks for at most this time.",
+        set: |it, _, text| some(&mut it.policy.max_pause, duration(text, Duration::from_millis(1))),
+    },
+    Label {
+        key: policy::RATE_LIMIT_LABEL,
+        kinds: &[Volume],
+        value: "bytes per second, at least 1k, such as 50m",
+        field: "policy.rate_limit",
+        effect: "Copies of the volume are limited to this rate.",
+        set: |it, _, text| {
+            let rate = parse_bytes(text).ok().and_then(|it| u64::try_from(it).ok());
+            some(&mut it.policy.rate_limit, rate.filter(|it| *it >= 1024))
+        },
+    },
+    Label {
+        key: policy::BACKUP_SCHEDULE_LABEL,
+        kinds: &[Volume],
+        value: "a cron line, such as 0 3 * * *",
+        field: "policy.schedule",
+        effect: "Backups start at these times.",
+        set: |it, _, text| some(&mut it.policy.schedule, Some(cron(text)?)),
+    },
+    Label {
+        key: policy::BACKUP_TIME_ZONE_LABEL,
+        kinds: &[Volume],
+        value: "a time zone, such as Europe/Berlin",
+        field: "policy.schedule.zone",
+        effect: "The schedule of backups follows this zone; the default is UTC.",
+        set: |it, _, text| {
+            zone(need(&mut it.policy.schedule, policy::BACKUP_SCHEDULE_LABEL)?, text)
+        },
+    },
+    Label {
+        key: policy::BACKUP_KEEP_LABEL,
+        kinds: &[Volume],
+        value: "all, or rules such as within=48h,daily=7,weekly=4 (also last, hourly, \
+                  monthly and yearly)",
+        field: "policy.retention",
+        effect: "These backups stay.",
+        set: |it, _, text| some(&mut it.policy.retention, Retention::parse(text)),
+    },
+    Label {
+        key: policy::BACKUP_BEFORE_LABEL,
+        kinds: &[Volume],
+        value: "a command",
+        field: "policy.before",
+        effect: "This shell command runs in a task before each backup.",
+        set: |it, _, text| some(&mut it.policy.before, (!text.is_empty()).then(|| text.to_owned())),
+    },
+    Label {
+        key: policy::BACKUP_SERVICE_LABEL,
+        kinds: &[Volume],
+        value: "the name of a service",
+        field: "policy.service",
+        effect: "The command before a backup runs in a task of this service.",
+        set: |it, _, text| {
+            need(&mut it.policy.before, policy::BACKUP_BEFORE_LABEL)?;
+            some(&mut it.policy.service, (!text.is_empty()).then(|| text.to_owned()))
+        },
+    },
+    Label {
+        key: policy::BACKUP_PATH_LABEL,
+        kinds: &[Volume],
+        value: "a folder relative to the top of the volume, such as dumps",
+        field: "policy.path",
+        effect: "Backups save only this folder.",
+        set: |it, _, text| some(&mut it.policy.path, relative_path(text)),
+    },
+];
+
+fn set<T>(field: &mut T, value: Option<T>) -> Result<(), Fault> {
+    *field = value.ok_or(Fault::Value)?;
+    Ok(())
+}
+
+fn some<T>(field: &mut Option<T>, value: Option<T>) -> Result<(), Fault> {
+    set(field, value.map(Some))
+}
+
+fn need<'f, T>(field: &'f mut Option<T>, label: &'static str) -> Result<&'f mut T, Fault> {
+    field.as_mut().ok_or(Fault::Needs(label))
+}
+
+fn explained(why: impl ToString) -> Fault {
+    Fault::Explained(why.to_string())
+}
+
+fn routes(fields: &mut LabelFields) -> Result<impl Iterator<Item = &mut Route>, Fault> {
+    match fields.routes.is_empty() {
+        true => Err(Fault::Needs(route::LABEL)),
+        false => Ok(fields.routes.iter_mut()),
+    }
+}
+
+fn name(text: &str) -> Option<String> {
+    names::is_compose_name(text).then(|| text.to_owned())
+}
+
+fn cron(line: &str) -> Result<ScheduleSpec, Fault> {
+    let schedule = Schedule::new(line, None, Overlap::Skip).map_err(explained)?;
+    let first = schedule.next(Timestamp::default());
+    first.ok_or_else(|| explained("the schedule has no date that ever comes"))?;
+    Ok(ScheduleSpec { line: line.to_owned(), zone: None, overlap: Overlap::Skip })
+}
+
+fn zone(schedule: &mut ScheduleSpec, zone: &str) -> Result<(), Fault> {
+    Schedule::new(&schedule.line, Some(zone), schedule.overlap).map_err(explained)?;
+    some(&mut schedule.zone, Some(zone.to_owned()))
+}
+
+fn relative_path(text: &str) -> Option<String> {
+    let path = text.trim_end_matches('/');
+    path.split('/').all(|part| !matches!(part, "" | "." | "..")).then(|| path.to_owned())
+}

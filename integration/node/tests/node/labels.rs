@@ -1,0 +1,34 @@
+//! No label `swarm.*` is ignored in silence.
+
+use node_test::Node;
+
+#[test]
+fn label_without_effect_is_named_on_nodes_volumes_and_containers() {
+    let node = Node::ready();
+    for command in [
+        "node update --label-add @ self",
+        "volume create --label @ data",
+        "run --rm --label @ busybox:test true",
+    ] {
+        let with = |label| node.swarm(&Vec::from_iter(command.replace('@', label).split(' ')));
+
+        for label in ["swarm.shedule=@daily", "swarm.schedule=@daily"] {
+            let warned = with(label);
+            let _ = warned.ok();
+            assert!(warned.stderr.contains("swarm.schedule"), "{warned}");
+        }
+        let refused = with("swarm.backup.kep=all");
+        assert_ne!(refused.code, Some(0), "{refused}");
+        assert!(refused.stderr.contains("swarm.backup.keep"), "{refused}");
+    }
+}
+
+#[test]
+fn option_that_a_label_would_override_is_refused() {
+    let node = Node::ready();
+    node.serve("web", &["--label", "swarm.shutdown-delay=1s"], &["sleep", "1000"]);
+
+    let refused = node.swarm(&["service", "update", "--shutdown-delay", "0s", "web"]);
+
+    assert!(refused.refusal().contains("conflicts with the label"), "{refused}");
+}
