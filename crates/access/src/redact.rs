@@ -58,8 +58,16 @@ pub(crate) fn option_values(options: &mut BTreeMap<String, String>) {
 }
 
 pub(crate) fn service(service: &mut v1::Service) {
-    let v1::Service { spec, previous, update_status, id: _, meta: _, endpoint: _, job: _ } =
-        service;
+    let v1::Service {
+        spec,
+        previous,
+        update_status,
+        id: _,
+        meta: _,
+        endpoint: _,
+        job: _,
+        deployer: _,
+    } = service;
     let previous = previous.as_mut().and_then(|it| it.spec.as_mut());
     spec.iter_mut().chain(previous).filter_map(|it| it.task.as_mut()).for_each(task_spec);
     update_status.iter_mut().for_each(|it| health_output(&mut it.message));

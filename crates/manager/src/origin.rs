@@ -25,8 +25,9 @@ pub(crate) async fn within<T>(origin: Origin, call: impl Future<Output = T>) -> 
 }
 
 /// The origin of the present call, for the group with its changes.
-pub(crate) fn change() -> Option<Change> {
-    ORIGIN.try_with(|origin| Change::Origin(Box::new(origin.clone()))).ok()
+pub(crate) fn change(by: &swarm_access::Caller) -> Option<Change> {
+    let origin = ORIGIN.try_with(Origin::clone).ok()?;
+    Some(Change::Origin(Box::new(Origin { is_deployer: !by.is_admin(), ..origin })))
 }
 
 /// The caller of the present call, for people.
@@ -59,6 +60,7 @@ pub(crate) fn of<T>(
         caller,
         command: command.chars().take(MAX_COMMAND_CHARS).collect(),
         run: run.parse().ok(),
+        is_deployer: false,
     }
 }
 

@@ -199,6 +199,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 endpoint,
                 update_status: None,
                 job: None,
+                deployer: String::new(),
             };
             Object::Service(service.into())
         }

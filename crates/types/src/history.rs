@@ -12,6 +12,8 @@ pub struct Origin {
     pub command: String,
     /// The same for all groups of one run of the command.
     pub run: Option<RequestId>,
+    /// Whether the caller is no admin.
+    pub is_deployer: bool,
 }
 
 /// A change of a spec that happened, or of a node that went down or returned.

@@ -299,6 +299,7 @@ impl Cluster {
             endpoint: Default::default(),
             update_status: None,
             job: None,
+            deployer: String::new(),
         }))
     }
 

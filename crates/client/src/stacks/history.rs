@@ -224,7 +224,7 @@ mod tests {
 
     fn origin(caller: &str, command: &str, run: u64) -> Origin {
         let run = (run > 0).then(|| IdSource::seeded(run).draw());
-        Origin { caller: caller.to_owned(), command: command.to_owned(), run }
+        Origin { caller: caller.to_owned(), command: command.to_owned(), run, is_deployer: false }
     }
 
     #[test]

@@ -65,7 +65,12 @@ mod tests {
         let newest: PastChange =
             field::part(list("", "").await.remove(0).change, "change").unwrap();
         let caller = format!("local socket on {}", world.node);
-        let expected = Origin { caller, command: "stack deploy".to_owned(), run: Some(run) };
+        let expected = Origin {
+            caller,
+            command: "stack deploy".to_owned(),
+            run: Some(run),
+            is_deployer: false,
+        };
         assert_eq!(newest.origin, expected);
         assert!(list("shop", "").await.is_empty());
         assert_eq!((list("", "web").await.len(), list("", "other-name").await.len()), (1, 0));

@@ -114,7 +114,7 @@ impl Control {
             Ok(group) => group,
             Err(refusal) => return Ok(Err(ProposeError::Refused(refusal))),
         };
-        group.changes.splice(..0, origin::change());
+        group.changes.splice(..0, origin::change(&self.principal));
         let group = Arc::new(group);
         let deadline = Instant::now() + PROPOSE_DEADLINE;
         loop {

@@ -108,7 +108,7 @@ mod tests {
             None => Change::CreateService(Box::new(Service::new(world.ids.draw(), spec))),
         };
         let run = is_swarm.then(|| world.request());
-        let origin = Origin { caller: "ann".to_owned(), command: String::new(), run };
+        let origin = Origin { caller: "ann".to_owned(), run, ..Origin::default() };
         world.change_all(vec![Change::Origin(Box::new(origin)), change]).await;
     }
 

@@ -59,6 +59,7 @@ mirror!(Service {
     endpoint: need,
     update_status: maybe,
     job: maybe,
+    deployer: same,
 });
 mirror!(PreviousSpec { spec: need, spec_version: same });
 mirror!(Endpoint { ports: list, virtual_ips: list });

@@ -8,6 +8,7 @@ mod certificate;
 mod cluster;
 mod container_names;
 mod deployment;
+mod host_access;
 mod hostname;
 mod network;
 mod node;
@@ -52,6 +53,8 @@ pub(crate) struct Txn {
     open: Option<Open>,
     /// Whether the ports of services are checked at the end of the group, and not at each write.
     defers_ports: bool,
+    /// The caller that asked for the present group, if it is a deployer.
+    deployer: Option<String>,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -74,6 +77,11 @@ pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
 /// Applies the changes of one group.
 pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> {
     let first = txn.events.len();
+    let origin = changes.iter().find_map(|change| match change {
+        Change::Origin(origin) => Some(origin),
+        _ => None,
+    });
+    txn.deployer = origin.filter(|it| it.is_deployer).map(|it| it.caller.clone());
     txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
     changes.iter().try_for_each(|change| {
         txn.turn_to(change);
@@ -85,6 +93,10 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         txn.check_deferred_ports(first)?;
     }
     txn.check_container_names(changes, first)?;
+    // The leader's rollbacks have no origin, and must not be refused.
+    if origin.is_some() {
+        txn.check_host_access(first)?;
+    }
     txn.remove_empty_stacks(first)
 }
 
@@ -141,6 +153,7 @@ impl Txn {
             level,
             open: None,
             defers_ports: false,
+            deployer: None,
         }
     }
 

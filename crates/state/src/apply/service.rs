@@ -19,7 +19,14 @@ impl Txn {
             true => self.new_schedule(JobStatus::default()),
             false => self.new_run(0, JobStatus::default()),
         });
-        self.create(Service { previous: None, update_status: None, job, ..service.clone() })
+        let deployer = self.deployer.clone().unwrap_or_default();
+        self.create(Service {
+            previous: None,
+            update_status: None,
+            job,
+            deployer,
+            ..service.clone()
+        })
     }
 
     /// Tasks remain for a while after their service was removed. If a service with the same id is
@@ -55,6 +62,7 @@ impl Txn {
             endpoint: retained_endpoint(old, spec),
             update_status: None,
             job: self.next_run(replaced.as_ref().unwrap_or(old), spec),
+            deployer: self.deployer_after(old, spec),
             ..(**old).clone()
         };
         self.update(service, Writer::User)

@@ -89,7 +89,7 @@ fn a_node_that_goes_down_and_returns_is_recorded() {
 fn the_creation_of_a_service_takes_few_bytes() {
     let mut world = World::new();
     let (caller, command) = ("root on manager-1".to_owned(), "stack deploy".to_owned());
-    let origin = Origin { caller, command, run: Some(world.ids.draw()) };
+    let origin = Origin { caller, command, run: Some(world.ids.draw()), is_deployer: false };
     let create = Change::CreateService(Box::new(service(world.ids.draw(), spec("web"))));
     world.act(vec![Change::Origin(Box::new(origin)), create]).unwrap();
 

@@ -24,6 +24,9 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     /// Only for jobs.
     pub job: Option<JobStatus>,
+    /// The last deployer that chose what its containers run; empty if only admins did. An admin's update
+    /// does not clear it, because the deployer's image and command may stay.
+    pub deployer: String,
 }
 
 impl Service {
@@ -31,7 +34,8 @@ impl Service {
     #[must_use]
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
         let (meta, endpoint) = (Meta::default(), Endpoint::default());
-        Self { id, meta, spec, previous: None, endpoint, update_status: None, job: None }
+        let deployer = String::new();
+        Self { id, meta, spec, previous: None, endpoint, update_status: None, job: None, deployer }
     }
 
     /// True while an update or a rollback is under way.

@@ -35,7 +35,7 @@ fields! {
     AssignTask { task, node, primary, generic, volumes, message }
     ObserveTask { task, node, session, status }
     SnapshotHeader { applied, at, hash }
-    Origin { caller, command, run }
+    Origin { caller, command, run, is_deployer }
     PastChange { index, at, origin, object, before }
 }
 

@@ -75,7 +75,7 @@ fields! {
     NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, previous, endpoint, update_status, job }
+    Service { id, meta, spec, previous, endpoint, update_status, job, deployer }
     PreviousSpec { spec, spec_version }
     Endpoint { ports, virtual_ips }
     VirtualIp { network, address }

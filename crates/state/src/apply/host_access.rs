@@ -1,0 +1,208 @@
+//! Keeps host access from the services of deployers that are attached to another service.
+//!
+//! A sidecar reaches the files, processes or ports of its primary. The gate refuses a deployer that attaches to a
+//! service with host access. This check refuses the other order, and two such requests that race.
+
+use swarm_types::host_access::service_host_access;
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::sidecar::service_of;
+use swarm_types::{Object, Refusal, Service};
+
+use super::{Txn, invalid};
+
+impl Txn {
+    /// [`Service::deployer`] after an update. Scaling, a restart and a new login leave it unchanged.
+    pub(super) fn deployer_after(&self, old: &Service, new: &ServiceSpec) -> String {
+        let program = |spec: &ServiceSpec| {
+            Some(ContainerSpec { pull: Default::default(), ..spec.task.container()?.clone() })
+        };
+        let deployer = self.deployer.as_ref().filter(|_| program(&old.spec) != program(new));
+        deployer.unwrap_or(&old.deployer).clone()
+    }
+
+    /// Checks the result of a group, whose events begin at `first`.
+    pub(super) fn check_host_access(&self, first: usize) -> Result<(), Refusal> {
+        for event in self.events.iter().skip(first) {
+            let Some(Object::Service(new)) = event.after() else { continue };
+            let (old, had_deployer) = match event.before() {
+                Some(Object::Service(old)) => (Some(&old.spec), !old.deployer.is_empty()),
+                _ => (None, false),
+            };
+            let joins = old.and_then(joined) != joined(&new.spec);
+            let access = service_host_access(&new.spec);
+            if !access.is_empty() {
+                let known = old.map(service_host_access).unwrap_or_default();
+                if joins || access.iter().any(|it| !known.contains(it)) {
+                    self.need_no_deployer(new, old.filter(|_| known.is_empty()))?;
+                }
+            } else if self.deployer.is_some()
+                && !new.deployer.is_empty()
+                && (joins || !had_deployer)
+            {
+                for other in self.family(new) {
+                    self.need_no_deployer(other, None)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a service with host access that a deployer's service reaches. `confined` is its last spec, if
+    /// that had no host access.
+    fn need_no_deployer(
+        &self,
+        service: &Service,
+        confined: Option<&ServiceSpec>,
+    ) -> Result<(), Refusal> {
+        let spec = &service.spec;
+        let Some(access) = service_host_access(spec).into_iter().next() else { return Ok(()) };
+        let family = self.family(service);
+        let joins_pid = spec.task.container().is_some_and(|it| service_of(&it.pid).is_some());
+        // An admin that names a primary or a volume knows its users. Shared processes give them the host anyway.
+        let is_chosen = |it: &Service| !joins_pid && spec.task.is_sidecar_of(name(it));
+        let is_kept = |mount: &Mount| {
+            let has = |spec: &ServiceSpec| volumes(spec).any(|it| it.source == mount.source);
+            confined.is_some_and(has) && has(spec)
+        };
+        let mut attached = Vec::new();
+        for other in self.all_services() {
+            if other.deployer.is_empty() || !service_host_access(&other.spec).is_empty() {
+                continue;
+            }
+            let how = if family.iter().any(|it| it.id == other.id) && !is_chosen(other) {
+                "shares its namespaces, now or after a rollback".to_owned()
+            } else if let Some(it) = volumes(&other.spec).find(|it| !it.read_only && is_kept(it)) {
+                format!("writes to its volume {}", it.source)
+            } else {
+                continue;
+            };
+            attached.push((name(other), format!("{} (by {}) {how}", name(other), other.deployer)));
+        }
+        attached.sort();
+        let (names, reasons): (Vec<_>, Vec<_>) = attached.into_iter().unzip();
+        if names.is_empty() {
+            return Ok(());
+        }
+        invalid(format!(
+            "a deployer would get the host access of service {} ({}): service {}; run `swarm service rm {}`, \
+             and let an admin create what is still needed",
+            name(service),
+            access.setting,
+            reasons.join(", and service "),
+            names.join(" ")
+        ))
+    }
+
+    fn all_services(&self) -> impl Iterator<Item = &Service> {
+        self.tables.services.into_iter().map(|(_, service)| &**service)
+    }
+
+    /// The services that share namespaces with `service`, also through others, and that service.
+    fn family<'t>(&'t self, service: &'t Service) -> Vec<&'t Service> {
+        let (mut members, mut visited) = (vec![service], 0);
+        while let Some(&member) = members.get(visited) {
+            visited += 1;
+            for other in self.all_services() {
+                let is_joined = may_join(other, member) || may_join(member, other);
+                if is_joined && members.iter().all(|it| it.id != other.id) {
+                    members.push(other);
+                }
+            }
+        }
+        members
+    }
+}
+
+fn name(service: &Service) -> &str {
+    &service.spec.annotations.name
+}
+
+/// A deployer can make an update fail, whose rollback attaches the sidecar again.
+fn may_join(sidecar: &Service, primary: &Service) -> bool {
+    let previous = sidecar.previous.as_ref().filter(|_| !sidecar.deployer.is_empty());
+    let mut specs = [&sidecar.spec].into_iter().chain(previous.map(|it| &it.spec));
+    specs.any(|it| it.task.is_sidecar_of(name(primary)))
+}
+
+/// The namespace modes of a sidecar.
+fn joined(spec: &ServiceSpec) -> Option<[&String; 3]> {
+    spec.task.primary()?;
+    spec.task.container().map(|it| [&it.network_mode, &it.pid, &it.ipc])
+}
+
+fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::task::TaskRuntime;
+    use swarm_types::{Change, IdSource, Origin};
+
+    use super::*;
+    use crate::{Snapshot, State};
+
+    /// Applies a step such as `dora spy pid=app`: the caller, the service, and all of its settings.
+    #[expect(clippy::disallowed_methods, reason = "tests make ids, apply does not")]
+    fn write(state: &Snapshot, step: &str) -> Result<Snapshot, Refusal> {
+        let words = Vec::from_iter(step.split(' '));
+        let (mut spec, mut container) = (ServiceSpec::default(), ContainerSpec::default());
+        for word in &words[2..] {
+            match word.split_once('=') {
+                Some(("pid", name)) => container.pid = format!("service:{name}"),
+                Some(("ipc", name)) => container.ipc = format!("service:{name}"),
+                Some(("net", name)) => container.network_mode = format!("service:{name}"),
+                Some(("env", value)) => container.env.push(value.to_owned()),
+                Some((_, name)) => container.mounts.push(Mount {
+                    kind: MountKind::Volume,
+                    source: name.to_owned(),
+                    ..Mount::default()
+                }),
+                None => container.privileged = true,
+            }
+        }
+        words[1].clone_into(&mut spec.annotations.name);
+        spec.task.runtime = TaskRuntime::Container(Box::new(container));
+        let change = match state.service_by_name(words[1]) {
+            Some(old) => Change::UpdateService(old.id, Box::new(spec)),
+            None => Change::CreateService(Box::new(Service::new(IdSource::system().draw(), spec))),
+        };
+        let (caller, is_deployer) = (words[0].to_owned(), words[0] == "dora");
+        let origin = Origin { caller, is_deployer, ..Origin::default() };
+        state.after(&[Change::Origin(Box::new(origin)), change])
+    }
+
+    #[test]
+    fn host_access_is_refused_only_beside_a_service_that_a_deployer_wrote() {
+        for (steps, is_refused) in [
+            ("root app, dora spy pid=app, root app host", true),
+            ("root app, dora spy ipc=app, root app host", true),
+            ("root app, dora spy net=app, root app host", true),
+            ("root app volume=v, dora spy volume=v, root app volume=v host", true),
+            ("dora spy pid=app, root app host", true),
+            ("root app host, dora spy pid=app", true),
+            ("root app, root mid pid=app, dora spy pid=mid, root app host", true),
+            ("root app, dora spy pid=app, root debug pid=app host", true),
+            ("dora spy, root debug pid=spy host", true),
+            ("root app, dora spy pid=app, dora spy, root app host", true),
+            ("root app, dora spy pid=app, root spy pid=app env=a, root app host", true),
+            ("root app, root spy pid=app, dora spy pid=app env=a, root app host", true),
+            ("root app, root spy pid=app, dora spy pid=app, root app host", false),
+            ("root app, dora spy, root app host", false),
+            ("dora spy, root vpn net=spy host", false),
+            ("dora spy volume=v, root backup volume=v host", false),
+        ] {
+            let (earlier, last) = steps.rsplit_once(", ").unwrap();
+            let start = State::new().snapshot();
+            let state = earlier.split(", ").fold(start, |state, it| write(&state, it).unwrap());
+
+            let refusal = write(&state, last).err();
+
+            let names_spy = refusal.map(|it| it.to_string().contains("spy (by dora)"));
+            assert_eq!(names_spy, is_refused.then_some(true), "{steps}");
+        }
+    }
+}
