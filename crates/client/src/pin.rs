@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use swarm_compose::IMAGE_LABEL;
 use swarm_proto::v1;
 use swarm_types::Sensitive;
-use swarm_types::host_access::gains_host_access;
+use swarm_types::host_access::{gains_host_access, service_host_access};
 use swarm_types::image::ImageRef;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -109,8 +109,8 @@ impl Client {
     /// image. `stored` is the present service when a stack is deployed, and `None` for any other
     /// change.
     ///
-    /// Returns a warning if the digest is unknown. The service can be created without it; each node
-    /// then pulls the tag. Also returns a warning if the registry needs `auth`, and the nodes get no
+    /// Returns a warning if the lookup fails. The service then keeps its digest; without one, each node
+    /// pulls the tag. Also returns a warning if the registry needs `auth`, and the nodes get no
     /// login. So `spec` must already have the login that the nodes are to get.
     ///
     /// # Errors
@@ -150,9 +150,32 @@ impl Client {
                          with --with-registry-auth"
                     )))
                 }
-                Err(ClientError::Refused(status)) => not_resolved(&image, &status).map(Some),
+                Err(ClientError::Refused(status)) => {
+                    let rows = self.services(Consistency::Linearizable).await?.value;
+                    let services = Vec::from_iter(rows.iter().map(|row| &row.service.spec));
+                    match digest_source(spec, &services) {
+                        Some(source) => Ok(Some(take_digest(spec, source, &status))),
+                        None => not_resolved(&image, &status).map(Some),
+                    }
+                }
                 Err(error) => Err(error),
             }
+        })
+    }
+
+    /// For an update by a client of Docker's API, which sends the bare tag after a failed lookup. If the
+    /// node cannot look the tag up either, `spec` keeps the digest of `present`. Returns the warning then.
+    pub fn keep_digest<'a>(
+        &'a self,
+        spec: &'a mut ServiceSpec,
+        present: &'a ServiceSpec,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let source = digest_source(spec, &[present])?;
+            let auth = &spec.task.container()?.pull.registry_auth;
+            let resolved = self.resolve_image(spec.image(), auth).await;
+            let Err(ClientError::Refused(status)) = resolved else { return None };
+            Some(take_digest(spec, source, &status))
         })
     }
 
@@ -197,6 +220,43 @@ impl Client {
                 && named(stored).is_some_and(|it| it.domain() == image.domain())
         }))
     }
+}
+
+/// The stored spec whose digest serves for the tag of `spec`: that of the same service, or for a new service
+/// a build of its stack. A deployer may have chosen either, so a service that gets host access takes none.
+/// Nor does a new sidecar, which has the host access of its primary.
+fn digest_source<'s>(spec: &ServiceSpec, services: &[&'s ServiceSpec]) -> Option<&'s ServiceSpec> {
+    let (image, stack) =
+        (named(spec).filter(|it| it.digest().is_none())?, spec.annotations.stack());
+    let has_digest = |stored: &ServiceSpec| {
+        stored.annotations.stack() == stack
+            && named(stored).is_some_and(|it| {
+                it.digest().is_some()
+                    && (it.repository(), it.tag()) == (image.repository(), image.tag())
+            })
+    };
+    let mut services = services.iter().copied();
+    if let Some(own) = services.clone().find(|it| it.annotations.name == spec.annotations.name) {
+        return (has_digest(own) && !gains_host_access(own, spec)).then_some(own);
+    }
+    if stack.is_empty() || !service_host_access(spec).is_empty() || spec.task.primary().is_some() {
+        return None;
+    }
+    services.find(|it| {
+        has_digest(it) && it.task.container().is_some_and(|it| it.labels.contains_key(BUILD_LABEL))
+    })
+}
+
+/// Gives `spec` the image of `source`, and returns the warning.
+fn take_digest(spec: &mut ServiceSpec, source: &ServiceSpec, failure: &Status) -> String {
+    let warning = format!(
+        "cannot look up image {}: {}; using the present digest of service {}, which may be an old build",
+        spec.image(),
+        failure.message(),
+        source.annotations.name
+    );
+    set(spec, source.image().to_owned(), source.task.placement.platforms.clone());
+    warning
 }
 
 /// The warning about an image whose digest the registry did not give.

@@ -1,7 +1,5 @@
 //! Images that nodes have and registries may lack: their digests, their copies, and their removal.
 
-use std::cmp::Reverse;
-
 use futures::future::join_all;
 use swarm_manager::{Holder, pinned_images};
 use swarm_proto::v1;
@@ -13,9 +11,6 @@ use tonic::Status;
 
 use crate::LocalNode;
 use crate::images::refused;
-
-/// Most names in a request.
-const MAX_NAMES: usize = 50;
 
 /// The digest of an image that this node has loaded or built.
 pub(crate) async fn loaded_here(
@@ -31,7 +26,8 @@ pub(crate) async fn loaded_here(
     }))
 }
 
-/// Asks all nodes for an image after its registry has given this `refusal`.
+/// Asks all nodes for an image after its registry has given this `refusal`. Only the name itself
+/// counts, never the digest that a spec has for it: a deployer writes specs, but cannot tag an image.
 pub(crate) async fn on_any_node(
     local: &LocalNode,
     reference: &str,
@@ -40,41 +36,30 @@ pub(crate) async fn on_any_node(
     let manager = local.manager().await.ok()??;
     let image: ImageRef = reference.parse().ok()?;
     let snapshot = manager.raft().snapshot();
-    let names = {
-        let previous = snapshot.services().filter_map(|service| service.previous.as_ref());
-        let previous = previous.map(|it| (it.spec_version, &it.spec.task));
-        let present = snapshot.services().map(|it| (it.meta.spec_version, &it.spec.task));
-        let ran = snapshot.tasks().map(|task| (task.spec_version(), task.spec()));
-        let specs = previous.chain(present).chain(ran);
-        let used = specs.filter_map(|(version, spec)| Some((version, &*spec.container()?.image)));
-        names(&image, used)
-    };
-    let holders = manager.image_holders(&names).await;
+    let holders = manager.image_holders(&[image.canonical()]).await.pop()?;
     let is_gone = matches!(refusal, RegistryError::NotFound { .. });
     // While the registry does not say so, a worker must not replace an image that is known to come from there.
-    let was_pulled = holders.iter().flatten().any(|it| !it.image.is_loaded);
+    let was_pulled = holders.iter().any(|it| !it.image.is_loaded);
     let is_busy = matches!(refusal, RegistryError::Busy { .. });
     let trusts_workers = is_local_name(&image) && !was_pulled && !is_busy;
     let mut found = Vec::new();
-    for (name, holders) in names.iter().zip(holders) {
-        let pinned = name.split_once('@').map(|(_, digest)| digest);
-        for Holder { node, image: held } in holders {
-            let Some(node) = snapshot.node(&node) else { continue };
-            let is_workers_word = pinned.is_none() && !node.is_manager();
-            if !is_gone && (!held.is_loaded || is_workers_word && !trusts_workers) {
-                continue;
-            }
-            let loaded_on = held.is_loaded.then_some(&node.description);
-            let worker = is_workers_word.then(|| node.reference(snapshot.nodes().map(|it| &**it)));
-            let answer = v1::ResolveResponse {
-                digest: pinned.map_or(held.digest, str::to_owned),
-                platforms: loaded_on.map(|it| (&it.platform).into()).into_iter().collect(),
-                is_loaded: held.is_loaded,
-                worker: worker.unwrap_or_default(),
-                ..v1::ResolveResponse::default()
-            };
-            found.push(((held.index, is_workers_word), answer));
+    let pinned = image.digest();
+    for Holder { node, image: held } in holders {
+        let Some(node) = snapshot.node(&node) else { continue };
+        let is_workers_word = pinned.is_none() && !node.is_manager();
+        if !is_gone && (!held.is_loaded || is_workers_word && !trusts_workers) {
+            continue;
         }
+        let loaded_on = held.is_loaded.then_some(&node.description);
+        let worker = is_workers_word.then(|| node.reference(snapshot.nodes().map(|it| &**it)));
+        let answer = v1::ResolveResponse {
+            digest: pinned.map_or(held.digest, str::to_owned),
+            platforms: loaded_on.map(|it| (&it.platform).into()).into_iter().collect(),
+            is_loaded: held.is_loaded,
+            worker: worker.unwrap_or_default(),
+            ..v1::ResolveResponse::default()
+        };
+        found.push((is_workers_word, answer));
     }
     found.into_iter().min_by_key(|(order, _)| *order).map(|(_, answer)| answer)
 }
@@ -167,28 +152,6 @@ async fn last_name(runtime: &Runtime, reference: &str) -> Option<(Image, String)
     (image.repo_digest.is_none() && repository != NAMELESS && !stays).then_some((image, pinned))
 }
 
-/// The names that nodes may have for an image: its own, then the builds that services `used` under its
-/// tag, the newest version first. A node that pulled an image for a service only has its digest.
-fn names<'a>(image: &ImageRef, used: impl Iterator<Item = (u64, &'a str)>) -> Vec<String> {
-    let repository = |it: &ImageRef| [it.domain(), it.path()].map(str::to_owned);
-    let build = |(version, used): (u64, &str)| {
-        let used: ImageRef = used.parse().ok()?;
-        let is_same = repository(&used) == repository(image) && used.tag() == image.tag();
-        (is_same && used.digest().is_some()).then(|| (Reverse(version), used.canonical()))
-    };
-    let mut builds: Vec<_> = used.filter_map(build).collect();
-    builds.sort();
-    let mut names = vec![image.canonical()];
-    // Another build must not stand in for a digest.
-    builds.retain(|_| image.digest().is_none());
-    for (_, name) in builds {
-        if !names.contains(&name) && names.len() < MAX_NAMES {
-            names.push(name);
-        }
-    }
-    names
-}
-
 /// Which of these images this node has. Without references: the digests of all of its loaded images.
 pub(crate) async fn here(
     runtime: &Runtime,
@@ -215,23 +178,5 @@ mod tests {
         for (name, is_local) in [("web:1", true), ("ann/web", false), ("r.io/library/web", false)] {
             assert_eq!(is_local_name(&name.parse().unwrap()), is_local, "{name}");
         }
-    }
-
-    #[test]
-    fn lookup_includes_tag_and_digests_of_services() {
-        let [old, new, other] = ["1", "2", "3"].map(|it| format!("sha256:{}", it.repeat(64)));
-        let used = [
-            (3, format!("web:1@{old}")),
-            (7, format!("web:1@{new}")),
-            (5, format!("web:1@{new}")),
-            (8, format!("web:2@{other}")),
-            (8, format!("api:1@{other}")),
-            (9, "web:1".to_owned()),
-        ];
-
-        let names = names(&"web:1".parse().unwrap(), used.iter().map(|(at, it)| (*at, &**it)));
-
-        let web = "docker.io/library/web:1";
-        assert_eq!(names, [web.to_owned(), format!("{web}@{new}"), format!("{web}@{old}")]);
     }
 }

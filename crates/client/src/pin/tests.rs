@@ -108,3 +108,35 @@ fn messages_match_docker() {
         assert_eq!(text.parse(), expected);
     }
 }
+
+#[test]
+fn failed_lookup_takes_only_the_own_digest_or_a_build_of_the_own_stack() {
+    let service = |name: &str, image: &str| {
+        let (mut spec, stack) = (spec(image, image), name.split_once('_').unwrap_or_default().0);
+        name.clone_into(&mut spec.annotations.name);
+        spec.annotations.labels.insert(swarm_types::spec::NAMESPACE_LABEL.into(), stack.into());
+        swarm_types::labels::derive(&mut spec);
+        spec
+    };
+    let [mut built, mut loose, pulled] =
+        ["blog_app", "app", "shop_app"].map(|name| service(name, &format!("web:1@{DIGEST}")));
+    for spec in [&mut built, &mut loose] {
+        container(spec).unwrap().labels.insert(BUILD_LABEL.to_owned(), DIGEST.to_owned());
+    }
+    for (name, image, privileged, expected) in [
+        ("shop_app", "web:1", false, Some("shop_app")),
+        ("shop_app", "web:2", false, None),
+        ("shop_app", "web:1", true, None),
+        ("shop_new", "web:1", false, None),
+        ("blog_new", "web:1", false, Some("blog_app")),
+        ("blog_new", "web:1", true, None),
+        ("new", "web:1", false, None),
+    ] {
+        let mut spec = service(name, image);
+        container(&mut spec).unwrap().privileged = privileged;
+
+        let source = digest_source(&spec, &[&built, &loose, &pulled]);
+
+        assert_eq!(source.map(|it| &*it.annotations.name), expected, "{name} {image} {privileged}");
+    }
+}

@@ -88,7 +88,10 @@ pub(crate) async fn update(
             if !names_replicas {
                 spec.keep_scale(&service.spec);
             }
-            api.client.update_service(&service, &spec).await?
+            let warning = api.client.keep_digest(&mut spec, &service.spec).await;
+            let mut changed = api.client.update_service(&service, &spec).await?;
+            changed.warnings.extend(warning);
+            changed
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };

@@ -70,18 +70,18 @@ fn an_update_to_a_tag_that_was_pushed_again_runs_the_new_build() {
     let _ = runs(&node, "1");
     assert_eq!(inspect(&node, IMAGE), format!("{name}@{first}"));
 
-    // The registry has lost the tag, but the node still has the builds that ran under it.
+    // The registry has lost the tag, so the service keeps its digest.
     let tags = dir.join("images/docker/registry/v2/repositories/app/_manifests/tags");
     std::fs::remove_dir_all(tags).unwrap();
     let updated = node.swarm(&["service", "update", "-d", "--image", &name, "app"]);
-    assert!(updated.ok() == "app" && updated.stderr.is_empty(), "{updated}");
-    assert_eq!(inspect(&node, IMAGE), format!("{name}@{second}"));
+    assert!(updated.ok() == "app" && updated.stderr.contains("present digest"), "{updated}");
+    assert_eq!(inspect(&node, IMAGE), format!("{name}@{first}"));
 
     // Without the registry the change is made all the same.
     drop(registry);
-    let alone = node.swarm(&["service", "update", "-d", "--image", &name, "app"]);
     let quiet =
         node.swarm(&["service", "update", "-d", "--no-resolve-image", "--image", &name, "app"]);
+    let alone = node.swarm(&["service", "update", "-d", "--image", &name, "app"]);
     let warning = format!("image {name} could not be accessed on a registry to record its digest");
     assert!(alone.ok() == "app" && alone.stderr.contains(&warning), "{alone}");
     assert!(quiet.ok() == "app" && quiet.stderr.is_empty(), "{quiet}");

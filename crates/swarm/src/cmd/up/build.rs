@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
-use swarm_client::{BUILD_LABEL, Client, Consistency, Image};
+use swarm_client::{BUILD_LABEL, Client, Image};
 use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
 use swarm_types::host_access::service_host_access;
 use swarm_types::image::ImageRef;
@@ -105,15 +105,21 @@ pub(super) async fn mark(
     if builds.is_empty() {
         return Ok(());
     }
-    let rows = client.services(Consistency::Linearizable).await?.value;
+    let rows = client.stack_services(&stack.name).await?;
     let images = client.images().await?;
     for service in &mut stack.services {
         let Some(build) = builds.iter().find(|it| it.image == service.spec.image()) else {
             continue;
         };
+        let name = &service.spec.annotations.name;
+        let own = rows.iter().find(|row| row.service.spec.annotations.name == *name);
+        // A new sidecar has the host access of its primary.
+        let others = rows.iter().filter(|_| own.is_none() && service.spec.task.primary().is_none());
         let pinned = match &untagged {
             Some(built) => built.get(&build.image).map(String::as_str),
-            None => rows.iter().find_map(|row| kept_build(service, &row.service.spec)),
+            None => {
+                own.into_iter().chain(others).find_map(|row| kept_build(service, &row.service.spec))
+            }
         };
         // The node that has the tag may be gone, or this command may reach another manager.
         let deployed = || rows.iter().find_map(|row| deployed_build(service, &row.service.spec));
@@ -141,11 +147,10 @@ pub(super) async fn mark(
 }
 
 /// The digest of the build without a tag that `service` takes over from `stored`. A deployer made that
-/// build, so it goes to no other service, and to none with host access.
+/// build, so it goes to no service with host access.
 fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
     // The image of an admin's build has a digest too, but its label has only the tag.
-    if stored.annotations.name != service.spec.annotations.name
-        || !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
+    if !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
         || service.networks.iter().any(|it| it.network == "host")
         || !service_host_access(&service.spec).is_empty()
     {
