@@ -11,13 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_proto::{field, v1};
 use swarm_types::{TaskId, TaskStatus};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of statuses in one report.
 const MAX_STATUSES_PER_REPORT: usize = 250;
-/// Maximum length of a text in a status, in bytes. Managers refuse reports above 1 MiB.
+/// A report ends with the status that exceeds this size. Managers refuse reports above 1 MiB.
+const FULL_REPORT_BYTES: usize = 512 << 10;
+/// Maximum length of a text in a status, in bytes.
 const MAX_STATUS_TEXT_BYTES: usize = 1024;
 /// Time between two reported recoveries of a task whose health keeps flapping.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -152,8 +155,14 @@ impl Reporter {
     fn pending(&self) -> Batch {
         let (latest, now) = (self.latest(), Instant::now());
         let unsent = latest.iter().filter(|(_, it)| !it.is_sent && it.due <= now);
+        let mut bytes = 0;
         unsent
             .take(MAX_STATUSES_PER_REPORT)
+            .take_while(|(_, it)| {
+                let fits = bytes < FULL_REPORT_BYTES;
+                bytes += field::put_message(&v1::TaskStatus::from(&it.status)).len();
+                fits
+            })
             .map(|(task, retained)| (*task, retained.status.clone()))
             .collect()
     }
@@ -190,6 +199,19 @@ mod tests {
         reporter.acknowledge(&sent);
 
         assert_eq!(unsent(&reporter), [(task, status(TaskState::Failed))]);
+    }
+
+    #[test]
+    fn statuses_with_many_ports_are_split_into_reports_that_managers_accept() {
+        let (reporter, mut ids) = (Reporter::default(), IdSource::seeded(1));
+        let large =
+            TaskStatus { ports: vec![Default::default(); 5000], ..status(TaskState::Running) };
+        (0..MAX_STATUSES_PER_REPORT).for_each(|_| reporter.observe(ids.draw(), large.clone()));
+
+        let bytes =
+            unsent(&reporter).len() * field::put_message(&v1::TaskStatus::from(&large)).len();
+
+        assert!((1..1 << 20).contains(&bytes), "{bytes}");
     }
 
     #[test]

@@ -119,8 +119,8 @@ pub use watch::{Events, ObjectEvent};
 
 /// How long a call may take.
 const CALL_DEADLINE: Duration = Duration::from_secs(30);
-/// Largest accepted answer in bytes. A list of 100,000 tasks is smaller.
-const MAX_ANSWER: usize = 256 << 20;
+/// A list has the objects of all stacks, so with any limit one stack could block `ls` and `rm` for all.
+const MAX_ANSWER: usize = usize::MAX;
 
 /// Required freshness of an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -76,7 +76,7 @@ impl From<v1::LocalVolume> for LocalVolume {
 
 impl Client {
     fn volume_store(&self) -> VolumesClient<tonic::transport::Channel> {
-        VolumesClient::new(self.channel.clone())
+        VolumesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
     /// Creates a volume. If a volume with that name and driver exists, returns it. An empty name is

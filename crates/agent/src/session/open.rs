@@ -14,8 +14,9 @@ use crate::assignment::AppliedIndex;
 
 /// How long a manager may take to open the session. The leader has to commit it.
 const OPEN_DEADLINE: Duration = Duration::from_secs(3);
-/// Largest message of a manager; a COMPLETE assignment of thousands of tasks is one message.
-const MESSAGE_LIMIT: usize = 64 << 20;
+/// A COMPLETE assignment has the tasks of all stacks, so with any limit one stack could block the others. The
+/// manager is trusted, and has the same data in its memory.
+const MESSAGE_LIMIT: usize = usize::MAX;
 /// Bounds for the heartbeat period that a manager sets.
 const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
 

@@ -151,6 +151,22 @@ async fn assignments_are_carried_out_and_reported() {
 }
 
 #[tokio::test]
+async fn task_starts_beside_an_unreadable_item_of_70_mib() {
+    let (web, api) = (plain(1), plain(2));
+    let manager = Manager::start(&[&web]).await;
+    let agent = Agent::start(&[&manager]);
+    manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
+    let mut large = message(Kind::Incremental, 11, ("1", "2"), std::slice::from_ref(&api));
+    large.templates.push(Default::default());
+    large.templates[0].service_annotations.get_or_insert_default().name = "x".repeat(70 << 20);
+
+    manager.send(large).await;
+
+    manager.until(|recorded| recorded.reports.contains(&(api.id, TaskState::Running))).await;
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn stop_notice_names_host_or_daemon() {
     let web = plain(1);
     let manager = Manager::start(&[&web]).await;
