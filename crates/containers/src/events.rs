@@ -7,8 +7,8 @@ use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::broadcast::error::RecvError;
 use tonic::{Request, Response, Status};
 
-use crate::tasks::permits::PermitsByRole;
-use crate::tasks::{Answers, permit};
+use crate::tasks::Answers;
+use crate::tasks::permits::Permits;
 use crate::{LocalNode, Membership};
 
 /// Characters of a program's name that events show.
@@ -18,7 +18,7 @@ const MAX_EXEC_ID: usize = 64;
 
 /// The events of the node.
 #[derive(Debug)]
-pub(crate) struct Events(pub(crate) LocalNode, pub(crate) PermitsByRole);
+pub(crate) struct Events(pub(crate) LocalNode, pub(crate) Permits);
 
 impl events_server::Events for Events {
     type ListStream = Answers<v1::ListLocalEventsResponse>;
@@ -27,7 +27,7 @@ impl events_server::Events for Events {
         &self,
         request: Request<v1::ListLocalEventsRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
-        let permit = permit(&self.1.of(&request).readers, "readers")?;
+        let permit = self.1.take(&request)?;
         let v1::ListLocalEventsRequest { since_ns, follow } = request.into_inner();
         let (mut events, mut later) = self.0.runtime.events().subscribe(since_ns.map(Timestamp));
         Ok(Response::new(self.0.answer(|sender| async move {

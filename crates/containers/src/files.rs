@@ -1,7 +1,6 @@
 //! `Files`: the files of the node's containers, and images of them, over the runtime.
 
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,12 +13,11 @@ use swarm_proto::v1::{self, files_server};
 use swarm_runtime::{Change, Commit, Error, FileArchive, FileStat, Unpacking};
 use swarm_types::TaskId;
 use swarm_types::text::with_causes;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::tasks::permit;
+use crate::tasks::permits::Permits;
 use crate::{LocalNode, nanos};
 
 /// How long the next piece of a tar may take to come.
@@ -32,12 +30,12 @@ const MAX_CONCURRENT_COPIES: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Files {
     local: LocalNode,
-    copies: Arc<Semaphore>,
+    copies: Permits,
 }
 
 impl Files {
     pub(crate) fn new(local: LocalNode) -> Self {
-        Self { local, copies: Arc::new(Semaphore::new(MAX_CONCURRENT_COPIES)) }
+        Self { local, copies: Permits::new(MAX_CONCURRENT_COPIES, "copies") }
     }
 }
 
@@ -58,9 +56,9 @@ impl files_server::Files for Files {
         &self,
         request: Request<v1::ReadFilesRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
+        let permit = self.copies.take(&request)?;
         let v1::ReadFilesRequest { container, path } = request.into_inner();
         let (id, runtime) = (id(&container)?, &self.local.runtime);
-        let permit = permit(&self.copies, "copies")?;
         let read = match &path {
             Some(path) => {
                 let read = runtime.read_files(id.as_str(), path).await;
@@ -86,6 +84,7 @@ impl files_server::Files for Files {
         &self,
         request: Request<Streaming<v1::WriteFilesRequest>>,
     ) -> Result<Response<v1::WriteFilesResponse>, Status> {
+        let _permit = self.copies.take(&request)?;
         let mut parts = request.into_inner();
         let first = timeout(PIECE_DEADLINE, parts.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no header came"))??;
@@ -94,7 +93,6 @@ impl files_server::Files for Files {
         };
         let Header { container, path, keep_kinds, for_user } = header;
         let id = id(&container)?;
-        let _permit = permit(&self.copies, "copies")?;
         Audit::local("WriteFiles", &id.to_hex())
             .end(async {
                 let tar = tokio_stream::StreamExt::timeout(parts, PIECE_DEADLINE).map(chunk);
@@ -113,8 +111,8 @@ impl files_server::Files for Files {
         request: Request<v1::FileChangesRequest>,
     ) -> Result<Response<v1::FileChangesResponse>, Status> {
         use v1::file_change::Kind;
+        let _permit = self.copies.take(&request)?;
         let id = id(&request.into_inner().container)?;
-        let _permit = permit(&self.copies, "copies")?;
         let changes = self.local.runtime.file_changes(id.as_str()).await;
         let converted = changes.map_err(|error| refused(&error))?.into_iter().map(|it| {
             let kind = match it.change {
@@ -131,8 +129,8 @@ impl files_server::Files for Files {
         &self,
         request: Request<v1::ContainerSizeRequest>,
     ) -> Result<Response<v1::ContainerSizeResponse>, Status> {
+        let _permit = self.copies.take(&request)?;
         let id = id(&request.into_inner().container)?;
-        let _permit = permit(&self.copies, "copies")?;
         let size = self.local.runtime.container_size(id.as_str()).await;
         let size = size.map_err(|error| refused(&error))?;
         let (written_bytes, image_bytes) = (size.written, size.image);

@@ -37,10 +37,11 @@ impl Images for Store {
         &self,
         request: Request<Streaming<v1::LoadRequest>>,
     ) -> Result<Response<v1::LoadResponse>, Status> {
+        let owner = crate::tasks::permits::owner(&request);
         let mut parts = request.into_inner();
         let header = header(&mut parts).await?;
         let mut audit = Audit::local("LoadImages", &header.name);
-        let loaded = load(&self.0.runtime, &header, parts).await;
+        let loaded = load(&self.0.runtime, &header, parts, &owner).await;
         if let Ok(loaded) = &loaded {
             let names: Vec<&str> = loaded.images.iter().map(|image| image.name.as_str()).collect();
             audit.name(&names.join(", "));

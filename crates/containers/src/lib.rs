@@ -43,7 +43,7 @@ use crate::files::Files;
 pub use crate::host_check::HostCheck;
 use crate::images::Store;
 pub use crate::membership::{Member, Membership};
-use crate::tasks::permits::PermitsByRole;
+use crate::tasks::permits::Permits;
 pub use crate::tasks::usage::UsageHistory;
 use crate::tasks::{Callers, Tasks};
 use crate::volumes::Volumes;
@@ -95,11 +95,12 @@ impl LocalNode {
     /// Adds the services for users of the node's socket.
     #[must_use]
     pub fn add_services(&self, to: Routes) -> Routes {
+        let readers = Permits::new(tasks::MAX_CONCURRENT_READERS, "readers");
         let images = ImagesServer::new(Store(self.clone())).max_decoding_message_size(MAX_REQUEST);
         to.add_service(images)
             .add_service(TasksServer::new(Tasks::new(self.clone(), Callers::Users)))
             .add_service(VolumesServer::new(Volumes(self.clone())))
-            .add_service(EventsServer::new(Events(self.clone(), PermitsByRole::default())))
+            .add_service(EventsServer::new(Events(self.clone(), readers)))
             .add_service(FilesServer::new(Files::new(self.clone())))
             .add_service(AttachmentsServer::new(ContainerAttachments(self.clone())))
     }

@@ -49,6 +49,7 @@ mod lease;
 mod locks;
 mod logs;
 mod options;
+mod pool;
 mod purge;
 mod reference;
 mod registry;
@@ -85,6 +86,7 @@ pub use logs::{
     Follow, JOURNAL, LogLine, LogPosition, LogQuery, LogReader, LogStream, Streams, write_logs,
 };
 pub use options::Options;
+pub use pool::{Permit, Pool};
 pub use purge::{Purged, containerd_version};
 pub use reference::full_name;
 pub use registry::{Auth, RegistryError};

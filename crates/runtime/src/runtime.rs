@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
 use futures::future::BoxFuture;
-use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 
 use crate::clients::Clients;
 use crate::error::Tolerate;
@@ -12,7 +12,7 @@ use crate::image::shared::Shared;
 use crate::locks::Locks;
 use crate::rpc::{Link, RPC_TIMEOUT, rpc};
 use crate::volumes::counters::Activity;
-use crate::{Error, Events, Options};
+use crate::{Error, Events, Options, Pool};
 
 /// The blocking pool has 512 threads, and starts and removals need some of them.
 const MAX_WALKS: usize = 16;
@@ -25,9 +25,9 @@ pub struct Runtime {
     pub(crate) link: Link,
     pub(crate) options: Arc<Options>,
     /// A permit per container that is being started.
-    pub(crate) starts: Arc<Semaphore>,
+    pub(crate) starts: Arc<Pool>,
     /// A permit per thread that walks the files of a container or of volumes for a caller.
-    pub(crate) walks: Arc<Semaphore>,
+    pub(crate) walks: Arc<Pool>,
     /// Receives the id of each container whose process has started.
     pub(crate) started: broadcast::Sender<String>,
     /// Containers that are started or removed, by id.
@@ -77,12 +77,13 @@ impl Runtime {
             let version = rpc("version", RPC_TIMEOUT, link.version().version(())).await?.version;
             let images = Shared::new(&link, &options).await?;
             let starts = options.max_concurrent_starts.map(|it| usize::from(it.get()));
-            let starts = Arc::new(Semaphore::new(starts.unwrap_or_else(starts_at_once)));
+            let starts = starts.unwrap_or_else(starts_at_once);
+            let starts = Arc::new(Pool::new(starts, (starts * 3 / 4).max(1)));
             Ok(Self {
                 link,
                 options: Arc::new(options),
                 starts,
-                walks: Arc::new(Semaphore::new(MAX_WALKS)),
+                walks: Arc::new(Pool::new(MAX_WALKS, MAX_WALKS / 4)),
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
                 images,

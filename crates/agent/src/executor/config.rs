@@ -74,6 +74,7 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
     Ok(ContainerConfig {
         id: task.id.to_string(),
         name: task.name(),
+        stack: task.template.service_annotations.stack().to_owned(),
         image: spec.image.clone(),
         command: spec.command.clone(),
         drops_entrypoint: spec.drops_entrypoint(),

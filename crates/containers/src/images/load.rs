@@ -18,6 +18,7 @@ pub(super) async fn load(
     runtime: &Runtime,
     header: &v1::load_request::Header,
     parts: Streaming<v1::LoadRequest>,
+    owner: &str,
 ) -> Result<v1::LoadResponse, Status> {
     let omitted = header.omitted.iter().cloned().map(|it| OmittedMember {
         path: it.path,
@@ -32,7 +33,7 @@ pub(super) async fn load(
     let name = Some(header.name.as_str()).filter(|name| !name.is_empty());
     let images = match &header.import {
         Some(wanted) => runtime.import(archive, import(name, wanted)?).await,
-        None if header.by_digest => runtime.load_by_digest(archive, name).await,
+        None if header.by_digest => runtime.load_by_digest(archive, name, owner).await,
         None => runtime.load(archive, name).await,
     };
     let images = images.map_err(|error| refused(&error))?;

@@ -21,17 +21,16 @@ mod volume_data;
 use std::collections::BTreeMap;
 use std::io;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_manager::{Audit, CALL_WINDOW, MAX_CALLS};
 use swarm_proto::v1::tasks_server;
 use swarm_proto::{field, v1};
-use swarm_runtime::{Error, Signal, UnknownSignal};
+use swarm_runtime::{Error, Permit, Signal, UnknownSignal};
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{NodeId, TaskId};
 use tokio::io::DuplexStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
@@ -39,7 +38,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::events::ExecEvents;
 use crate::{LocalNode, cluster_images, volumes};
-use permits::{Permits, PermitsByRole};
+use permits::Permits;
 use remote::Remote;
 use remote_logs::{Left, RemoteLogs};
 use samples::{Cluster, Samples};
@@ -47,7 +46,7 @@ use samples::{Cluster, Samples};
 /// Commands that users may run at once on a node.
 const MAX_CONCURRENT_EXECS: usize = 64;
 /// Calls at once that read logs or stats.
-const MAX_CONCURRENT_READERS: usize = 256;
+pub(crate) const MAX_CONCURRENT_READERS: usize = 256;
 // The window of a connection is sized for this many calls.
 const _: () = assert!(MAX_CONCURRENT_EXECS + MAX_CONCURRENT_READERS <= MAX_CALLS as usize);
 /// Most tasks of one request.
@@ -80,7 +79,8 @@ struct TasksByNode {
 pub(crate) struct Tasks {
     local: LocalNode,
     callers: Callers,
-    permits: PermitsByRole,
+    execs: Permits,
+    readers: Permits,
 }
 
 pub(crate) type Answers<T> = ReceiverStream<Result<T, Status>>;
@@ -117,7 +117,8 @@ impl LocalNode {
 
 impl Tasks {
     pub(crate) fn new(local: LocalNode, callers: Callers) -> Self {
-        Self { local, callers, permits: PermitsByRole::default() }
+        let execs = Permits::new(MAX_CONCURRENT_EXECS, "commands");
+        Self { local, callers, execs, readers: Permits::new(MAX_CONCURRENT_READERS, "readers") }
     }
 
     /// Writes a call to the audit log of the node on which the user made it.
@@ -131,13 +132,12 @@ impl Tasks {
     /// Answers a call that runs tar or restic. It counts as a command.
     fn copy<T: Send + 'static, F>(
         &self,
-        permits: &Permits,
+        permit: Permit,
         work: impl FnOnce(LocalNode, Sender<T>) -> F,
     ) -> Result<Response<Answers<T>>, Status>
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let permit = permit(&permits.execs, "commands")?;
         Ok(Response::new(self.local.answer(|sender| {
             let work = work(self.local.clone(), sender);
             async move {
@@ -219,7 +219,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::LogsRequest>,
     ) -> Result<Response<Self::LogsStream>, Status> {
-        let permit = permit(&self.permits.of(&request).readers, "readers")?;
+        let permit = self.readers.take(&request)?;
         let request = request.into_inner();
         let (query, after) = (logs::query(&request)?, logs::places(&request)?);
         let places = self.places(&request.tasks).await?;
@@ -244,7 +244,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let permit = permit(&self.permits.of(&request).execs, "commands")?;
+        let permit = self.execs.take(&request)?;
         let mut requests = request.into_inner();
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
@@ -296,7 +296,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::StatsRequest>,
     ) -> Result<Response<Self::StatsStream>, Status> {
-        let permit = permit(&self.permits.of(&request).readers, "readers")?;
+        let permit = self.readers.take(&request)?;
         let request = request.into_inner();
         let follow = request.follow;
         let cluster = if request.tasks.is_empty() { self.cluster().await? } else { None };
@@ -380,7 +380,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::CheckNodeRequest>,
     ) -> Result<Response<v1::CheckNodeResponse>, Status> {
-        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
+        let _permit = self.readers.take(&request)?;
         let request = request.into_inner();
         match self.other_node(&request.node).await? {
             Some(node) => Remote::find(&self.local, node).await?.check(request).await,
@@ -392,7 +392,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListNodeVolumesRequest>,
     ) -> Result<Response<v1::ListLocalVolumesResponse>, Status> {
-        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
+        let _permit = self.readers.take(&request)?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             return Remote::find(&self.local, node).await?.list_volumes(request).await;
@@ -410,11 +410,11 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ExportVolumeRequest>,
     ) -> Result<Response<Self::ExportVolumeStream>, Status> {
-        let permits = self.permits.of(&request);
+        let permit = self.execs.take(&request)?;
         let request = request.into_inner();
         let node = self.other_node(&request.node).await?;
         self.audit("ExportVolume", &request.name.escape_debug());
-        self.copy(permits, |local, sender| volume_data::export(local, node, request, sender))
+        self.copy(permit, |local, sender| volume_data::export(local, node, request, sender))
     }
 
     type ImportVolumeStream = Answers<v1::ImportVolumeResponse>;
@@ -423,14 +423,12 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ImportVolumeRequest>>,
     ) -> Result<Response<Self::ImportVolumeStream>, Status> {
-        let permits = self.permits.of(&request);
+        let permit = self.execs.take(&request)?;
         let mut parts = request.into_inner();
         let header = volume_data::header(&mut parts).await?;
         let node = self.other_node(&header.node).await?;
         self.audit("ImportVolume", &header.name);
-        self.copy(permits, |local, sender| {
-            volume_data::import(local, node, (header, parts), sender)
-        })
+        self.copy(permit, |local, sender| volume_data::import(local, node, (header, parts), sender))
     }
 
     type ListSnapshotsStream = Answers<v1::ListSnapshotsResponse>;
@@ -439,22 +437,20 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::ListSnapshotsRequest>,
     ) -> Result<Response<Self::ListSnapshotsStream>, Status> {
-        let permits = self.permits.of(&request);
+        let permit = self.execs.take(&request)?;
         let mut request = request.into_inner();
         if self.callers == Callers::Users {
             volume_data::add_repository(&self.local, &mut request).await?;
         }
         let node = self.other_node(&request.node).await?;
-        self.copy(permits, |local, sender| {
-            volume_data::list_snapshots(local, node, request, sender)
-        })
+        self.copy(permit, |local, sender| volume_data::list_snapshots(local, node, request, sender))
     }
 
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveNodeVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        let _permit = permit(&self.permits.of(&request).readers, "readers")?;
+        let _permit = self.readers.take(&request)?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
             self.audit("RemoveVolume", &format_args!("{} on node {node}", request.name));
@@ -488,12 +484,6 @@ pub(crate) fn serve(local: &LocalNode, connections: mpsc::Receiver<DuplexStream>
             tracing::error!(%error, "managers cannot call this node");
         }
     });
-}
-
-/// Leave for one more call, or a refusal.
-pub(crate) fn permit(of: &Arc<Semaphore>, what: &str) -> Result<OwnedSemaphorePermit, Status> {
-    let permit = of.clone().try_acquire_owned();
-    permit.map_err(|_| Status::resource_exhausted(format!("too many {what} run here already")))
 }
 
 fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {

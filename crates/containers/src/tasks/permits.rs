@@ -1,66 +1,70 @@
-//! Bounds on the commands and readers of a node.
+//! Bounds on the commands, readers and copies of a node.
 
 use std::sync::Arc;
 
 use swarm_access::Caller;
-use tokio::sync::Semaphore;
-use tonic::Request;
+use swarm_runtime::{Permit, Pool};
+use swarm_types::{Role, Stacks};
+use tonic::{Request, Status};
 
-use super::{MAX_CONCURRENT_EXECS, MAX_CONCURRENT_READERS};
-
-/// Viewers and deployers have their own permits, so that they cannot lock admins out.
-#[derive(Debug, Default)]
-pub(crate) struct PermitsByRole {
-    of_admins: Permits,
-    of_others: Permits,
+/// The calls of one kind that may still begin.
+#[derive(Debug)]
+pub(crate) struct Permits {
+    what: &'static str,
+    of_admins: Pool,
+    /// Of the viewers of all stacks. A log collector reads every container of its node.
+    of_monitors: Pool,
+    of_others: Pool,
 }
 
-impl PermitsByRole {
-    pub(crate) fn of<T>(&self, request: &Request<T>) -> &Permits {
-        match request.extensions().get::<Arc<Caller>>() {
-            Some(caller) if !caller.is_admin() => &self.of_others,
-            _ => &self.of_admins,
-        }
+impl Permits {
+    /// `what` names the calls in a refusal.
+    pub(crate) fn new(total: usize, what: &'static str) -> Self {
+        let [of_admins, of_monitors, of_others] =
+            [total, total, total / 4].map(|share| Pool::new(total, share));
+        Self { what, of_admins, of_monitors, of_others }
+    }
+
+    pub(crate) fn take<T>(&self, request: &Request<T>) -> Result<Permit, Status> {
+        let caller = request.extensions().get::<Arc<Caller>>();
+        let pool = match caller.map(|it| (it.rights.role, &it.rights.stacks)) {
+            None | Some((Role::Admin, _)) => &self.of_admins,
+            Some((Role::Viewer, Stacks::All)) => &self.of_monitors,
+            Some(_) => &self.of_others,
+        };
+        let full =
+            || Status::resource_exhausted(format!("too many {} run here already", self.what));
+        pool.try_acquire(&owner(request)).ok_or_else(full)
     }
 }
 
-/// The calls that may still begin.
-#[derive(Debug)]
-pub(crate) struct Permits {
-    pub(crate) execs: Arc<Semaphore>,
-    pub(crate) readers: Arc<Semaphore>,
-}
-
-impl Default for Permits {
-    fn default() -> Self {
-        Self {
-            execs: Arc::new(Semaphore::new(MAX_CONCURRENT_EXECS)),
-            readers: Arc::new(Semaphore::new(MAX_CONCURRENT_READERS)),
-        }
+/// Whose share a call uses. Callers with the same stacks have one, so more containers get no more permits.
+pub(crate) fn owner<T>(request: &Request<T>) -> String {
+    let Some(caller) = request.extensions().get::<Arc<Caller>>() else { return String::new() };
+    match &caller.rights.stacks {
+        Stacks::All => caller.to_string(),
+        Stacks::Only(stacks) => Vec::from_iter(stacks.iter().map(String::as_str)).join(","),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::Role;
-
     use super::*;
-    use crate::tasks::permit;
 
     #[test]
-    fn deployer_with_all_its_commands_running_does_not_lock_admins_out() {
-        let permits = PermitsByRole::default();
-        let exec = |role| {
+    fn deployer_at_its_limit_locks_out_neither_other_stacks_nor_admins() {
+        let permits = Permits::new(8, "commands");
+        let take_all = |role, stack: &str| {
             let (mut caller, mut request) = (Caller::local_admin(), Request::new(()));
-            caller.rights.role = role;
+            (caller.rights.role, caller.rights.stacks) =
+                (role, Stacks::Only([stack.into()].into()));
             request.extensions_mut().insert(Arc::new(caller));
-            permit(&permits.of(&request).execs, "commands")
+            Vec::from_iter(std::iter::from_fn(|| permits.take(&request).ok()))
         };
 
-        let _running: Vec<_> =
-            (0..MAX_CONCURRENT_EXECS).map(|_| exec(Role::Deployer).unwrap()).collect();
+        let held = ["a", "a", "b", "c", "d", "e"].map(|stack| take_all(Role::Deployer, stack));
 
-        assert!(exec(Role::Deployer).is_err());
-        assert!(exec(Role::Admin).is_ok());
+        assert_eq!(held.each_ref().map(Vec::len), [2, 0, 2, 2, 2, 0]);
+        assert_eq!(take_all(Role::Admin, "").len(), 8);
     }
 }

@@ -56,8 +56,8 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 async fn lead(leader: Leader<'_>) {
     let mut running = FuturesUnordered::new();
-    // For each host name with a running step, whether that step is an order.
-    let mut in_flight = BTreeMap::<String, bool>::new();
+    // For each host name with a running step, whether that step is an order, and its stack.
+    let mut in_flight = BTreeMap::<String, (bool, String)>::new();
     loop {
         let (snapshot, watch) = leader.core.raft.watch();
         let now = Timestamp::now();
@@ -68,11 +68,13 @@ async fn lead(leader: Leader<'_>) {
                 continue;
             }
             for (host, step) in schedule::steps(&snapshot, now) {
-                let is_order = step.is_order();
                 if let Step::Wait(at) = step {
                     wake_at = at.map_or(wake_at, |at| at.min(wake_at));
-                } else if has_capacity(&in_flight, &host, is_order) {
-                    in_flight.insert(host.clone(), is_order);
+                    continue;
+                }
+                let kind = (step.is_order(), stack_of(&snapshot, &host).unwrap_or_default());
+                if has_capacity(&in_flight, &host, &kind) {
+                    in_flight.insert(host.clone(), kind);
                     let work = leader.start(&snapshot, cluster, &host, step);
                     running.push(work.map(move |()| host));
                 }
@@ -90,9 +92,21 @@ async fn lead(leader: Leader<'_>) {
     }
 }
 
-fn has_capacity(in_flight: &BTreeMap<String, bool>, host: &str, is_order: bool) -> bool {
+fn stack_of(snapshot: &Snapshot, host: &str) -> Option<String> {
+    let host = host.parse().ok()?;
+    let (service, _) = snapshot.routes_of(&host).next()?;
+    Some(service.spec.annotations.stack().to_owned())
+}
+
+/// One stack gets half of the capacity, because its host names can make orders slow.
+fn has_capacity(
+    in_flight: &BTreeMap<String, (bool, String)>,
+    host: &str,
+    kind: &(bool, String),
+) -> bool {
     !in_flight.contains_key(host)
-        && in_flight.values().filter(|it| **it == is_order).count() < MAX_IN_FLIGHT
+        && in_flight.values().filter(|it| it.0 == kind.0).count() < MAX_IN_FLIGHT
+        && in_flight.values().filter(|it| *it == kind).count() < MAX_IN_FLIGHT / 2
 }
 
 async fn next_change(mut watch: Watch) -> Result<(), WatchError> {

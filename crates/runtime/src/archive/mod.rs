@@ -23,7 +23,6 @@ use std::path::PathBuf;
 
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncRead;
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Error;
 use crate::free_space::FreeSpace;
@@ -86,7 +85,7 @@ pub(crate) struct Blob {
 pub(crate) struct Contents {
     pub(crate) bundles: Vec<Bundle>,
     _spool: spool::Spool,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<crate::Permit>,
 }
 
 /// Reads a whole archive. `name` replaces the name of the only image in it. If there are several
@@ -98,7 +97,7 @@ pub(crate) async fn read(
     name: Option<String>,
     dir: &FreeSpace,
     limits: ArchiveLimits,
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<crate::Permit>,
 ) -> Result<Contents, Error> {
     let spool = spool::receive(source, dir, limits).await?;
     let read = tokio::task::spawn_blocking(move || {

@@ -95,6 +95,8 @@ pub struct ContainerConfig {
     pub ipc_of: Option<String>,
     /// Runs [`crate::Options::init`] as process 1. It reaps the orphaned processes of the command.
     pub init: bool,
+    /// The stack whose share of the node's pools it uses; empty without one.
+    pub stack: String,
     /// Allocates a terminal.
     pub tty: bool,
     /// Opens standard input, which [`crate::Runtime::input`] writes to. Without it, reads return the end of

@@ -143,6 +143,7 @@ impl Runtime {
         crate::cdi::add_devices(&mut spec, config, &self.options.cdi_dirs)?;
         let extension = RecordExtension {
             name: config.name.clone(),
+            stack: config.stack.clone(),
             labels: config.labels.clone(),
             stop_signal: stop_signal(config, &process.stop_signal)?.number().to_string(),
             tty: config.tty,

@@ -110,6 +110,8 @@ pub struct ContainerState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct RecordExtension {
     name: String,
+    #[serde(default)]
+    stack: String,
     labels: BTreeMap<String, String>,
     stop_signal: String,
     #[serde(default)]

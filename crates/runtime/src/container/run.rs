@@ -71,9 +71,10 @@ impl Runtime {
             }
             // Mount volumes before taking a start permit: a slow NFS server must not block other
             // starts.
-            self.mount_subpaths(id, &list::extension(&record)).await?;
-            // Never closed. Each of those before is bounded in time, so this wait is.
-            let permit = self.starts.clone().acquire_owned().await;
+            let extension = list::extension(&record);
+            self.mount_subpaths(id, &extension).await?;
+            // Each of those before is bounded in time, so this wait is.
+            let permit = self.starts.acquire(&extension.stack).await;
             let (runtime, id) = (self.clone(), id.to_owned());
             let begun = async move {
                 let _held = (turn, permit);

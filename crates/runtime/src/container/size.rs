@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use containerd_client::services::v1::snapshots::StatSnapshotRequest;
 use futures::future::BoxFuture;
 
-use super::top_layer;
+use super::{list, top_layer};
 use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::volumes::size::measure;
 use crate::{Error, Runtime};
@@ -34,6 +34,7 @@ impl Runtime {
         id: &'a str,
     ) -> BoxFuture<'a, Result<ContainerSize, Error>> {
         Box::pin(async move {
+            let stack = list::extension(&self.container(id).await?).stack;
             let layers = self.layers(id).await?;
             let work = move |_: &Path| {
                 let Some(upper) = layers.written() else { return Ok(0) };
@@ -41,7 +42,8 @@ impl Runtime {
                 let usage = usage.ok_or(Error::TimedOut { call: CALL, waited: MEASURE_TIMEOUT })?;
                 Ok(usage.content.saturating_sub(top_layer::bytes(upper)))
             };
-            let mut size = ContainerSize { written: self.walk(CALL, work).await?, image: 0 };
+            let mut size =
+                ContainerSize { written: self.walk(&stack, CALL, work).await?, image: 0 };
             let mut layer = self.parent_snapshot(id).await?;
             while !layer.is_empty() {
                 let bytes = self.layer_size(&layer).await?.unwrap_or_default();

@@ -21,14 +21,16 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// As [`Self::load`]. [`Error::TimedOut`] when too many such loads run for a minute.
+    /// As [`Self::load`]. [`Error::TimedOut`] when too many such loads, of all or of this `owner`, run for a
+    /// minute.
     pub async fn load_by_digest(
         &self,
         archive: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
+        owner: &str,
     ) -> Result<Vec<Image>, Error> {
-        let permit = self.images.loads_by_digest.clone().acquire_owned();
-        let permit = tokio::time::timeout(QUEUE_TIMEOUT, permit).await.ok().and_then(Result::ok);
+        let permit = self.images.loads_by_digest.acquire(owner);
+        let permit = tokio::time::timeout(QUEUE_TIMEOUT, permit).await.ok();
         let late = Error::TimedOut { call: "a load that waits for others", waited: QUEUE_TIMEOUT };
         let mut contents = self.read_archive(archive, name, Some(permit.ok_or(late)?)).await?;
         name_by_digest(&mut contents.bundles)?;

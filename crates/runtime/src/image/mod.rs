@@ -44,7 +44,7 @@ use containerd_client::services::v1::{GetImageRequest, Image as Record, ListImag
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
-use tokio::sync::{OwnedRwLockReadGuard, OwnedSemaphorePermit};
+use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::archive::{self, Bundle, Contents, Manifest};
 use crate::container::IMAGE;
@@ -146,7 +146,7 @@ impl Runtime {
         &self,
         archive: impl AsyncRead + Send + Unpin,
         name: Option<&str>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<crate::Permit>,
     ) -> Result<Contents, Error> {
         let Options { spool_dir, limits, disk_reserve, .. } = &*self.options;
         let spool = FreeSpace::of(spool_dir, *disk_reserve);

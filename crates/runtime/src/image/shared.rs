@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::Image;
@@ -15,7 +14,7 @@ use crate::archive::ImageDocument;
 use crate::disk_space::DiskSpace;
 use crate::locks::Locks;
 use crate::rpc::Link;
-use crate::{Auth, Error, Options, Platform, RegistryError};
+use crate::{Auth, Error, Options, Platform, Pool, RegistryError};
 
 /// Each load holds a thread of the blocking pool for as long as its sender likes.
 const MAX_LOADS_BY_DIGEST: usize = 8;
@@ -25,7 +24,7 @@ const MAX_LOADS_BY_DIGEST: usize = 8;
 pub(crate) struct Shared {
     /// Images that are pulled, by name, with the last result.
     pub(super) pulls: Arc<Locks<Option<Pulled>>>,
-    /// Blobs that are fetched, by digest.
+    /// Blobs that are fetched, by source and digest.
     pub(super) blobs: Arc<Locks<()>>,
     /// Layers that are unpacked, by the name of their snapshot.
     pub(super) layers: Arc<Locks<()>>,
@@ -34,7 +33,7 @@ pub(crate) struct Shared {
     /// Records, by name: shared while a container is made of one, locked while it changes or goes.
     pub(super) records: Arc<Locks<()>>,
     /// A permit per load by digest.
-    pub(super) loads_by_digest: Arc<Semaphore>,
+    pub(super) loads_by_digest: Arc<Pool>,
     pub(crate) disk: Arc<DiskSpace>,
 }
 
@@ -46,7 +45,7 @@ impl Shared {
             layers: Arc::default(),
             facts: Arc::default(),
             records: Arc::default(),
-            loads_by_digest: Arc::new(Semaphore::new(MAX_LOADS_BY_DIGEST)),
+            loads_by_digest: Arc::new(Pool::new(MAX_LOADS_BY_DIGEST, MAX_LOADS_BY_DIGEST / 4)),
             disk: Arc::new(DiskSpace::find(link, options).await?),
         })
     }

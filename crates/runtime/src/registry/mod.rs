@@ -62,6 +62,7 @@ pub(crate) struct Document {
 #[derive(Debug)]
 pub(crate) struct Remote {
     hosts: Vec<RegistryHost>,
+    pub(crate) domain: String,
     repository: String,
 }
 
@@ -114,7 +115,7 @@ impl Remote {
         let scope = format!("repository:{}:pull", image.path());
         let host = |endpoint| RegistryHost::new(endpoint, image.domain(), &scope, auth);
         let hosts = endpoints.into_iter().map(host).collect::<Result<_, _>>()?;
-        Ok(Self { hosts, repository: image.path().into() })
+        Ok(Self { hosts, domain: image.domain().into(), repository: image.path().into() })
     }
 
     /// The manifest or index of a tag or digest.

@@ -175,10 +175,11 @@ impl Runtime {
     /// it runs on after its caller has hung up.
     pub(crate) async fn walk<T: Send + 'static>(
         &self,
+        owner: &str,
         call: &'static str,
         work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = tokio::time::timeout(IO_TIMEOUT, self.walks.clone().acquire_owned()).await;
+        let permit = tokio::time::timeout(IO_TIMEOUT, self.walks.acquire(owner)).await;
         let permit = permit.map_err(|_| Error::TimedOut { call, waited: IO_TIMEOUT })?;
         self.on_disk(call, move |dir| {
             let _permit = permit;

@@ -30,7 +30,7 @@ impl Runtime {
     ) -> BoxFuture<'_, Result<BTreeMap<String, VolumeSize>, Error>> {
         Box::pin(async move {
             let end = Instant::now() + limit;
-            self.walk("measure volumes", move |dir| {
+            self.walk("all volumes", "measure volumes", move |dir| {
                 let (mut left, mut sizes) = (store::list(dir)?, BTreeMap::new());
                 left.retain(|volume| volume.options.is_empty());
                 // Each volume gets a share of the time. In the second round, large ones get the rest.

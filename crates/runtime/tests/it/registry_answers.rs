@@ -109,3 +109,29 @@ async fn real_mirror_with_a_login_lists_tags_and_serves_them() {
 
     assert_eq!((tags, pulled.digest), (vec!["1".to_owned()], image().digest()));
 }
+
+#[tokio::test]
+async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() {
+    let (world, auth, content) = (World::empty().await, Auth::default(), Content::of(&image()));
+    let (layer, stalls) = (content.largest().0, Arc::new(tokio::sync::Notify::new()));
+    let (good, stalled) = (Mock::good(content.clone()).await, Arc::clone(&stalls));
+    let slow = Mock::start(content, move |request, content| {
+        request.path.ends_with(&layer).then(|| {
+            stalls.notify_one();
+            Reply { cut: Some(1), hang: true, ..content.reply(request) }
+        })
+    })
+    .await;
+    let (slow_name, deadline) = (slow.name(), std::time::Duration::from_secs(25));
+    let second = async {
+        stalled.notified().await;
+        world.runtime.pull(&good.name(), &auth, |_| {}).await
+    };
+
+    let pulled = tokio::select! {
+        ended = world.runtime.pull(&slow_name, &auth, |_| {}) => panic!("{ended:?}"),
+        pulled = tokio::time::timeout(deadline, second) => pulled,
+    };
+
+    assert_eq!(pulled.unwrap().unwrap().digest, image().digest());
+}

@@ -20,11 +20,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
-use swarm_runtime::NewVolume;
+use swarm_runtime::{NewVolume, Pool};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::{OperationId, Volume};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tracing::warn;
@@ -41,7 +41,7 @@ const SESSION_GRACE: Duration = Duration::from_secs(8);
 /// Interval in which a failed adoption or removal of a staging folder is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent jobs that no user has asked for. Many volumes share one schedule.
-const MAX_SCHEDULED: usize = 2;
+const MAX_SCHEDULED: usize = 4;
 
 /// The work that the managers want of this node.
 #[derive(Clone, Debug, Default)]
@@ -73,9 +73,9 @@ pub(crate) struct Jobs {
     credentials: Credentials,
     standalone: Option<Containers>,
     peer_images: PeerImages,
-    scheduled: Semaphore,
+    scheduled: Pool,
     /// Standby rounds do not wait for backups, which may take hours.
-    standby_rounds: Semaphore,
+    standby_rounds: Pool,
     checkpoints: Mutex<sender::Checkpoints>,
 }
 
@@ -91,8 +91,8 @@ impl Jobs {
             credentials,
             standalone,
             peer_images,
-            scheduled: Semaphore::new(MAX_SCHEDULED),
-            standby_rounds: Semaphore::new(MAX_SCHEDULED),
+            scheduled: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
+            standby_rounds: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
             checkpoints,
         }
     }

@@ -20,11 +20,12 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let job = Job::new(node, spec, operation);
     let (id, kind, volumes) = (job.spec.id, job.operation.kind.as_str(), job.names().join(", "));
     let jobs = &job.node.jobs;
+    let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
     let permit = match job.operation.is_scheduled {
         true if job.operation.kind == OperationKind::Standby => {
-            jobs.standby_rounds.acquire().await.ok()
+            Some(jobs.standby_rounds.acquire(stack).await)
         }
-        true => jobs.scheduled.acquire().await.ok(),
+        true => Some(jobs.scheduled.acquire(stack).await),
         false => None,
     };
     debug!(%id, kind, volumes, "a volume job starts");

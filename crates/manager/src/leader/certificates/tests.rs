@@ -178,3 +178,12 @@ async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificat
     assert!(refused.error().unwrap().contains("refused (unauthorized)"), "{refused:?}");
     assert_eq!((orders(&refused), &refused.issued), (Some(1), &issued.issued));
 }
+
+#[test]
+fn orders_of_one_stack_leave_capacity_for_another() {
+    let [blog, shop] = ["blog", "shop"].map(|stack| (true, stack.to_owned()));
+    let in_flight = (0..MAX_IN_FLIGHT / 2).map(|host| (host.to_string(), blog.clone())).collect();
+
+    assert!(!has_capacity(&in_flight, "next", &blog));
+    assert!(has_capacity(&in_flight, "next", &shop));
+}

@@ -55,7 +55,8 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Vec<FileChange>, Error>> {
         Box::pin(async move {
             const CALL: &str = "compare a container with its image";
-            let spec = list::spec(&self.container(id).await?)?;
+            let record = self.container(id).await?;
+            let spec = list::spec(&record)?;
             let layers = self.layers(id).await?;
             let written = upper_directory(&layers)?;
             let before = self.own_files(layers.clone().image()).await?;
@@ -66,7 +67,7 @@ impl Runtime {
                 let found = Comparison::all(&written, &before.top, &after.top, mount_points);
                 found.map_err(Error::io(CALL))
             };
-            self.walk(CALL, compare).await
+            self.walk(&list::extension(&record).stack, CALL, compare).await
         })
     }
 }

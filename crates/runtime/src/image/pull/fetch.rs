@@ -56,13 +56,14 @@ impl Store<'_> {
     pub(super) async fn fetch(&self, remote: &Remote, report: &Report<'_>) -> Result<(), Error> {
         let digest = &report.layer.digest;
         report.whole(Phase::Waiting);
-        let _turn = self.shared.blobs.lock(digest).await;
+        // Any registry can name a common layer and send it slowly. Pulls from other registries must not wait.
+        let name = format!("swarm-fetch-{}-{digest}", remote.domain);
+        let _turn = self.shared.blobs.lock(&name).await;
         lease::hold(&self.link, self.lease, "content", digest).await?;
         if content::holds(&self.link, digest).await? {
             report.whole(Phase::Present);
             return Ok(());
         }
-        let name = format!("swarm-fetch-{digest}");
         let mut backoff = Backoff::default();
         loop {
             let have = content::unfinished(&self.link, &name).await?;

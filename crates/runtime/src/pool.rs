@@ -1,0 +1,69 @@
+//! Permits of which one owner, such as a stack, can hold only a share.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A semaphore with a limit for each owner. An owner's backlog waits in its own queue, and not before others.
+#[derive(Debug)]
+pub struct Pool {
+    all: Arc<Semaphore>,
+    share: usize,
+    by_owner: Mutex<HashMap<String, Arc<Semaphore>>>,
+}
+
+/// Returns to its [`Pool`] when it is dropped.
+#[derive(Debug)]
+pub struct Permit {
+    _held: [Option<OwnedSemaphorePermit>; 2],
+}
+
+impl Pool {
+    /// A pool of `total` permits, with at most `share` for one owner.
+    #[must_use]
+    pub fn new(total: usize, share: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(total)), share, by_owner: Mutex::default() }
+    }
+
+    /// Waits as long as needed, so callers set a deadline.
+    pub async fn acquire(&self, owner: &str) -> Permit {
+        // The semaphores are never closed.
+        let own = self.share_of(owner).acquire_owned().await.ok();
+        Permit { _held: [own, self.all.clone().acquire_owned().await.ok()] }
+    }
+
+    /// `None` if the pool or the owner's share is used up.
+    pub fn try_acquire(&self, owner: &str) -> Option<Permit> {
+        let own = self.share_of(owner).try_acquire_owned().ok()?;
+        Some(Permit { _held: [own, self.all.clone().try_acquire_owned().ok()?].map(Some) })
+    }
+
+    fn share_of(&self, owner: &str) -> Arc<Semaphore> {
+        let mut by_owner = self.by_owner.lock().unwrap_or_else(PoisonError::into_inner);
+        by_owner.retain(|_, it| Arc::strong_count(it) > 1);
+        let entry = by_owner.entry(owner.to_owned());
+        entry.or_insert_with(|| Arc::new(Semaphore::new(self.share))).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn backlog_of_one_owner_delays_no_other_owner() {
+        let pool = Pool::new(3, 2);
+        let held = ["blog", "blog"].map(|it| pool.try_acquire(it).unwrap());
+        let mut backlog = Box::pin(pool.acquire("blog"));
+        assert!(backlog.as_mut().now_or_never().is_none());
+
+        let other = pool.acquire("shop").now_or_never();
+
+        assert!(other.is_some() && pool.try_acquire("mail").is_none());
+        drop(held);
+        assert!(backlog.now_or_never().is_some());
+    }
+}
