@@ -48,6 +48,11 @@ pub enum InvalidKeyPair {
     /// The key is that of another certificate.
     #[error("the key does not belong to the first certificate of the chain")]
     Mismatch,
+    /// A proxy could read this name as another one: in lower case, U+212A is `k`.
+    #[error(
+        "the certificate has the invalid name \"{0}\": use ASCII, and the form xn--... for international names"
+    )]
+    Name(String),
     /// The certificate is for other names.
     #[error("the certificate is not for {host}: its alternative names are [{}]", .names.join(", "))]
     OtherNames {
@@ -168,13 +173,15 @@ pub fn check(
     if certified.cert.iter().map(|it| it.len()).sum::<usize>() > MAX_CHAIN {
         return Err(InvalidKeyPair::LongChain);
     }
-    let mut names = dns_names(&parsed);
+    let mut names = dns_names(&parsed)?;
     let verified = ParsedCertificate::try_from(leaf).map_err(|_| InvalidKeyPair::Chain)?;
     if !ServerName::try_from(host).is_ok_and(|name| verify_server_name(&verified, &name).is_ok()) {
         return Err(InvalidKeyPair::OtherNames { host: host.to_owned(), names });
     }
-    let common = parsed.subject().iter_common_name().filter_map(|it| it.as_str().ok());
-    names.extend(common.map(str::to_ascii_lowercase));
+    for common in parsed.subject().iter_common_name() {
+        // A common name is often a title, and no host name.
+        names.push(lowercase(common.as_slice(), |byte| matches!(byte, b' '..=b'~'))?);
+    }
     names.sort_unstable();
     names.dedup();
     let chain = certified.cert.iter().map(|certificate| to_pem(certificate)).collect();
@@ -222,13 +229,23 @@ fn only_key(text: &Sensitive) -> Result<Sensitive, InvalidKeyPair> {
     Ok(Sensitive::new(pem::encode(&pem::Pem::new(tag, key.secret_der())).into_bytes()))
 }
 
-fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
-    let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
-    let names = names.value.general_names.iter().filter_map(|name| match name {
-        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+fn dns_names(certificate: &X509Certificate<'_>) -> Result<Vec<String>, InvalidKeyPair> {
+    let extension = certificate.subject_alternative_name().map_err(|_| InvalidKeyPair::Chain)?;
+    let is_valid = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.*".contains(byte);
+    let names = extension.iter().flat_map(|it| &it.value.general_names);
+    let names = names.filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(lowercase(name.as_bytes(), is_valid)),
+        GeneralName::Invalid(..) => Some(Err(InvalidKeyPair::Chain)),
         _ => None,
     });
     names.collect()
+}
+
+fn lowercase(name: &[u8], is_valid: fn(&u8) -> bool) -> Result<String, InvalidKeyPair> {
+    match name.iter().all(is_valid) {
+        true => Ok(String::from_utf8_lossy(name).to_ascii_lowercase()),
+        false => Err(InvalidKeyPair::Name(name.escape_ascii().to_string())),
+    }
 }
 
 #[cfg(test)]
@@ -313,6 +330,30 @@ mod tests {
                 assert!(certified_key(pair).is_ok());
             }
             assert_eq!(checked.err(), error, "{host}");
+        }
+    }
+
+    #[test]
+    fn check_refuses_names_that_a_proxy_could_read_as_others() {
+        for (common, alternative, is_refused) in [
+            ("Shop, Inc.", "*.shop.example", false),
+            ("ban\u{212a}.example", "b.example", true),
+            ("w\u{130}ki.example", "b.example", true),
+            ("bank.example\0", "b.example", true),
+            ("shop", "b.example,bank.example", true),
+        ] {
+            let names = ["a.example", alternative].map(str::to_owned);
+            let (mut params, key) =
+                (CertificateParams::new(names).unwrap(), NodeKey::generate().unwrap());
+            params.distinguished_name.push(DnType::CommonName, common);
+            let (chain, source) =
+                (params.self_signed(key.pair()).unwrap().pem(), CertificateSource::Secret);
+
+            let checked =
+                check("a.example", chain.as_bytes(), &key.to_pem(), source, String::new());
+
+            let is_name = checked.err().map(|it| matches!(it, InvalidKeyPair::Name(_)));
+            assert_eq!(is_name, is_refused.then_some(true), "{common} {alternative}");
         }
     }
 }

@@ -91,8 +91,9 @@ fn from_secrets(
 
 /// A host name of another stack that the user's certificate for `host` would take over.
 ///
-/// Traefik selects certificates by their names, not by routes. A wildcard does no harm, because an exact
-/// name wins. Two stacks may use the same certificate, also while they replace it one after the other.
+/// Traefik selects certificates by their names, not by routes. An exact name wins, so a wildcard takes over only
+/// a host that is served by a wildcard too. Two stacks may use the same certificate, also while
+/// they replace it one after the other.
 pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> Option<HostName> {
     let stack_of = |host: &HostName| {
         snapshot.routes_of(host).next().map(|(service, _)| service.spec.annotations.stack())
@@ -106,13 +107,23 @@ pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> 
     let stack = stack_of(&host)?;
     // Traefik splits names at commas, and ignores dots at their end.
     let names = issued.names.iter().flat_map(|name| name.split(','));
-    names.filter_map(|name| name.trim().trim_end_matches('.').parse::<HostName>().ok()).find(
-        |other| {
-            let served =
-                snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
-            stack_of(other).is_some_and(|it| it != stack)
-                && served.is_none_or(|it| it.pair != issued.pair)
-                && secrets_of(other).is_none_or(|theirs| Some(theirs) != secrets_of(&host))
-        },
-    )
+    let names = names.map(|name| name.trim().trim_end_matches('.'));
+    let covered = names.clone().filter_map(|name| name.strip_prefix("*.")).flat_map(|domain| {
+        snapshot.certificates().filter_map(move |other| {
+            let (host, served) = (other.host(), other.issued.as_ref()?);
+            let is_covered = host.split_once('.')?.1 == domain && served.pair != issued.pair;
+            (is_covered && served.names.iter().all(|it| it != host)).then_some(host)
+        })
+    });
+    // An admin's wildcard wins over a deployer's, which then has a foreign name itself.
+    let is_admins =
+        |host: &HostName| snapshot.routes_of(host).all(|(it, _)| it.deployer.is_empty());
+    let covered =
+        covered.filter(|other| !is_admins(&host) || other.parse().is_ok_and(|it| is_admins(&it)));
+    names.chain(covered).filter_map(|name| name.parse::<HostName>().ok()).find(|other| {
+        let served = snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
+        stack_of(other).is_some_and(|it| it != stack)
+            && served.is_none_or(|it| it.pair != issued.pair)
+            && secrets_of(other).is_none_or(|theirs| Some(theirs) != secrets_of(&host))
+    })
 }

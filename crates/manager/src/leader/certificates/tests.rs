@@ -187,3 +187,25 @@ fn orders_of_one_stack_leave_capacity_for_another() {
     assert!(!has_capacity(&in_flight, "next", &blog));
     assert!(has_capacity(&in_flight, "next", &shop));
 }
+
+#[tokio::test]
+async fn wildcard_that_serves_another_stack_is_refused_in_a_second_certificate() {
+    let (mut world, mut tasks) = (World::new().await, JoinSet::new());
+    tasks.spawn(run(world.core.clone()));
+    for (stack, is_refused) in [("bank", false), ("blog", true)] {
+        let own = rcgen::generate_simple_self_signed(["*.a.example".to_owned()]).unwrap();
+        let data = Sensitive::new((own.cert.pem() + &own.signing_key.serialize_pem()).into());
+        let annotations = Annotations { name: stack.to_owned(), ..Annotations::default() };
+        let spec = SecretSpec { annotations, data, ..SecretSpec::default() };
+        let (secret, host) =
+            (objects::secret(world.ids.draw(), spec), format!("{stack}.a.example"));
+        world.change(Change::CreateSecret(Box::new(secret))).await;
+
+        let labels = [(LABEL, &*host), (CERTIFICATE_LABEL, stack), (NAMESPACE_LABEL, stack)];
+        add_route(&mut world, stack, &labels).await;
+
+        let stored = until(&world.core, |state| state.certificate_by_name(&host).cloned()).await;
+        let names_bank = stored.error().map(|it| it.contains("also names bank.a.example"));
+        assert_eq!(names_bank, is_refused.then_some(true), "{stack}");
+    }
+}
