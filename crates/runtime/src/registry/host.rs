@@ -1,5 +1,6 @@
 //! One host: a connection pool, and the `Authorization` it wants.
 
+mod destinations;
 mod redirect;
 mod refusal;
 
@@ -13,6 +14,7 @@ use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
+use self::destinations::Destinations;
 use super::auth::{Challenge, Kind, Token};
 use super::hosts::{Endpoint, is_loopback};
 use super::{Auth, RegistryError, tls};
@@ -32,6 +34,7 @@ pub(super) struct RegistryHost {
     scope: String,
     auth: Auth,
     client: Client,
+    destinations: Destinations,
     /// Answer to the last authentication challenge.
     authorization: Mutex<Option<Zeroizing<String>>>,
 }
@@ -80,7 +83,11 @@ impl RegistryHost {
             false => configured.and_then(Auth::from_basic).unwrap_or_default(),
         };
         let origin = endpoint.url.split_once("://").map_or("", |(_, origin)| origin);
+        let own = Url::parse(&endpoint.url)
+            .map_err(|why| refused(&endpoint, format!("an invalid address: {why}")))?;
+        let destinations = Destinations::of(own);
         let mut client = Client::builder()
+            .dns_resolver(destinations.clone())
             .user_agent(concat!("swarm/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIMEOUT)
             .redirect(Policy::custom(redirect::within_origin))
@@ -98,7 +105,7 @@ impl RegistryHost {
         };
         let (domain, scope) = (domain.to_owned(), scope.to_owned());
         let authorization = Mutex::new(authorization);
-        Ok(Self { endpoint, domain, scope, auth, client, authorization })
+        Ok(Self { endpoint, domain, scope, auth, client, destinations, authorization })
     }
 
     pub(super) const fn resolves(&self) -> bool {
@@ -165,11 +172,7 @@ impl RegistryHost {
     /// Reads an absolute path on this host.
     fn url(&self, text: &str) -> Result<Url, RegistryError> {
         let url = Url::parse(&self.endpoint.url).and_then(|own| own.join(text));
-        url.map_err(|why| RegistryError::Refused {
-            host: self.endpoint.url.clone(),
-            what: "a request".into(),
-            why: format!("the address {text:?}: {why}"),
-        })
+        url.map_err(|why| refused(&self.endpoint, format!("the address {text:?}: {why}")))
     }
 
     async fn send(
@@ -186,8 +189,11 @@ impl RegistryHost {
             }
             None => request,
         };
+        let request = request.build().map_err(|why| self.failed(&why))?;
+        let checked = self.destinations.check(request.url()).await;
+        checked.map_err(|why| refused(&self.endpoint, why.to_string()))?;
         // The client's own deadline begins with the answer's first byte.
-        let sent = tokio::time::timeout(max_wait, request.send()).await;
+        let sent = tokio::time::timeout(max_wait, self.client.execute(request)).await;
         let host = self.endpoint.url.clone();
         let late = || RegistryError::Unreachable { host, why: "no answer in time".into() };
         let answered = sent.map_err(|_| late())?;
@@ -277,6 +283,10 @@ impl RegistryHost {
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
         token.and_then(Token::header).ok_or_else(|| denied("its token server answers without one"))
     }
+}
+
+fn refused(endpoint: &Endpoint, why: String) -> RegistryError {
+    RegistryError::Refused { host: endpoint.url.clone(), what: "a request".into(), why }
 }
 
 /// The first challenge in an answer that this client can meet.

@@ -135,3 +135,18 @@ async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() 
 
     assert_eq!(pulled.unwrap().unwrap().digest, image().digest());
 }
+
+#[tokio::test]
+async fn realm_and_redirect_to_another_class_of_address_are_refused() {
+    let world = World::empty().await;
+    for reply in [
+        Reply::status(401).with("WWW-Authenticate", r#"Bearer realm="http://169.254.0.9/token""#),
+        Reply::status(307).with("Location", "http://[::ffff:169.254.0.9]/"),
+    ] {
+        let mock = Mock::start(Content::default(), move |_, _| Some(reply.clone())).await;
+
+        let refused = world.runtime.pull(&mock.name(), &Auth::default(), |_| {}).await.unwrap_err();
+
+        assert!(refused.to_string().contains("link-local or private address"), "{refused}");
+    }
+}
