@@ -1,16 +1,19 @@
 //! Fetches the public keys of issuers by OpenID Connect Discovery.
 //!
-//! Callers without a certificate trigger these requests, so results and failures are both cached.
+//! Callers without a certificate trigger these requests, so results and failures are both cached. A fetch
+//! outlives the caller that began it, and delays no login with a known key.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use reqwest::Url;
 use serde_json::Value;
 use swarm_types::text::with_causes;
+use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::http_client;
@@ -26,7 +29,7 @@ const MAX_DOCUMENT: usize = 1 << 20;
 
 /// The keys of the issuers that users have. Only admins add issuers.
 #[derive(Debug, Default)]
-pub(crate) struct Issuers(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Cache>>>>);
+pub(crate) struct Issuers(Mutex<HashMap<String, watch::Sender<Cache>>>);
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -34,6 +37,7 @@ struct Cache {
     keys: Option<(Instant, Vec<Jwk>)>,
     /// When the last fetch began.
     tried_at: Option<Instant>,
+    is_fetching: bool,
     /// Why that fetch has no result.
     failure: Option<String>,
 }
@@ -58,14 +62,20 @@ impl Issuers {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             all.entry(issuer.to_owned()).or_default().clone()
         };
-        let mut cache = cache.lock().await;
-        if cache.find(id).is_none() && cache.tried_at.is_none_or(|at| at.elapsed() >= MIN_AGE) {
-            // A caller that hangs up ends the fetch. The attempt counts all the same.
-            cache.tried_at = Some(Instant::now());
-            cache.failure = Some("the last request was cancelled".to_owned());
-            let fetched = fetch(issuer).await;
-            cache.failure = fetched.map(|keys| cache.keys = Some((Instant::now(), keys))).err();
+        let begins = cache.send_if_modified(|it| {
+            let is_due = !it.is_fetching && it.tried_at.is_none_or(|at| at.elapsed() >= MIN_AGE);
+            let begins = is_due && it.find(id).is_none();
+            if begins {
+                (it.tried_at, it.is_fetching) = (Some(Instant::now()), true);
+            }
+            begins
+        });
+        if begins {
+            tokio::spawn(refresh(issuer.to_owned(), cache.clone()));
         }
+        let mut changes = cache.subscribe();
+        let cache = changes.wait_for(|it| !it.is_fetching || it.find(id).is_some()).await;
+        let cache = cache.map_err(|error| Status::internal(error.to_string()))?;
         match (cache.find(id), &cache.failure) {
             (None, Some(why)) => Err(Status::unavailable(format!(
                 "cannot fetch the keys of the OIDC issuer: {why}; managers must reach {issuer}"
@@ -73,6 +83,16 @@ impl Issuers {
             (key, _) => Ok(key.cloned()),
         }
     }
+}
+
+/// At most one such task runs for an issuer, and its deadline ends it.
+async fn refresh(issuer: String, cache: watch::Sender<Cache>) {
+    let fetched = timeout(3 * DEADLINE, fetch(&issuer)).await;
+    let fetched = fetched.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+    cache.send_modify(|it| {
+        it.failure = fetched.map(|keys| it.keys = Some((Instant::now(), keys))).err();
+        it.is_fetching = false;
+    });
 }
 
 /// Parses a URL with `https`, or with `http` on a loopback address.
@@ -128,24 +148,34 @@ async fn document(client: &reqwest::Client, url: Url) -> Result<Value, String> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::timeout;
+    use futures::FutureExt;
+    use serde_json::json;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
     use super::*;
 
     #[tokio::test]
-    async fn cancelled_fetch_counts_as_an_attempt_and_keeps_the_known_keys() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let issuer = format!("http://{}", silent.local_addr().unwrap());
-        let key = serde_json::json!({ "kty": "RSA", "kid": "known", "n": "AQAB", "e": "AQAB" });
-        let keys = Some((Instant::now(), vec![serde_json::from_value(key).unwrap()]));
-        let cache = Arc::new(Cache { keys, ..Cache::default() }.into());
+    async fn fetch_outlives_its_caller_and_delays_no_known_key() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let key = |id| json!({ "kty": "RSA", "kid": id, "n": "AQAB", "e": "AQAB" });
+        let keys = Some((Instant::now(), vec![serde_json::from_value(key("known")).unwrap()]));
+        let cache = watch::Sender::new(Cache { keys, ..Cache::default() });
         let issuers = Issuers(Mutex::new([(issuer.clone(), cache)].into()));
-        let find = |id| timeout(Duration::from_millis(50), issuers.key(&issuer, Some(id)));
+        let find = |id| issuers.key(&issuer, Some(id));
 
-        assert!(find("other").await.is_err(), "the issuer does not answer");
+        assert!(find("broken").now_or_never().is_none(), "the stranger hangs up");
+        assert!(find("known").now_or_never().unwrap().unwrap().is_some());
+        for body in
+            [json!({ "issuer": issuer, "jwks_uri": issuer }), json!({ "keys": [key("new")] })]
+        {
+            let (mut stream, _) = timeout(3 * DEADLINE, listener.accept()).await.unwrap().unwrap();
+            let mut lines = BufReader::new(&mut stream).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        }
 
-        let second = find("other").await.expect("no second fetch").unwrap_err();
-        assert!(second.message().contains("cancelled"), "{second}");
-        assert!(find("known").await.unwrap().unwrap().is_some());
+        assert!(find("new").await.unwrap().is_some());
     }
 }
