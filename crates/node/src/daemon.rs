@@ -172,9 +172,11 @@ fn api_sources(options: &Options) -> BTreeMap<PathBuf, Protocol> {
     sources
 }
 
-/// Sockets through which a container would control this host.
+/// Sockets, keys and records through which a container would control this host. Volumes and logs are not among them.
 fn control_sockets(options: &Options) -> Vec<PathBuf> {
     let held = [sockets::DIR, sockets::HOLDER].map(|name| options.run_dir.join(name));
     let own = [options.socket(), options.containerd.clone(), ENGINE_SOCKET.into()];
-    own.into_iter().chain(held).chain(options.docker_socket.clone()).collect()
+    let state = crate::state_dir::OF_CLUSTER.into_iter().chain(["containers"]);
+    let state = state.map(|name| options.state_dir.join(name));
+    own.into_iter().chain(held).chain(state).chain(options.docker_socket.clone()).collect()
 }

@@ -40,7 +40,7 @@ pub struct Options {
     pub api_sources: BTreeMap<PathBuf, Protocol>,
     /// `None` if this process serves no API.
     pub sockets: Option<Sockets>,
-    /// Sockets that control this host, or directories of such sockets. Containers with limited
+    /// Sockets that control this host, or directories of such sockets or of keys. Containers with limited
     /// [`crate::ContainerConfig::api_access`] never get them.
     pub control_sockets: Vec<PathBuf>,
     /// Static program that runs as process 1 of containers that ask for an init.

@@ -134,10 +134,13 @@ fn inherited_socket_has_limited_rights(host: &Docker, task: &Tool) {
 }
 
 fn invalid_labels_and_other_ways_to_the_node_are_refused(node: &Node, host: &Docker) {
-    let [run, api] = ["run", "run/api"].map(|dir| format!("{}:/s", node.dir().join(dir).display()));
+    let [run, api, state, keys] = ["run", "run/api", "state", "state/certificates"]
+        .map(|dir| format!("{}:/s", node.dir().join(dir).display()));
     for (flags, why) in [
         (["-v", &run], "swarm.api forbids"),
         (["-v", &api], "swarm.api forbids"),
+        (["-v", &state], "swarm.api forbids"),
+        (["-v", &keys], "swarm.api forbids"),
         (["-v", "/proc:/s"], "swarm.api forbids"),
         (["--pid", "host"], "must not reach its node"),
         (["--cap-add", "sys_admin"], "must not reach its node"),
