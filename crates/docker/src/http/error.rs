@@ -5,6 +5,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use swarm_client::{ClientError, RefusalCode};
+use swarm_types::text::printable;
 use tonic::{Code, Status};
 
 use crate::read::ReadError;
@@ -24,7 +25,8 @@ pub struct ApiError {
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        // `docker` prints the message as it is, and it may quote the spec of another user.
+        Self { status, message: printable(&message.into()) }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {

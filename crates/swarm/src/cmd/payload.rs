@@ -268,6 +268,7 @@ async fn inspect<P: PayloadApi>(
 ) -> anyhow::Result<()> {
     let find = async |name: &str| client.payload::<P>(name).await;
     let (found, missing) = super::look_up(&args.names, find).await;
+    out.keep_content();
     if args.pretty {
         found.iter().try_for_each(|it| out.pretty(pretty(it)))?;
     } else {

@@ -2,6 +2,9 @@
 //!
 //! [`format`] chooses the output format, [`list`] applies it to rows, [`columns`] aligns tables.
 //! [`progress`] redraws lines on a terminal.
+//!
+//! Texts come from the specs and images of other users, so their control characters are escaped. Only
+//! [`Printer::bytes`] and [`Printer::error_bytes`] pass them on.
 
 mod columns;
 mod format;
@@ -16,6 +19,7 @@ use std::io::{self, IsTerminal, Write};
 use serde_json::Value;
 use swarm_client::TerminalSize;
 use swarm_template::{Functions, Template, VisibleJson};
+use swarm_types::text::printable;
 
 pub(crate) use format::{Defaults, Format, config_path};
 pub(crate) use list::{List, ListKind, Row};
@@ -37,6 +41,8 @@ pub(crate) struct Printer {
     progress: Progress,
     /// Whether a terminal shows the progress.
     is_terminal: bool,
+    /// See [`Self::keep_content`].
+    is_verbatim: bool,
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
 }
@@ -68,7 +74,7 @@ impl Printer {
         let (out, err) = (Box::new(stdout::Stdout(io::stdout())), Box::new(io::stderr()));
         let is_terminal = io::stderr().is_terminal();
         let (defaults, progress) = (Defaults::read(), Progress::default());
-        Self { format, defaults, quiet, progress, is_terminal, out, err }
+        Self { format, defaults, quiet, progress, is_terminal, is_verbatim: false, out, err }
     }
 
     /// Prints into buffers.
@@ -80,7 +86,7 @@ impl Printer {
         err: Box<dyn Write + Send>,
     ) -> Self {
         let (defaults, progress) = (Defaults::default(), Progress::default());
-        Self { format, defaults, quiet, progress, is_terminal: false, out, err }
+        Self { format, defaults, quiet, progress, is_terminal: false, is_verbatim: false, out, err }
     }
 
     /// Returns the output for results, below the progress.
@@ -104,6 +110,7 @@ impl Printer {
     /// lines.
     pub(crate) fn progress(&mut self, lines: Vec<String>) {
         if !self.quiet {
+            let lines = lines.iter().map(|line| printable(line)).collect();
             let text = self.progress.text(lines, self.terminal());
             let _ = self.err.write_all(text.as_bytes());
         }
@@ -111,7 +118,14 @@ impl Printer {
 
     /// Prints a line of the result.
     pub(crate) fn line(&mut self, line: impl Display) -> io::Result<()> {
+        let line = line.to_string();
+        let line = if self.is_verbatim { line } else { printable(&line) };
         writeln!(self.out(), "{line}")
+    }
+
+    /// Leaves further lines unchanged unless a terminal shows them, because they have the content of a file.
+    pub(crate) fn keep_content(&mut self) {
+        self.is_verbatim = !io::stdout().is_terminal();
     }
 
     /// Prints a part of the result immediately and unchanged.
@@ -132,7 +146,7 @@ impl Printer {
     pub(crate) fn warn(&mut self, line: impl Display) {
         // Stderr has no buffer. Between two writes, a reader of both streams, such as `ssh`,
         // could put a result inside the line.
-        let line = format!("{line}\n");
+        let line = printable(&format!("{line}\n"));
         // A closed stderr must not fail a command that succeeded.
         let _ = self.err().write_all(line.as_bytes());
     }
@@ -145,7 +159,7 @@ impl Printer {
 
     /// Prints a question without a line break, so that the answer follows on the same line.
     pub(crate) fn prompt(&mut self, question: impl Display) {
-        let err = self.err();
+        let (question, err) = (printable(&question.to_string()), self.err());
         let _ = write!(err, "{question}").and_then(|()| err.flush());
     }
 
@@ -171,7 +185,7 @@ impl Printer {
     /// Prints rows in the chosen format.
     pub(crate) fn list(&mut self, list: &List) -> anyhow::Result<()> {
         let text = list.render(&self.format_of(list.kind()), self.quiet)?;
-        Ok(self.out().write_all(text.as_bytes())?)
+        Ok(self.out().write_all(printable(&text).as_bytes())?)
     }
 
     fn format_of(&self, kind: &ListKind) -> Format {

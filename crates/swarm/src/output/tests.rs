@@ -196,3 +196,22 @@ fn human_readable_output_has_no_other_format() {
         assert_eq!(out.text(), expected);
     }
 }
+
+#[test]
+fn control_characters_are_escaped_in_every_text_and_json_keeps_its_value() {
+    let text = "\x1b[2J\u{9b}\r";
+    let (mut printer, out, err) = printer(Some("{{.Name}}"), false);
+    let object = serde_json::json!({ "Name": text });
+
+    printer.list(&List::new(&KIND, vec![Row::new([("Name", text.to_owned())])])).unwrap();
+    printer.object(&object).unwrap();
+    printer.line(text).unwrap();
+    printer.progress(vec![text.to_owned()]);
+    printer.end(&anyhow::anyhow!(text));
+    printer.prompt(format_args!("{text}\n"));
+
+    let expected = "\\u001b[2J\\u009b\\u000d\n".repeat(3);
+    assert_eq!((out.text(), err.text()), (expected.clone(), expected));
+    let json = render_object(&object, "json").unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), object);
+}

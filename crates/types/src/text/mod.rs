@@ -50,6 +50,20 @@ pub enum InvalidAmount {
     },
 }
 
+/// Escapes the control characters that a terminal would obey, except line breaks and tabs. The form is that of
+/// JSON, such as `\u001b`, so a JSON text keeps its meaning.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() && !matches!(letter, '\n' | '\t') {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            false => escaped.push(letter),
+        }
+    }
+    escaped
+}
+
 /// A bounded copy of what was typed, for an error.
 fn cut(text: &str) -> String {
     text.chars().take(64).collect()

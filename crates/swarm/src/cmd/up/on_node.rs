@@ -182,7 +182,10 @@ impl Plan {
         let tar = tokio::task::spawn_blocking(move || context::pack(&folder, &ignore)).await??;
         let mut running = client.build_image(options, tokio::fs::File::from_std(tar)).await?;
         while let BuildStep::Output(line) = running.step().await? {
-            out.note(line.trim_end());
+            if !out.quiet() {
+                // The steps of a build print colors. A closed stderr must not fail the build.
+                let _ = out.error_bytes(format!("{}\n", line.trim_end()).as_bytes());
+            }
         }
         Ok(())
     }
