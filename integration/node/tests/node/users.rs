@@ -1,6 +1,7 @@
 //! Users on other machines: contexts, ssh and OIDC, against one cluster of three managers.
 
 mod external;
+mod isolation;
 mod oidc;
 mod roles;
 mod ssh;
