@@ -177,6 +177,7 @@ impl<'a> Candidate<'a> {
             keeps_scale: self.file.keeps_scale,
             failure_action: named.unwrap_or(options.failure_action),
             workload: Workload::Unknown,
+            deployer: String::new(),
         };
         release.record(entry, self.present);
     }
@@ -304,6 +305,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
             keeps_scale: false,
             failure_action: options.failure_action,
             workload: Workload::Unknown,
+            deployer: String::new(),
         };
         release.record(entry, service);
     }

@@ -77,10 +77,13 @@ impl<'v> Release<'v> {
         recorded.filter(|it| *it != Workload::Unknown).or_else(observed).unwrap_or_default()
     }
 
-    /// Records what the deployment does with a service. Fills in `before` and `workload`.
+    /// Records what the deployment does with a service. Fills in `before`, `workload` and `deployer`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let (mut status, last) = (ServiceStatus::default(), newest(self.view, self.stack));
         entry.workload = self.workload(&entry.name, present);
+        let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
+        entry.deployer =
+            present.map(|it| &it.deployer).or_else(recorded).cloned().unwrap_or_default();
         if entry.action == DeployAction::Keep {
             if present.is_some_and(|service| jobs::is_cancelled(self.view, service)) {
                 status.state = RolloutState::Cancelled;
@@ -125,6 +128,7 @@ impl<'v> Release<'v> {
             keeps_scale: true,
             failure_action: FailureAction::Continue,
             workload: Workload::Unknown,
+            deployer: String::new(),
         };
         self.record(entry, Some(service));
     }

@@ -83,7 +83,7 @@ pub fn plan_rollback(
             (Some(_), Some(_)) => DeployAction::Keep,
         };
         if action != DeployAction::Keep {
-            release.changes.extend(write(spec.clone(), present, "stack rollback", ids, now));
+            release.changes.extend(write(view, spec.clone(), present, "stack rollback", ids, now));
         }
         if present.zip(spec.as_ref()).is_some_and(|(it, spec)| rewrites_data(view, it, spec)) {
             release.objects.warnings.push(format!(
@@ -101,6 +101,7 @@ pub fn plan_rollback(
             keeps_scale,
             failure_action,
             workload: Workload::Unknown,
+            deployer: String::new(),
         };
         release.record(entry, present);
     }
@@ -151,7 +152,7 @@ pub(super) fn after_failure(
                     && !it.is_paused()
             });
             if !follows {
-                release.changes.extend(write(spec, present, &reason, ids, now));
+                release.changes.extend(write(view, spec, present, &reason, ids, now));
             }
         }
     }
@@ -350,6 +351,7 @@ fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
 /// Creates, updates or removes a service. The status of a rollback selects the service's rollback
 /// settings, and keeps its tasks from waiting for a migration.
 fn write(
+    view: &Snapshot,
     spec: Option<ServiceSpec>,
     present: Option<&Service>,
     reason: &str,
@@ -363,7 +365,12 @@ fn write(
     let change = match present {
         Some(present) if present.spec == spec => None,
         Some(_) => Some(Change::UpdateService(id, Box::new(spec))),
-        None => Some(Change::CreateService(Box::new(Service::new(id, spec)))),
+        None => {
+            let deployments = view.deployments_of(spec.annotations.stack());
+            let records = deployments.filter_map(|it| it.service(&spec.annotations.name));
+            let deployer = records.last().map(|(it, _)| it.deployer.clone()).unwrap_or_default();
+            Some(Change::CreateService(Box::new(Service { deployer, ..Service::new(id, spec) })))
+        }
     };
     let status = update_status(UpdateState::RollbackStarted, format!("rollback: {reason}"), now);
     let status = (!is_job).then(|| Change::SetUpdateStatus(id, Box::new(status)));

@@ -41,6 +41,7 @@ mirror!(DeployedService {
     keeps_scale: same,
     failure_action: word,
     workload: word,
+    deployer: same,
 });
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }

@@ -59,6 +59,7 @@ impl Txn {
         let spec = &service.spec;
         let Some(access) = service_host_access(spec).into_iter().next() else { return Ok(()) };
         let family = self.family(service);
+        self.need_no_pruned_sidecar(&family)?;
         let joins_pid = spec.task.container().is_some_and(|it| service_of(&it.pid).is_some());
         // An admin that names a primary or a volume knows its users. Shared processes give them the host anyway.
         let is_chosen = |it: &Service| !joins_pid && spec.task.is_sidecar_of(name(it));
@@ -93,6 +94,29 @@ impl Txn {
             reasons.join(", and service "),
             names.join(" ")
         ))
+    }
+
+    /// The rollback of a running deployment creates its pruned services again. That of the present group
+    /// also takes the host access back.
+    fn need_no_pruned_sidecar(&self, family: &[&Service]) -> Result<(), Refusal> {
+        let all = self.tables.deployments.into_iter().map(|(_, deployment)| deployment);
+        let running =
+            all.filter(|it| it.status.state.is_active() && it.meta.spec_version != self.index);
+        for entry in running.flat_map(|it| &it.services) {
+            let pruned = entry
+                .before
+                .as_ref()
+                .filter(|_| entry.spec.is_none() && !entry.deployer.is_empty());
+            if pruned.is_some_and(|spec| family.iter().any(|it| spec.task.is_sidecar_of(name(it))))
+            {
+                return invalid(format!(
+                    "a deployer would get host access: a rollback can restore the sidecar {} (by {}); wait \
+                     until the deployment of its stack has ended",
+                    entry.name, entry.deployer
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn all_services(&self) -> impl Iterator<Item = &Service> {

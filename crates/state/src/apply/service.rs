@@ -19,7 +19,7 @@ impl Txn {
             true => self.new_schedule(JobStatus::default()),
             false => self.new_run(0, JobStatus::default()),
         });
-        let deployer = self.deployer.clone().unwrap_or_default();
+        let deployer = self.deployer.as_ref().unwrap_or(&service.deployer).clone();
         self.create(Service {
             previous: None,
             update_status: None,

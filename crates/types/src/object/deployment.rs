@@ -91,6 +91,8 @@ pub struct DeployedService {
     pub failure_action: FailureAction,
     /// Whether its tasks are meant to end, as far as that was known when the deployment began.
     pub workload: Workload,
+    /// Its [`crate::Service::deployer`] before the deployment, for a rollback that creates it again.
+    pub deployer: String,
 }
 
 /// Whether the tasks of a service are meant to end. A restart policy alone does not tell: in compose

@@ -447,3 +447,34 @@ fn last_try_of_earlier_labels_is_not_shown() {
     });
     assert!(fails_again, "{:?}", rig.newest());
 }
+
+#[test]
+fn pruned_sidecar_of_a_deployer_blocks_host_access_before_and_after_its_rollback() {
+    use swarm_types::spec::task::TaskRuntime::Container;
+    use swarm_types::{Change, Origin};
+    let mut rig = Rig::new(1);
+    rig.deploy(&stack([service("app", "app:1"), service("spy", "spy:1")]));
+    let view = rig.world.view();
+    let [attach, grant] =
+        [("spy", "service:app", "dora"), ("app", "host", "root")].map(|(name, pid, caller)| {
+            let service = view.service_by_name(name).unwrap();
+            let mut spec = Box::new(service.spec.clone());
+            let Container(container) = &mut spec.task.runtime else { unreachable!() };
+            pid.clone_into(&mut container.pid);
+            let origin = Origin {
+                caller: caller.into(),
+                is_deployer: caller == "dora",
+                ..Origin::default()
+            };
+            vec![Change::Origin(Box::new(origin)), Change::UpdateService(service.id, spec)]
+        });
+    let refusal = |rig: &Rig| rig.world.view().after(&grant).err().map(|it| it.to_string());
+    rig.world.change_all(attach);
+
+    let next = stack([service("app", "app:1"), service("new", "new:crash")]);
+    rig.submit(&next, DeployOptions { prune: true, ..DeployOptions::default() });
+
+    assert!(refusal(&rig).unwrap().contains("restore the sidecar spy (by dora)"));
+    assert_eq!(rig.finish(), RolledBack);
+    assert!(refusal(&rig).unwrap().contains("spy (by dora) shares"));
+}

@@ -106,7 +106,7 @@ fields! {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
         progress_deadline, services, versions, status
     }
-    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
