@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_state::Snapshot;
+use swarm_state::{Referrer, Snapshot};
 use swarm_types::host_access::service_host_access;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
@@ -104,10 +104,7 @@ pub(crate) struct Ownership<'a> {
 
 impl<'a> Ownership<'a> {
     pub(crate) fn new(caller: &'a Caller, state: &'a Snapshot) -> Self {
-        let present = state.services().map(|it| &it.spec);
-        let previous = state.services().filter_map(|it| Some(&it.previous.as_ref()?.spec));
-        let retained = state.deployments().flat_map(|it| it.retained_specs());
-        let specs = present.chain(previous).chain(retained);
+        let specs = state.referrers().filter_map(Referrer::spec);
         let (with_host_access, others): (Vec<_>, Vec<_>) =
             specs.partition(|spec| !service_host_access(spec).is_empty());
         let (mut open, locked): (Vec<_>, Vec<_>) =

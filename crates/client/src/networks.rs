@@ -88,17 +88,35 @@ impl Client {
         })
     }
 
-    /// Removes a network.
+    /// Removes a network, and returns warnings.
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`] if a service or a task uses it.
-    pub fn remove_network(&self, id: NetworkId) -> BoxFuture<'_, Result<(), ClientError>> {
+    /// [`ClientError::Refused`] if a service, a task, a revision or an unfinished update needs it.
+    pub fn remove_network(&self, id: NetworkId) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
-            let request =
-                v1::RemoveNetworkRequest { request_id: request_id(), id: field::put_id(id) };
-            call!(self.control().remove_network(request))?;
-            Ok(())
+            let request = v1::RemoveNetworkRequest {
+                request_id: request_id(),
+                id: field::put_id(id),
+                prune: false,
+            };
+            Ok(call!(self.control().remove_network(request))?.warnings)
+        })
+    }
+
+    /// Removes a network that no user has named.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove_network`], and also if the previous spec of a service needs it.
+    pub fn prune_network(&self, id: NetworkId) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = v1::RemoveNetworkRequest {
+                request_id: request_id(),
+                id: field::put_id(id),
+                prune: true,
+            };
+            call!(self.control().remove_network(request)).map(drop)
         })
     }
 

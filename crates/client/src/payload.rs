@@ -36,6 +36,8 @@ pub trait PayloadApi: Payload {
     fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()>;
     /// Removes one, and returns warnings. Refused if a service uses it, or if it does not exist.
     fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>>;
+    /// Removes one that no user has named. Also refused if the previous spec of a service needs it.
+    fn prune(client: &Client, id: Self::Id) -> Call<'_, ()>;
     /// Name and id of each reference of a container to this kind.
     fn references(container: &ContainerSpec) -> Vec<(&str, Self::Id)>;
 }
@@ -106,8 +108,17 @@ macro_rules! payload_api {
 
             fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>> {
                 Box::pin(async move {
-                    let request = v1::$Remove { request_id: request_id(), id: field::put_id(id) };
+                    let (request_id, id) = (request_id(), field::put_id(id));
+                    let request = v1::$Remove { request_id, id, prune: false };
                     Ok(call!(client.control().$remove(request))?.warnings)
+                })
+            }
+
+            fn prune(client: &Client, id: Self::Id) -> Call<'_, ()> {
+                Box::pin(async move {
+                    let (request_id, id) = (request_id(), field::put_id(id));
+                    let request = v1::$Remove { request_id, id, prune: true };
+                    call!(client.control().$remove(request)).map(drop)
                 })
             }
 
@@ -188,18 +199,8 @@ impl Client {
         Box::pin(async move {
             let mut old = P::list(self, Consistency::Linearizable).await?.value;
             old.retain(|it| it.spec().annotations().version_of() == Some(name));
-            if old.is_empty() {
-                return Ok(());
-            }
-            for row in self.services(Consistency::Linearizable).await?.value {
-                let previous = row.service.previous.map(|previous| previous.spec);
-                for spec in [row.service.spec].iter().chain(&previous) {
-                    let used = references::<P>(spec);
-                    old.retain(|it| used.values().all(|id| *id != it.id()));
-                }
-            }
             for version in old {
-                match P::remove(self, version.id()).await {
+                match P::prune(self, version.id()).await {
                     Err(error) if !error.is_missing() && !error.is_in_the_way() => {
                         return Err(error);
                     }

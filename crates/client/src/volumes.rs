@@ -115,7 +115,7 @@ impl Client {
         })
     }
 
-    /// Removes a volume with its content.
+    /// Removes a volume with its content, and returns warnings.
     ///
     /// # Errors
     ///
@@ -124,13 +124,12 @@ impl Client {
         &'a self,
         name: &'a str,
         missing: Missing,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let force = missing == Missing::Ignore;
             let request =
                 v1::RemoveLocalVolumeRequest { name: name.to_owned(), force, prune: false };
-            call!(self.volume_store().remove(request))?;
-            Ok(())
+            Ok(call!(self.volume_store().remove(request))?.warnings)
         })
     }
 
@@ -219,12 +218,14 @@ impl Client {
         node: NodeId,
         name: &'a str,
         missing: Missing,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let (node, force) = (field::put_id(node), missing == Missing::Ignore);
             let request = v1::RemoveNodeVolumeRequest { node, name: name.to_owned(), force };
             let mut tasks = self.task_service();
-            self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE).await.map(drop)
+            self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE)
+                .await
+                .map(|it| it.warnings)
         })
     }
 }

@@ -126,9 +126,10 @@ pub(crate) async fn remove(
             _ => return Err(in_use(name, &users)),
         }
     }
+    let mut warnings = Vec::new();
     if let Some(copy) = copy {
         let is_named = volume.as_ref().is_some_and(is_named);
-        release(local, &copy, request.prune, is_named).await?;
+        warnings = release(local, &copy, request.prune, is_named).await?;
     }
     match removal.await {
         Err(Error::VolumeMissing { .. }) if request.force => {}
@@ -137,7 +138,7 @@ pub(crate) async fn remove(
     if let Some(volume) = &volume {
         report(local, volume).await;
     }
-    Ok(v1::RemoveLocalVolumeResponse {})
+    Ok(v1::RemoveLocalVolumeResponse { warnings })
 }
 
 /// True for an old copy whose containers are ended tasks. These stay for the history of a service that
@@ -156,22 +157,24 @@ async fn is_stale_with_ended_tasks(local: &LocalNode, name: &String, users: &[St
 }
 
 /// Fails if the volume must stay. An anonymous one stays only if the managers say that a service has
-/// adopted it.
+/// adopted it. Returns warnings.
 async fn release(
     local: &LocalNode,
     copy: &ReportedVolume,
     is_prune: bool,
     is_named: bool,
-) -> Result<(), Status> {
+) -> Result<Vec<String>, Status> {
     let answer = match local.member().await? {
         Some(member) => member.volumes.release(copy, is_prune).await,
-        None if local.is_standalone() => return release_standalone(copy, is_prune),
+        None if local.is_standalone() => {
+            return release_standalone(copy, is_prune).map(|()| Vec::new());
+        }
         None => Err(Status::unavailable("the agent of this node does not run")),
     };
     match answer {
         Ok(decision) => decision.map_err(Status::failed_precondition),
-        Err(_) if !is_named => Ok(()),
-        Err(_) => release_without_managers(copy, is_prune),
+        Err(_) if !is_named => Ok(Vec::new()),
+        Err(_) => release_without_managers(copy, is_prune).map(|()| Vec::new()),
     }
 }
 

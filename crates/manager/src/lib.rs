@@ -78,7 +78,6 @@ pub use users::UserConnection;
 
 /// The decisions of managers, without clock and I/O, for the simulator.
 pub mod pure {
-    pub use crate::control::still_needed::check_removal;
     pub use crate::dispatcher::assignments::Sent;
     pub use crate::dispatcher::networks::NetworkChanges;
     pub use crate::dispatcher::session_check::{is_recent, is_valid};

@@ -10,8 +10,6 @@ use swarm_types::{NetworkId, ObjectId, Refusal, ServiceId};
 pub(crate) struct Holdings {
     /// Values that only one object may hold.
     pub(crate) claims: Vec<Claim>,
-    /// Objects that this one refers to. They cannot be removed while it exists.
-    pub(crate) links: Vec<ObjectId>,
     /// Its published ports.
     pub(crate) ports: Vec<PortKey>,
 }

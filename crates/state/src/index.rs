@@ -13,9 +13,9 @@ use swarm_types::object::node::NodeState;
 use swarm_types::route::Route;
 use swarm_types::spec::service::{Protocol, PublishMode};
 use swarm_types::{
-    Certificate, CertificateId, Cluster, ClusterId, Config, ConfigId, Deployment, DeploymentId,
-    Meta, Network, NetworkId, Node, NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service,
-    ServiceId, Task, TaskId, TaskState, Template, User, UserId, Volume, VolumeId,
+    Certificate, CertificateId, Cluster, Config, ConfigId, Deployment, DeploymentId, Meta, Network,
+    NetworkId, Node, NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task,
+    TaskId, TaskState, Template, User, UserId, Volume, VolumeId,
 };
 
 use crate::attributes::Attribute;
@@ -67,8 +67,6 @@ pub(crate) struct Tables {
     pub(crate) templates: Map<TemplateKey, SharedTemplate>,
     /// Values that only one object may hold, each with its holder.
     pub(crate) claims: Map<Claim, ObjectId>,
-    /// Pairs of an object and a user of that object.
-    pub(crate) links: Keys<(ObjectId, ObjectId)>,
     /// Pairs of an attribute and an object that has it.
     pub(crate) attributes: Keys<(Attribute, ObjectId)>,
     /// Published ports of services.
@@ -216,14 +214,6 @@ impl Tables {
         volume.node.as_ref().filter(|id| volume.copy.has_data() || is_prepared(id)).copied()
     }
 
-    /// Something that refers to the object.
-    pub(crate) fn user_of(&self, object: ObjectId) -> Option<ObjectId> {
-        let first = ObjectId::Cluster(ClusterId::MIN);
-        let last = ObjectId::Deployment(DeploymentId::MAX);
-        let mut users = self.links.range((object, first), (object, last));
-        users.next().map(|((_, user), ())| *user)
-    }
-
     /// Something that holds an address on the network.
     pub(crate) fn address_holder(&self, network: NetworkId) -> Option<ObjectId> {
         let first = Claim::Address(network, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
@@ -255,7 +245,7 @@ impl Tables {
         let held = old.as_ref().map(|old| old.holdings()).unwrap_or_default();
         let wanted = new.map(|new| new.holdings()).unwrap_or_default();
         if held != wanted {
-            self.release(me, &held);
+            self.release(&held);
             self.take(me, wanted);
         }
         let attributes = |it: Option<&Arc<T>>| it.map(|it| it.attributes()).unwrap_or_default();
@@ -327,12 +317,9 @@ impl Tables {
         self.ports.range(first, last).map(|(port, ())| port.service)
     }
 
-    fn release(&mut self, me: ObjectId, held: &Holdings) {
+    fn release(&mut self, held: &Holdings) {
         for claim in &held.claims {
             self.claims.remove(claim);
-        }
-        for target in &held.links {
-            self.links.remove(&(*target, me));
         }
         for port in &held.ports {
             self.ports.remove(port);
@@ -342,9 +329,6 @@ impl Tables {
     fn take(&mut self, me: ObjectId, wanted: Holdings) {
         for claim in wanted.claims {
             self.claims.insert(claim, me);
-        }
-        for target in wanted.links {
-            self.links.insert((target, me), ());
         }
         for port in wanted.ports {
             self.ports.insert(port, ());

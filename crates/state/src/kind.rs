@@ -108,12 +108,8 @@ stored! {
     }
     Deployment DeploymentId deployments {
         fn holdings(&self) -> Holdings {
-            let mut links: Vec<_> = self.retained_specs().flat_map(service_references).collect();
-            links.extend(self.versions.iter().map(|it| it.before));
-            links.sort_unstable();
-            links.dedup();
             let claims = vec![Claim::Revision(self.stack().to_owned(), self.revision)];
-            Holdings { claims, links, ports: Vec::new() }
+            Holdings { claims, ports: Vec::new() }
         }
     }
     User UserId users {
@@ -168,11 +164,7 @@ fn service_holdings(service: &Service) -> Holdings {
     };
     let mut claims = vec![Claim::name(NameOf::Service, &spec.annotations.name)];
     claims.extend(service.endpoint.virtual_ips.iter().map(address));
-    Holdings {
-        claims,
-        links: service_references(spec),
-        ports: ports.map(|port| PortKey::of(service.id, port)).collect(),
-    }
+    Holdings { claims, ports: ports.map(|port| PortKey::of(service.id, port)).collect() }
 }
 
 /// A task holds its addresses until its end is known, not until it is wanted.
@@ -183,11 +175,7 @@ fn task_holdings(task: &Task) -> Holdings {
     let addresses = task.networks.iter().flat_map(|attachment| {
         attachment.addresses.iter().map(|it| Claim::Address(attachment.network, it.ip()))
     });
-    let links = match task.service() {
-        None => networks_of(task.spec()).map(ObjectId::Network).collect(),
-        Some(_) => Vec::new(),
-    };
-    Holdings { claims: addresses.collect(), links, ports: Vec::new() }
+    Holdings { claims: addresses.collect(), ports: Vec::new() }
 }
 
 /// The cluster's networks a task spec names.
@@ -203,4 +191,10 @@ pub(crate) fn service_references(spec: &ServiceSpec) -> Vec<ObjectId> {
     let mut all: Vec<_> = networks_of(&spec.task).map(ObjectId::Network).collect();
     all.extend(spec.task.payloads());
     all
+}
+
+/// Everything that a rollback to the deployment, or of it, refers to.
+pub(crate) fn deployment_references(deployment: &Deployment) -> Vec<ObjectId> {
+    let versions = deployment.versions.iter().map(|it| it.before);
+    deployment.retained_specs().flat_map(service_references).chain(versions).collect()
 }

@@ -11,6 +11,7 @@ use swarm_types::{
 use crate::apply::{Txn, exists};
 use crate::event::Event;
 use crate::index::{Stored, Tables};
+use crate::kind::{deployment_references, service_references};
 use crate::snapshot::state_hash;
 use crate::state::State;
 
@@ -127,9 +128,16 @@ impl State {
     }
 
     fn verify(&self, header: &SnapshotHeader) -> Result<(), RestoreError> {
-        let missing = self.tables.links.into_iter().find(|((it, _), ())| !exists(&self.tables, it));
-        if let Some((&(object, user), ())) = missing {
-            return Err(RestoreError::Dangling { object, user });
+        let (services, deployments) =
+            (self.tables.services.into_iter(), self.tables.deployments.into_iter());
+        let services =
+            services.map(|(id, it)| (ObjectId::Service(*id), service_references(&it.spec)));
+        let deployments =
+            deployments.map(|(id, it)| (ObjectId::Deployment(*id), deployment_references(it)));
+        for (user, objects) in services.chain(deployments) {
+            if let Some(object) = objects.into_iter().find(|it| !exists(&self.tables, it)) {
+                return Err(RestoreError::Dangling { object, user });
+            }
         }
         let found = state_hash(&self.tables, &self.requests, self.at);
         if found == header.hash {

@@ -143,12 +143,6 @@ impl Snapshot {
             .filter(|it| self.deployments_of(it.stack()).all(|other| other.revision <= it.revision))
     }
 
-    /// Whether a service, task or deployment refers to the object, so that it cannot be removed.
-    #[must_use]
-    pub fn is_in_use(&self, object: ObjectId) -> bool {
-        self.0.tables.user_of(object).is_some()
-    }
-
     /// The objects as they would be if the next entry had one group with these changes. The result
     /// is for planning only: its hash, history and requests are not updated.
     ///

@@ -143,7 +143,7 @@ impl NodeVolumes {
     }
 
     /// Asks the managers whether this node may delete a volume. If it is the current copy, they
-    /// forget the volume. `is_prune` means that the user has not named it.
+    /// forget the volume. `is_prune` means that the user has not named it. Returns warnings.
     ///
     /// # Errors
     ///
@@ -152,11 +152,12 @@ impl NodeVolumes {
         &self,
         volume: &ReportedVolume,
         is_prune: bool,
-    ) -> Result<Result<(), String>, Status> {
+    ) -> Result<Result<Vec<String>, String>, Status> {
         let SessionStreams { mut client, id: session_id, epoch } = self.session()?;
         let (volume, prune) = (Some(volume.into()), is_prune);
         let request = v1::ReleaseVolumeRequest { session_id, epoch, volume, prune };
-        Ok(answer(client.release_volume(request)).await?.into_inner().refusal.map_or(Ok(()), Err))
+        let released = answer(client.release_volume(request)).await?.into_inner();
+        Ok(released.refusal.map_or(Ok(released.warnings), Err))
     }
 
     fn session(&self) -> Result<SessionStreams, Status> {

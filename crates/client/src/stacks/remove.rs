@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;
 
-use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_types::object::node::NodeState;
@@ -52,7 +51,7 @@ impl Removal<'_> {
         &mut self,
         kind: &'static str,
         name: &str,
-        removing: impl Future<Output = Result<(), ClientError>>,
+        removing: impl Future<Output = Result<Vec<String>, ClientError>>,
     ) {
         self.found = true;
         (self.on_step)(StackStep::Remove(kind, name.to_owned()));
@@ -65,7 +64,8 @@ impl Removal<'_> {
             Err(error) if !error.is_missing() => {
                 self.failed.push(StackError::at(format!("remove {kind} {name}"))(error));
             }
-            _ => {}
+            Err(_) => {}
+            Ok(warnings) => warnings.into_iter().map(StackStep::Warn).for_each(&mut self.on_step),
         }
     }
 }
@@ -113,11 +113,11 @@ impl Client {
         }
         let all = Secret::list(self, Consistency::Linearizable).await?.value;
         for (name, id) in of(stack, all.into_iter().map(|it| (it.spec.annotations, it.id))) {
-            removal.remove("secret", &name, Secret::remove(self, id).map_ok(drop)).await;
+            removal.remove("secret", &name, Secret::remove(self, id)).await;
         }
         let all = Config::list(self, Consistency::Linearizable).await?.value;
         for (name, id) in of(stack, all.into_iter().map(|it| (it.spec.annotations, it.id))) {
-            removal.remove("config", &name, Config::remove(self, id).map_ok(drop)).await;
+            removal.remove("config", &name, Config::remove(self, id)).await;
         }
         Ok(())
     }

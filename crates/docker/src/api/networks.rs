@@ -333,7 +333,8 @@ pub(crate) async fn remove(Extension(api): Shared, Path(name): Path<String>) -> 
     let deadline = Instant::now() + TASKS_END;
     loop {
         match api.client.remove_network(network.id).await {
-            Ok(()) => return reply::no_content(),
+            // Docker's API has no place for warnings.
+            Ok(_) => return reply::no_content(),
             Err(error)
                 if error.refusal_code() == Some(RefusalCode::TasksEnd)
                     && Instant::now() < deadline =>
@@ -345,7 +346,7 @@ pub(crate) async fn remove(Extension(api): Shared, Path(name): Path<String>) -> 
     }
 }
 
-/// Removes networks that no service and no task uses.
+/// Removes networks that no service, task or rollback needs.
 pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
@@ -375,7 +376,7 @@ pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
         if network.spec.is_implicit() || !is_meant(&network) {
             continue;
         }
-        match api.client.remove_network(network.id).await {
+        match api.client.prune_network(network.id).await {
             Ok(()) => removed.push(network.spec.annotations.name.clone()),
             Err(error) if error.is_in_the_way() || error.is_missing() => {}
             Err(error) => return Err(error.into()),

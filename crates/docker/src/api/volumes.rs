@@ -76,7 +76,7 @@ pub(crate) async fn remove(
     query: Query,
 ) -> Outcome {
     let missing = if query.flag("force") { Missing::Ignore } else { Missing::Refuse };
-    match api.client.remove_volume(&name, missing).await {
+    match api.client.remove_volume(&name, missing).await.map(drop) {
         Ok(()) => reply::no_content(),
         Err(error) if error.is_missing() => Err(no_such(&name)),
         Err(error) if error.is_in_the_way() => {

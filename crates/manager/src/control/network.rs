@@ -1,7 +1,7 @@
 //! Networks: create, list, get, remove.
 
 use swarm_proto::{field, v1};
-use swarm_state::Snapshot;
+use swarm_state::{Removal, Snapshot};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
 use swarm_types::spec::service::Protocol;
@@ -69,12 +69,14 @@ impl Control {
         &self,
         request: RequestId,
         id: NetworkId,
+        removal: Removal,
     ) -> Result<v1::RemoveNetworkResponse, Status> {
-        if let Some(user) = left_user(&self.core.raft.snapshot(), id) {
-            return Err(Status::failed_precondition(user));
-        }
-        self.change(request, Vec::new(), Change::RemoveNetwork(id)).await?;
-        Ok(v1::RemoveNetworkResponse {})
+        let check = |view: &Snapshot| {
+            left_user(view, id).map(Status::failed_precondition).map_or(Ok(()), Err)
+        };
+        let target = (ObjectId::Network(id), Change::RemoveNetwork(id));
+        let warnings = self.remove_unneeded(request, target, removal, check).await?;
+        Ok(v1::RemoveNetworkResponse { warnings })
     }
 }
 
@@ -243,7 +245,8 @@ mod tests {
         let message = String::new();
         world.change(Change::NodeDown { node: world.node, session, message }).await;
 
-        let refused = control.remove_network(world.request(), network).await.unwrap_err();
+        let refused =
+            control.remove_network(world.request(), network, Removal::Named).await.unwrap_err();
         assert!(
             refused.message().starts_with("network back is in use by task web.1."),
             "{refused}"

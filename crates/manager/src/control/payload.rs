@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use swarm_planner::{Rotation, Version, rotation};
 use swarm_proto::{DecodeError, field, v1};
-use swarm_state::Snapshot;
+use swarm_state::{Removal, Snapshot};
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
 use swarm_types::validate::{Spec, validate};
@@ -202,11 +202,21 @@ impl Control {
         &self,
         request: RequestId,
         id: P::Id,
+        removal: Removal,
     ) -> Result<Vec<String>, Status> {
-        let name = |snapshot: &Snapshot| {
-            Ok(format!("{} {}", P::KIND, found::<P>(snapshot, id)?.spec().annotations().name))
+        let check = |snapshot: &Snapshot| {
+            let name = &found::<P>(snapshot, id)?.spec().annotations().name;
+            let backup = snapshot.cluster().and_then(|cluster| cluster.spec.backup.as_ref());
+            let secret = backup.and_then(|backup| snapshot.secret_by_name(&backup.secret));
+            if secret.is_some_and(|secret| P::OBJECT(id) == ObjectId::Secret(secret.id)) {
+                return Err(Status::failed_precondition(format!(
+                    "secret {name} is in use by the cluster's backups: first choose another one with \
+                     `swarm update --backup-secret`"
+                )));
+            }
+            Ok(())
         };
-        self.remove_unneeded(request, (P::OBJECT(id), P::REMOVE(id)), name).await
+        self.remove_unneeded(request, (P::OBJECT(id), P::REMOVE(id)), removal, check).await
     }
 
     /// The object after a change.

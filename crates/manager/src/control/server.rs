@@ -5,6 +5,7 @@ use swarm_types::{Config, ConfigId, NetworkId, Secret, SecretId, ServiceId, User
 use tonic::{Request, Response, Status};
 
 use super::audited_call::{by_id, created, named, request_id};
+use super::removal::removal;
 use super::{Control, object_id, token, volume_operation, watch};
 use crate::audit::Audit;
 
@@ -419,7 +420,8 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RemoveConfigRequest>,
     ) -> Answer<v1::RemoveConfigResponse> {
         let call = self.audit("RemoveConfig", request, |it| by_id(&it.request_id, &it.id));
-        let done = call.run(|id, config, _| self.remove_payload::<Config>(id, config));
+        let done =
+            call.run(|id, config, it| self.remove_payload::<Config>(id, config, removal(it.prune)));
         Ok(done.await?.map(|warnings| v1::RemoveConfigResponse { warnings }))
     }
 
@@ -480,7 +482,8 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RemoveSecretRequest>,
     ) -> Answer<v1::RemoveSecretResponse> {
         let call = self.audit("RemoveSecret", request, |it| by_id(&it.request_id, &it.id));
-        let done = call.run(|id, secret, _| self.remove_payload::<Secret>(id, secret));
+        let done =
+            call.run(|id, secret, it| self.remove_payload::<Secret>(id, secret, removal(it.prune)));
         Ok(done.await?.map(|warnings| v1::RemoveSecretResponse { warnings }))
     }
 
@@ -579,6 +582,6 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RemoveNetworkRequest>,
     ) -> Answer<v1::RemoveNetworkResponse> {
         let call = self.audit("RemoveNetwork", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, network, _| self.remove_network(id, network)).await
+        call.run(|id, network, it| self.remove_network(id, network, removal(it.prune))).await
     }
 }

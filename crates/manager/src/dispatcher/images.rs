@@ -10,8 +10,8 @@ use tonic::Status;
 /// Maximum number of names in one call. A node with more images asks about the oldest ones.
 const MAX_NAMES: usize = 2_000;
 
-/// Returns the images of the request that the present or previous spec of a service names, or a
-/// deployment that is kept. These count, because a rollback must not depend on a registry.
+/// Returns the images of the request that a spec or a rollback needs. A rollback must not depend on a
+/// registry.
 pub(super) fn used(
     snapshot: &Snapshot,
     request: v1::UsedImagesRequest,
@@ -19,11 +19,8 @@ pub(super) fn used(
     if request.images.len() > MAX_NAMES {
         return Err(Status::invalid_argument(format!("more than {MAX_NAMES} images in one call")));
     }
-    let services = snapshot.services().flat_map(|service| {
-        [&service.spec].into_iter().chain(service.previous.as_ref().map(|it| &it.spec))
-    });
-    let specs = services.chain(snapshot.deployments().flat_map(|it| it.retained_specs()));
-    let images = specs.filter_map(|spec| spec.image().parse::<ImageRef>().ok());
+    let containers = snapshot.referrers().filter_map(|it| it.task_spec().container());
+    let images = containers.filter_map(|it| it.image.parse::<ImageRef>().ok());
     let wanted: BTreeSet<String> =
         images.flat_map(|image| image.local_names().collect::<Vec<_>>()).collect();
     let used = request.images.into_iter().filter(|image| wanted.contains(image)).collect();

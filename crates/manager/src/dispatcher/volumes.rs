@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use swarm_planner::{Removal, image_volumes, release_volume};
+use swarm_planner::{image_volumes, release_volume};
 use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
-use swarm_state::Snapshot;
+use swarm_state::{Removal, Snapshot};
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
 use swarm_types::{Change, Expect, Group, IdSource, Node, NodeId, Refusal, TaskId};
 use tonic::Status;
@@ -99,16 +99,20 @@ impl Dispatcher {
         let removal = if request.prune { Removal::Prune } else { Removal::Named };
         let snapshot = self.current().await?;
         let holder = snapshot.node(&node).ok_or_else(|| Status::aborted("the node was removed"))?;
-        let change = release_volume(&snapshot, holder, &copy, removal);
-        let change = match change {
-            Ok(change) => change,
-            Err(refusal) => return Ok(v1::ReleaseVolumeResponse { refusal: Some(refusal) }),
+        let (change, warnings) = match release_volume(&snapshot, holder, &copy, removal) {
+            Ok(released) => released,
+            Err(refusal) => {
+                return Ok(v1::ReleaseVolumeResponse {
+                    refusal: Some(refusal),
+                    warnings: Vec::new(),
+                });
+            }
         };
         if let Some(change) = change {
             self.commit(node, 1, Vec::new(), vec![change]).await?;
             tracing::info!(%node, volume = copy.name, "a node deletes a volume");
         }
-        Ok(v1::ReleaseVolumeResponse { refusal: None })
+        Ok(v1::ReleaseVolumeResponse { refusal: None, warnings })
     }
 
     /// A linearizable read: an outdated replica may not know a service that needs a volume.

@@ -1,8 +1,8 @@
 //! The networks, secrets and configs of a deployment, and the references of services to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use swarm_state::Snapshot;
+use swarm_state::{Removal, Snapshot};
 use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
@@ -300,15 +300,9 @@ pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change
     let secrets = secrets.map(|it| (ObjectId::Secret(it.id), Change::RemoveSecret(it.id)));
     let configs = view.configs().filter(|it| is_old(&it.spec.annotations));
     let configs = configs.map(|it| (ObjectId::Config(it.id), Change::RemoveConfig(it.id)));
-    let unused: Vec<_> = secrets.chain(configs).filter(|(id, _)| !view.is_in_use(*id)).collect();
-    if unused.is_empty() {
-        return Vec::new();
-    }
-    let previous = view.services().filter_map(|it| Some(&it.previous.as_ref()?.spec.task));
-    let running =
-        view.tasks_oldest_first().filter(|it| !it.status.state.is_terminal()).map(|it| it.spec());
-    let needed: BTreeSet<ObjectId> = previous.chain(running).flat_map(|it| it.payloads()).collect();
-    unused.into_iter().filter(|(id, _)| !needed.contains(id)).map(|(_, change)| change).collect()
+    let unused =
+        secrets.chain(configs).filter(|(id, _)| view.check_removal(*id, Removal::Prune).is_ok());
+    unused.map(|(_, change)| change).collect()
 }
 
 /// All secrets if `kind` is one, else all configs.

@@ -2,23 +2,14 @@
 
 use std::sync::Arc;
 
-use swarm_state::Snapshot;
+use swarm_state::{Referrer, Removal, Snapshot};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
-use swarm_types::{Change, Node, Service, Volume};
+use swarm_types::{Change, Node, ServiceId, Volume};
 
 use super::mounts::Mounter;
 
-/// Why a volume is removed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Removal {
-    /// A user has named the volume.
-    Named,
-    /// A user removes all unused volumes.
-    Prune,
-}
-
 /// Decides whether a node may delete its copy of a volume. Returns the change that must be committed
-/// first, if the managers have to forget the volume.
+/// first, if the managers have to forget the volume, and warnings.
 ///
 /// # Errors
 ///
@@ -28,7 +19,7 @@ pub fn release_volume(
     node: &Node,
     copy: &ReportedVolume,
     removal: Removal,
-) -> Result<Option<Change>, String> {
+) -> Result<(Option<Change>, Vec<String>), String> {
     let name = &copy.name;
     if removal == Removal::Prune && view.unreported_nodes().next().is_some() {
         return Err(format!(
@@ -51,18 +42,22 @@ pub fn release_volume(
     });
     let volume = adopter.or_else(|| view.volume_by_name(name)).map(AsRef::as_ref);
     let is_current = volume.is_some_and(|it| adopter.is_some() || is_current(view, it, node, copy));
-    let is_mounted = |service: &Service| is_mounted(view, service, node, name, volume, removal);
-    let user = view.services().find(|service| is_mounted(service));
+    let referrers =
+        view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
+    let checked = removal.check(&format!("volume {name}"), referrers);
+    let is_needed = checked.is_err();
     // After a restore, or on a host that has joined again, the data waits for an adoption.
     let has_data = volume.zip(copy.mark).is_some_and(|(volume, mark)| {
         volume.is_older_than(&mark) || volume.required_copy().is_some_and(|it| it.accepts(&mark))
     });
-    if let Some(user) = user.filter(|_| is_current || has_data || removal == Removal::Prune) {
-        return Err(format!(
-            "volume {name} is in use by service {}: remove the service first",
-            user.spec.annotations.name
-        ));
-    }
+    let warnings = match checked {
+        _ if !is_current && !has_data && removal == Removal::Named => Vec::new(),
+        Ok(warnings) => warnings,
+        Err(user @ Referrer::Service(_)) => {
+            return Err(format!("volume {name} is in use by {user}: remove the service first"));
+        }
+        Err(user) => return Err(format!("volume {name} is in use by {user}")),
+    };
     let is_stale = match volume {
         Some(volume) => volume.scope == VolumeScope::Single && !is_current,
         None => copy.mark.is_some(),
@@ -75,9 +70,10 @@ pub fn release_volume(
     }
     let is_last = |volume: &Volume| {
         let is_per_node = volume.scope == VolumeScope::PerNode;
-        is_per_node && user.is_none() && view.nodes_reporting(name).all(|it| it.id == node.id)
+        is_per_node && !is_needed && view.nodes_reporting(name).all(|it| it.id == node.id)
     };
-    Ok(volume.filter(|it| is_current || is_last(it)).map(|it| Change::RemoveVolume(it.id)))
+    let forgotten = volume.filter(|it| is_current || is_last(it));
+    Ok((forgotten.map(|it| Change::RemoveVolume(it.id)), warnings))
 }
 
 /// True if the copy has the data of a `single` volume.
@@ -93,19 +89,28 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
     }
 }
 
-/// True if the service needs the volume. A prune also spares the volumes of a rollback and of images.
+/// True if the referrer needs the volume. A prune also spares the volumes of images.
 fn is_mounted(
     view: &Snapshot,
-    service: &Service,
+    referrer: Referrer<'_>,
     node: &Node,
     name: &str,
     volume: Option<&Volume>,
     removal: Removal,
 ) -> bool {
-    let previous = service.previous.as_ref().filter(|_| removal == Removal::Prune);
-    let specs = [&service.spec].into_iter().chain(previous.map(|it| &it.spec));
+    let mounter = match referrer {
+        Referrer::Service(service) => Some(Mounter::of_service(service)),
+        Referrer::Previous(service, spec) => Some(Mounter::of_spec(service.id, spec)),
+        Referrer::Revision(_, spec) => {
+            let id =
+                view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
+            Some(Mounter::of_spec(id, spec))
+        }
+        // The node itself refuses while a container mounts the copy. It knows that before the managers.
+        Referrer::Task(_) => None,
+    };
     let (tracked_name, slot) = volume.map_or((name, 1), |it| (it.name(), it.slot));
-    specs.map(|spec| Mounter::of_spec(service.id, spec)).any(|mounter| {
+    mounter.is_some_and(|mounter| {
         let mounts = match removal {
             Removal::Named => mounter.of_spec_in(slot),
             Removal::Prune => mounter.in_slot(view, slot),

@@ -8,6 +8,7 @@ use swarm_types::{Deployment, DeploymentId, Object, ObjectId, Refusal};
 use super::{Txn, Writer, invalid};
 use crate::event::Event;
 use crate::index::Stored;
+use crate::kind::deployment_references;
 
 impl Txn {
     /// Refuses a revision that does not follow the newest one, so that of two deploys that were planned
@@ -58,7 +59,7 @@ impl Txn {
         if deployment.services.len() != deployment.status.services.len() {
             return invalid("a deployment needs one status for each service");
         }
-        self.need_all(&deployment.holdings().links)
+        self.need_all(&deployment_references(deployment))
     }
 
     /// Removes the deployments of stacks that lost their last service in the events from `first` on.

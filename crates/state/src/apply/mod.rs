@@ -36,6 +36,7 @@ use swarm_types::{
 
 use crate::event::Event;
 use crate::index::{Stored, Tables};
+use crate::references::Removal;
 use open::Open;
 
 /// The tables while an entry is applied, and what happened to them so far.
@@ -200,10 +201,7 @@ impl Txn {
 
     /// Refuses while anything refers to the object.
     fn need_unused(&self, object: ObjectId) -> Result<(), Refusal> {
-        match self.tables.user_of(object) {
-            Some(user) => Err(Refusal::InUse { object, user: self.describe(user) }),
-            None => Ok(()),
-        }
+        self.tables.check_removal(object, Removal::Named).map(drop)
     }
 
     /// An object for people.
@@ -212,15 +210,6 @@ impl Txn {
             ObjectId::Service(id) => {
                 self.tables.services.get(&id).map_or(object.to_string(), |it| {
                     format!("service {}", it.spec.annotations.name)
-                })
-            }
-            ObjectId::Deployment(id) => {
-                self.tables.deployments.get(&id).map_or(object.to_string(), |it| {
-                    let (stack, revision) = (it.stack(), it.revision);
-                    format!(
-                        "revision {revision} of stack {stack}, for a rollback: to give up its \
-                         revisions, run `swarm stack forget {stack}`"
-                    )
                 })
             }
             other => other.to_string(),

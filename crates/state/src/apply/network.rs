@@ -8,7 +8,6 @@ use swarm_types::spec::service::PublishMode;
 use swarm_types::{Network, NetworkId, Node, ObjectId, Refusal};
 
 use super::{Txn, Writer, invalid};
-use crate::kind::networks_of;
 
 impl Txn {
     pub(super) fn create_network(&mut self, network: &Network) -> Result<(), Refusal> {
@@ -47,7 +46,6 @@ impl Txn {
         }
         let ingress = network.spec.ingress;
         self.need_unused(ObjectId::Network(id))?;
-        self.need_no_task(id)?;
         if ingress {
             self.need_no_ingress_port(id)?;
             self.detach_nodes(id)?;
@@ -85,23 +83,6 @@ impl Txn {
     fn need_no_address(&self, id: NetworkId) -> Result<(), Refusal> {
         let user = self.tables.address_holder(id);
         user.map_or(Ok(()), |user| in_use(id, self.describe(user)))
-    }
-
-    /// Tasks may still use a network that their service no longer uses.
-    fn need_no_task(&self, id: NetworkId) -> Result<(), Refusal> {
-        for ((service, version), shared) in &self.tables.templates {
-            if !networks_of(&shared.template.spec).any(|network| network == id) {
-                continue;
-            }
-            let rows = self.tables.in_slots(*service, 0, u64::MAX);
-            let mut tasks = self.tables.tasks.at_rows(rows);
-            let user = tasks
-                .find(|task| task.spec_version() == *version && !task.status.state.is_terminal());
-            if let Some(task) = user {
-                return in_use(id, ObjectId::Task(task.id).to_string());
-            }
-        }
-        Ok(())
     }
 
     /// Also a port that is not worked out yet: its service could not get one without the mesh.

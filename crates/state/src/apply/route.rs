@@ -13,6 +13,7 @@ use swarm_types::{Object, ObjectId, Refusal, Secret, ServiceId, proxy};
 use super::{Txn, invalid};
 use crate::claims::{Claim, NameOf};
 use crate::index::Tables;
+use crate::references::Removal;
 
 impl Txn {
     /// Checks the objects in the events from `first` on.
@@ -43,16 +44,9 @@ impl Txn {
         if tables.secret_by_name(name).is_some() {
             return Ok(());
         }
-        let needs =
-            |spec: &ServiceSpec| spec.certificate_secrets().any(|it| it.eq_ignore_ascii_case(name));
-        let services = tables.routes(None).filter(|(it, _)| needs(&it.spec));
-        let deployments =
-            tables.deployments.into_iter().filter(|(_, it)| it.retained_specs().any(needs));
-        let mut users = services
-            .map(|(it, _)| ObjectId::Service(it.id))
-            .chain(deployments.map(|(id, _)| ObjectId::Deployment(*id)));
-        let Some(user) = users.next() else { return Ok(()) };
-        Err(Refusal::InUse { object: ObjectId::Secret(old.id), user: self.describe(user) })
+        let referrers = tables.referrers().filter(|it| it.has_certificate_in(name));
+        let checked = Removal::Named.check(name, referrers);
+        checked.map(drop).map_err(|it| it.refusal(ObjectId::Secret(old.id)))
     }
 }
 

@@ -320,7 +320,7 @@ async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Resul
     });
     let (mut removed, mut failed) = (Vec::new(), Vec::new());
     for network in networks {
-        match client.remove_network(network.id).await {
+        match client.prune_network(network.id).await {
             Ok(()) => removed.push(network.spec.annotations.name),
             // A service has started to use the network since it was listed.
             Err(error) if outrun(&error) => {}
@@ -345,7 +345,10 @@ async fn rm(args: &Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()>
             client.remove_network(network.id).await
         };
         match removed.await {
-            Ok(()) => out.line(name)?,
+            Ok(warnings) => {
+                warnings.iter().for_each(|warning| out.warn(warning));
+                out.line(name)?;
+            }
             Err(error) if args.force && error.is_missing() => {}
             Err(error) => failed.push(error),
         }

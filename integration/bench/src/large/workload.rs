@@ -39,7 +39,11 @@ pub(super) fn replicas(nodes: u32, number: u32) -> u32 {
 pub(super) async fn remove_ingress(control: &mut Control) -> Result<(), Failure> {
     let listed = control.client.list_networks(v1::ListNetworksRequest::default()).await?;
     for network in listed.into_inner().networks {
-        let request = v1::RemoveNetworkRequest { request_id: request_id(control), id: network.id };
+        let request = v1::RemoveNetworkRequest {
+            request_id: request_id(control),
+            id: network.id,
+            prune: false,
+        };
         control.client.remove_network(request).await?;
     }
     Ok(())

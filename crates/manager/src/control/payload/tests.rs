@@ -100,7 +100,7 @@ async fn retried_update_of_removed_secret_reports_already_applied() {
     let update =
         |request| control.update_payload::<Secret>(request, id, version, Some(spec("key", b"")));
     update(change).await.unwrap();
-    control.remove_payload::<Secret>(world.request(), id).await.unwrap();
+    control.remove_payload::<Secret>(world.request(), id, Removal::Named).await.unwrap();
 
     let again = update(change).await.unwrap_err();
     let other = update(world.request()).await.unwrap_err();
@@ -124,7 +124,7 @@ async fn secrets_of_the_cluster_itself_are_not_found() {
     let refused = [
         control.get_secret(Request::new(get)).await.map(drop),
         update(world.request()).await.map(drop),
-        control.remove_payload::<Secret>(world.request(), id).await.map(drop),
+        control.remove_payload::<Secret>(world.request(), id, Removal::Named).await.map(drop),
     ];
 
     assert!(refused.iter().all(|it| it.as_ref().unwrap_err().code() == Code::NotFound));

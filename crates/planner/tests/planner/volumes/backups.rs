@@ -1,6 +1,7 @@
 //! The leader starts backups, checks and standby copies when they are due.
 
-use swarm_planner::{JobReport, NO_REPOSITORY, Removal, Scope, release_volume};
+use swarm_planner::{JobReport, NO_REPOSITORY, Scope, release_volume};
+use swarm_state::Removal;
 use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
 use swarm_types::object::volume_operation::OperationPhase::Copying;
 use swarm_types::object::volume_operation::{Operation, PhaseResult};

@@ -1,7 +1,8 @@
 //! A move takes a group with all its writes to another node, or leaves it where it is.
 
 use swarm_planner::moved_copies;
-use swarm_planner::{JobReport, Removal, VolumeState, release_volume, volume_jobs};
+use swarm_planner::{JobReport, VolumeState, release_volume, volume_jobs};
+use swarm_state::Removal;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::volume_operation::OperationKind::{
     Backup, Cleanup, Import, Move, Restore, Standby,

@@ -1,6 +1,7 @@
 //! Which copies a node may delete.
 
-use swarm_planner::{Removal, release_volume};
+use swarm_planner::release_volume;
+use swarm_state::Removal;
 use swarm_types::{Change, ServiceId};
 
 use super::{Rig, mount, mounts_of, plain};
@@ -82,7 +83,9 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
         let copy = rig.disks[&node].get(name).cloned().unwrap_or_else(|| plain(name));
 
         let found = [Removal::Prune, Removal::Named].map(|removal| {
-            match release_volume(&view, view.node(&node).expect("it exists"), &copy, removal) {
+            match release_volume(&view, view.node(&node).expect("it exists"), &copy, removal)
+                .map(|it| it.0)
+            {
                 Err(_) => Stays,
                 Ok(None) => Deleted,
                 Ok(Some(_)) => Forgotten,

@@ -53,12 +53,11 @@ pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow
             Some((cluster, tracked)) => removal(cluster, tracked, args.force)?,
             None => node.map_or(Removal::Here, |node| Removal::On(node, name.to_owned())),
         };
-        match removal {
+        Ok(match removal {
             Removal::Here => client.remove_volume(name, missing).await?,
             Removal::On(node, copy) => client.remove_volume_of(node, &copy, missing).await?,
-            Removal::Forget(id) => return Ok(client.forget_volume(id).await?),
-        }
-        Ok(Vec::new())
+            Removal::Forget(id) => client.forget_volume(id).await?,
+        })
     };
     crate::cmd::each_with_warnings(&args.volumes, out, remove).await
 }

@@ -9,11 +9,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use swarm_compose::{Dialect, Source};
-use swarm_manager::pure::check_removal;
 use swarm_planner::{
     DeployPlan, DeploymentOrigin, RollbackTarget, plan_deploy, plan_rollback, review_volumes,
     update_service,
 };
+use swarm_state::Removal;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::object::volume_operation::OperationKind;
@@ -60,11 +60,13 @@ impl Fleet {
                 view.services().map(|it| Change::RemoveService(it.id)).collect()
             }
             ["network", _, "rm"] => {
-                vec![Change::RemoveNetwork(view.network_by_name(&name).ok_or("not found")?.id)]
+                let id = view.network_by_name(&name).ok_or("not found")?.id;
+                warnings = view.check_removal(ObjectId::Network(id), Removal::Named)?;
+                vec![Change::RemoveNetwork(id)]
             }
             ["secret", _, "rm"] => {
                 let id = view.secret_by_name(&name).ok_or("not found")?.id;
-                warnings = check_removal(&view, ObjectId::Secret(id), &name)?;
+                warnings = view.check_removal(ObjectId::Secret(id), Removal::Named)?;
                 vec![Change::RemoveSecret(id)]
             }
             ["node", node, verb] => {

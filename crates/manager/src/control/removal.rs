@@ -1,0 +1,38 @@
+//! Removes a network, secret or config that nothing needs.
+
+use swarm_state::{Removal, Snapshot};
+use swarm_types::{Change, ObjectId, RequestId};
+use tonic::Status;
+
+use super::Control;
+use crate::errors;
+
+/// The removal that the field `prune` of a request stands for.
+pub(super) const fn removal(prune: bool) -> Removal {
+    if prune { Removal::Prune } else { Removal::Named }
+}
+
+impl Control {
+    /// Returns warnings; a retry has none. `check` has the rules for the kind of the object.
+    pub(super) async fn remove_unneeded(
+        &self,
+        request: RequestId,
+        (object, change): (ObjectId, Change),
+        removal: Removal,
+        check: impl FnOnce(&Snapshot) -> Result<(), Status> + Send,
+    ) -> Result<Vec<String>, Status> {
+        let snapshot = self.view(false).await?.snapshot;
+        let mut warnings = Vec::new();
+        if snapshot.request(&request).is_none() {
+            check(&snapshot)?;
+            match snapshot.check_removal(object, removal) {
+                Ok(found) => warnings = found,
+                Err(refusal) if removal == Removal::Prune => return Err(errors::refused(&refusal)),
+                // The state refuses this too, after the check of the caller's rights.
+                Err(_) => {}
+            }
+        }
+        self.change(request, Vec::new(), change).await?;
+        Ok(warnings)
+    }
+}
