@@ -9,16 +9,25 @@ use serde_json::Value;
 
 use crate::functions::Missing;
 use crate::parse::{Block, BlockKind, Command, Node, Operand, Pipeline};
-use crate::{Functions, MAX_OUTPUT, RenderError, show};
+use crate::{Functions, RenderError, show};
+
+/// What renderings may still spend.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Budget {
+    /// About the bytes of all values that the templates compute.
+    pub work: usize,
+    /// Bytes of all results.
+    pub output: usize,
+}
 
 pub(crate) fn render(
     nodes: &[Node],
-    data: &Value,
+    root: &Value,
     functions: &Functions<'_>,
+    budget: &mut Budget,
 ) -> Result<String, RenderError> {
-    let variables = vec![(String::new(), data.clone())];
-    let mut eval = Eval { functions, variables, out: String::new(), spent: 0 };
-    eval.nodes(nodes, data)?;
+    let mut eval = Eval { functions, root, variables: Vec::new(), out: String::new(), budget };
+    eval.nodes(nodes, root)?;
     Ok(eval.out)
 }
 
@@ -26,11 +35,12 @@ static NOTHING: Value = Value::Null;
 
 struct Eval<'a> {
     functions: &'a Functions<'a>,
+    /// The value of `$`.
+    root: &'a Value,
     /// In scope, innermost last.
     variables: Vec<(String, Value)>,
     out: String,
-    /// Weight of all values so far.
-    spent: usize,
+    budget: &'a mut Budget,
 }
 
 impl Eval<'_> {
@@ -55,17 +65,17 @@ impl Eval<'_> {
     }
 
     fn write(&mut self, text: &str) -> Result<(), RenderError> {
-        if self.out.len() + text.len() > MAX_OUTPUT {
-            return Err(RenderError::TooLong);
-        }
+        self.budget.output =
+            self.budget.output.checked_sub(text.len()).ok_or(RenderError::TooLong)?;
         self.out.push_str(text);
         Ok(())
     }
 
     /// Pays for a value, by [`show::weight`].
     fn paid(&mut self, value: Value) -> Result<Value, RenderError> {
-        self.spent = self.spent.saturating_add(show::weight(&value));
-        if self.spent > self.functions.work { Err(RenderError::TooMuch) } else { Ok(value) }
+        let left = self.budget.work.checked_sub(show::weight(&value));
+        self.budget.work = left.ok_or(RenderError::TooMuch)?;
+        Ok(value)
     }
 
     fn block(&mut self, block: &Block, dot: &Value) -> Result<(), RenderError> {
@@ -214,7 +224,7 @@ impl Eval<'_> {
         };
         let (receiver, fields) = match head {
             Operand::Fields(fields) => (Cow::Borrowed(dot), fields),
-            Operand::Variable(name, fields) => (Cow::Owned(self.variable(name)), fields),
+            Operand::Variable(name, fields) => (Cow::Owned(self.variable(name).clone()), fields),
             Operand::Group(inner, fields) => (Cow::Owned(self.pipeline(inner, dot)?), fields),
             _ => return Err(not_callable()),
         };
@@ -229,10 +239,7 @@ impl Eval<'_> {
             Operand::Constant(value) => value.clone(),
             Operand::Function(name) => self.functions.call(name, &[])?,
             Operand::Fields(fields) => self.fields(dot, fields)?,
-            Operand::Variable(name, fields) => {
-                let value = self.variable(name);
-                self.walk(value, fields)?
-            }
+            Operand::Variable(name, fields) => self.fields(self.variable(name), fields)?,
             Operand::Group(inner, fields) => {
                 let value = self.pipeline(inner, dot)?;
                 self.walk(value, fields)?
@@ -242,9 +249,9 @@ impl Eval<'_> {
     }
 
     /// The parser has seen that it is in scope.
-    fn variable(&self, name: &str) -> Value {
+    fn variable(&self, name: &str) -> &Value {
         let found = self.variables.iter().rev().find(|(known, _)| known == name);
-        found.map_or(Value::Null, |(_, value)| value.clone())
+        found.map_or(if name.is_empty() { self.root } else { &NOTHING }, |(_, value)| value)
     }
 
     fn walk(&self, value: Value, fields: &[String]) -> Result<Value, RenderError> {

@@ -19,8 +19,6 @@ pub struct Functions<'a> {
     functions: BTreeMap<&'static str, Function<'a>>,
     methods: BTreeMap<&'static str, Method<'a>>,
     pub(crate) missing: Missing,
-    /// Memory limit for the values of one rendering.
-    pub(crate) work: usize,
 }
 
 /// How to treat a field that an object does not have.
@@ -42,7 +40,7 @@ impl<'a> Functions<'a> {
     #[must_use]
     pub fn placeholders() -> Self {
         let (functions, methods) = (BTreeMap::new(), BTreeMap::new());
-        let none = Self { functions, methods, missing: Missing::Error, work: MAX_OUTPUT };
+        let none = Self { functions, methods, missing: Missing::Error };
         none.with("join", |args| {
             let (separator, words) = args.split_first().ok_or("wants a separator")?;
             joined(&texts(words)?, text(separator)?)
@@ -53,8 +51,7 @@ impl<'a> Functions<'a> {
     /// `title`, `pad`, `truncate`; a missing field is an error.
     #[must_use]
     pub fn formats() -> Self {
-        // Formats of the command line run on the user's own machine, so they get a higher limit.
-        Self { work: 16 * MAX_OUTPUT, ..Self::placeholders() }
+        Self::placeholders()
             .with("json", |args| Ok(show::VisibleJson(one(args)?).to_string().into()))
             .with("join", |args| match args {
                 [Value::Array(words), separator] => joined(&texts(words)?, text(separator)?),

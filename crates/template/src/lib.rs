@@ -19,8 +19,9 @@ mod show;
 
 use serde_json::Value;
 
+pub use eval::Budget;
 pub use functions::Functions;
-pub use placeholders::Placeholders;
+pub use placeholders::{Expander, Placeholders};
 pub use show::VisibleJson;
 
 /// Key of the fields that an object has but does not show: omitted fields with their zero values,
@@ -80,8 +81,8 @@ pub enum RenderError {
     /// The value cannot be used like that: ranged over, or given arguments.
     #[error("template: {0}")]
     Misuse(String),
-    /// More than [`MAX_OUTPUT`].
-    #[error("template: the result is longer than {MAX_OUTPUT} bytes")]
+    /// More output than the [`Budget`] allows.
+    #[error("template: the results are too long")]
     TooLong,
     /// More work than any template needs.
     #[error("template: it loops too often, or over too much")]
@@ -109,7 +110,9 @@ impl Template {
     ///
     /// [`RenderError`] when the value does not have the shape the template expects.
     pub fn render(&self, data: &Value, functions: &Functions<'_>) -> Result<String, RenderError> {
-        eval::render(&self.nodes, data, functions)
+        // Formats of the command line run on the user's own machine, so their limit is high.
+        let mut budget = Budget { work: 16 * MAX_OUTPUT, output: MAX_OUTPUT };
+        eval::render(&self.nodes, data, functions, &mut budget)
     }
 
     /// Returns the field chains that the template prints, in order, such as `Node.Name` for

@@ -1,12 +1,76 @@
 //! Placeholders in a service's spec. The node expands them for each task. The managers expand them
 //! once with sample values, to refuse invalid ones.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use swarm_types::Task;
 
-use crate::{Functions, Template};
+use crate::{Budget, Functions, Template, eval};
+
+impl Budget {
+    /// For all texts of one spec together.
+    pub const SPEC: Self = Self { work: 4 << 20, output: 256 << 10 };
+    /// For all templated secrets and configs of one task together.
+    pub const FILES: Self = Self { work: 16 << 20, output: 8 << 20 };
+    /// For a name that the managers expand for each task.
+    const NAME: Self = Self { work: 256 << 10, output: 255 };
+}
+
+/// Expands texts with the same values, within one budget.
+#[derive(Debug)]
+pub struct Expander {
+    values: Value,
+    budget: Cell<Budget>,
+}
+
+impl Expander {
+    /// Replaces the placeholders in a text.
+    ///
+    /// # Errors
+    ///
+    /// A message for users: the template is malformed, a value that it uses does not exist, or the budget
+    /// is spent.
+    pub fn fill(&self, text: &str) -> Result<String, String> {
+        self.fill_with(text, &Functions::placeholders())
+    }
+
+    /// The same with other functions than a spec may call.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::fill`].
+    pub fn fill_with(&self, text: &str, functions: &Functions<'_>) -> Result<String, String> {
+        if !text.contains("{{") {
+            return Ok(text.to_owned());
+        }
+        let template = Template::parse(text).map_err(|error| error.to_string())?;
+        let mut budget = self.budget.get();
+        budget.work = budget.work.saturating_sub(text.len());
+        let rendered = eval::render(&template.nodes, &self.values, functions, &mut budget);
+        self.budget.set(budget);
+        rendered.map_err(|error| error.to_string())
+    }
+
+    /// The same for `KEY=VALUE`; only the value is looked at.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::fill`].
+    pub fn fill_value(&self, pair: &str) -> Result<String, String> {
+        match pair.split_once('=') {
+            Some((key, value)) => Ok(format!("{key}={}", self.fill(value)?)),
+            None => Ok(pair.to_owned()),
+        }
+    }
+
+    /// What is left of the budget.
+    #[must_use]
+    pub fn remaining(&self) -> Budget {
+        self.budget.get()
+    }
+}
 
 /// Values of the placeholders.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -53,38 +117,23 @@ impl Placeholders {
         }
     }
 
-    /// Replaces the placeholders in a text.
+    /// Expands a host name or the name of a volume, to at most 255 bytes.
     ///
     /// # Errors
     ///
-    /// A message for users: the template is malformed, or a value that it uses does not exist.
-    pub fn fill(&self, text: &str) -> Result<String, String> {
-        self.fill_with(text, &Functions::placeholders())
+    /// As [`Expander::fill`].
+    pub fn fill(&self, name: &str) -> Result<String, String> {
+        if name.contains("{{") {
+            self.expander(Budget::NAME).fill(name)
+        } else {
+            Ok(name.to_owned())
+        }
     }
 
-    /// The same with other functions than a spec may call.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::fill`].
-    pub fn fill_with(&self, text: &str, functions: &Functions<'_>) -> Result<String, String> {
-        if !text.contains("{{") {
-            return Ok(text.to_owned());
-        }
-        let template = Template::parse(text).map_err(|error| error.to_string())?;
-        template.render(&self.facts(), functions).map_err(|error| error.to_string())
-    }
-
-    /// The same for `KEY=VALUE`; only the value is looked at.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::fill`].
-    pub fn fill_value(&self, pair: &str) -> Result<String, String> {
-        match pair.split_once('=') {
-            Some((key, value)) => Ok(format!("{key}={}", self.fill(value)?)),
-            None => Ok(pair.to_owned()),
-        }
+    /// An expander for several texts.
+    #[must_use]
+    pub fn expander(&self, budget: Budget) -> Expander {
+        Expander { values: self.facts(), budget: Cell::new(budget) }
     }
 
     fn facts(&self) -> Value {
@@ -115,7 +164,7 @@ mod tests {
             task_slot: "7".to_owned(),
             ..Placeholders::default()
         };
-        it.fill_value(text)
+        it.expander(Budget::SPEC).fill_value(text)
     }
 
     #[test]
@@ -123,6 +172,19 @@ mod tests {
         let text = "A={{.Service.Name}}-{{.Task.Slot}}-{{index .Service.Labels \"tier\"}}";
         assert_eq!(filled(text).unwrap(), "A=web-7-db");
         assert_eq!(filled("{{.Nope}}").unwrap(), "{{.Nope}}");
+    }
+
+    #[test]
+    fn texts_of_one_expander_share_its_budget() {
+        let labels = (0..990).map(|n| (n.to_string(), "x".repeat(20))).collect();
+        let values = Placeholders { service_labels: labels, ..Placeholders::default() };
+        for text in ["{{range .Service.Labels}}{{end}}", "{{printf \"%1000d\" 1}}"] {
+            let expander = values.expander(Budget::SPEC);
+
+            let expanded = (0..1000).take_while(|_| expander.fill(text).is_ok()).count();
+
+            assert!((10..300).contains(&expanded), "{text}: {expanded}");
+        }
     }
 
     #[test]

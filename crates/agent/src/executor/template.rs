@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use swarm_template::Functions;
+use swarm_template::{Budget, Expander, Functions};
 use swarm_types::{Sensitive, Task};
 
 use super::ExecError;
@@ -26,6 +26,11 @@ pub(crate) struct NodeFacts {
 /// "NAME"`. These three read only references and variables of the same task.
 pub(crate) struct PayloadTemplate<'a> {
     placeholders: Placeholders,
+    sources: Sources<'a>,
+}
+
+/// What the functions of a [`PayloadTemplate`] read.
+struct Sources<'a> {
     env: &'a [String],
     /// Contents by kind and target file.
     payloads: &'a BTreeMap<(&'static str, &'a str), &'a Sensitive>,
@@ -38,7 +43,10 @@ impl<'a> PayloadTemplate<'a> {
         payloads: &'a BTreeMap<(&'static str, &'a str), &'a Sensitive>,
     ) -> Self {
         let env = task.spec().container().map_or(&[][..], |spec| &spec.env);
-        Self { placeholders: Placeholders::of(task, node), env, payloads }
+        Self {
+            placeholders: Placeholders::within(Budget::FILES, task, node),
+            sources: Sources { env, payloads },
+        }
     }
 
     /// The contents of a secret or config with its template filled in.
@@ -57,10 +65,11 @@ impl<'a> PayloadTemplate<'a> {
             why: format!("the template of {kind} {name} cannot be filled in{why}"),
         };
         let text = str::from_utf8(data.expose()).map_err(|_| wrong(": it is not UTF-8"))?;
+        let sources = &self.sources;
         let functions = Functions::placeholders()
-            .with("secret", |args| self.payload("secret", args))
-            .with("config", |args| self.payload("config", args))
-            .with("env", |args| self.variable(args));
+            .with("secret", |args| sources.payload("secret", args))
+            .with("config", |args| sources.payload("config", args))
+            .with("env", |args| sources.variable(args));
         let hides = |why: String| match kind == "secret" || text.contains("secret") {
             true => wrong(""),
             false => wrong(&format!(": {why}")),
@@ -69,7 +78,9 @@ impl<'a> PayloadTemplate<'a> {
         let filled = values.fill_with(text, &functions).map_err(hides)?;
         Ok(Sensitive::new(filled.into_bytes()))
     }
+}
 
+impl Sources<'_> {
     fn payload(&self, kind: &'static str, args: &[Value]) -> Result<Value, String> {
         let [Value::String(file)] = args else { return Err("wants a target file".to_owned()) };
         let found = self.payloads.get(&(kind, file.as_str()));
@@ -86,16 +97,21 @@ impl<'a> PayloadTemplate<'a> {
 }
 
 /// Template values of one task; `None` for a container of no service, whose texts are not templates.
-pub(super) struct Placeholders(Option<swarm_template::Placeholders>);
+pub(super) struct Placeholders(Option<Expander>);
 
 impl Placeholders {
     pub(super) fn of(task: &Task, node: &NodeFacts) -> Self {
-        Self(task.service().map(|_| swarm_template::Placeholders {
+        Self::within(Budget::SPEC, task, node)
+    }
+
+    fn within(budget: Budget, task: &Task, node: &NodeFacts) -> Self {
+        let values = task.service().map(|_| swarm_template::Placeholders {
             node_hostname: node.hostname.clone(),
             node_os: node.os.clone(),
             node_architecture: node.architecture.clone(),
             ..swarm_template::Placeholders::of(task)
-        }))
+        });
+        Self(values.map(|it| it.expander(budget)))
     }
 
     /// The text with its placeholders filled in.

@@ -161,6 +161,11 @@ impl<'s> Mounter<'s> {
         if !mount.source.contains("{{") {
             return Some(mount.source.clone());
         }
+        // A deployer may use no other placeholder. Without the template engine, its names cost no time.
+        let by_slot = mount.source.replace("{{.Task.Slot}}", &slot.to_string());
+        if !by_slot.contains("{{") {
+            return (!self.is_global).then_some(by_slot);
+        }
         // A name that is the same for two different tasks on different nodes depends on neither.
         let fill = |sample: &str| self.placeholders(slot, sample).fill(&mount.source).ok();
         fill("a").filter(|name| Some(name) == fill("b").as_ref())
