@@ -156,6 +156,7 @@ pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
         node_stop_grace_ns: _,
         network_key_period_ns: _,
         rebalance: _,
+        stack_quota: _,
     } = spec;
     *backup = None;
     // Every user may log in to the web page, so its name stays.

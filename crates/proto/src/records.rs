@@ -49,6 +49,12 @@ pub fn group_len(group: &Group) -> usize {
     message::encoded_len(GROUPS, &v1::Group::from(group))
 }
 
+/// How many bytes the spec has in an entry.
+#[must_use]
+pub fn spec_len(spec: &swarm_types::spec::service::ServiceSpec) -> usize {
+    v1::ServiceSpec::from(spec).encoded_len()
+}
+
 /// Reads an entry.
 ///
 /// # Errors

@@ -24,6 +24,7 @@ mod history;
 mod index;
 mod kind;
 mod map;
+mod quota;
 mod references;
 mod request;
 mod restore;

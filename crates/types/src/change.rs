@@ -141,6 +141,8 @@ pub enum Expected {
     Decided(u64),
     /// The object is a service, and none of its tasks may have a process.
     Idle,
+    /// The object is the cluster, and the group takes no stack further beyond its quota.
+    WithinQuota,
 }
 
 /// One change. `Create*` carry whole objects whose `meta` is ignored; `apply` stamps it.

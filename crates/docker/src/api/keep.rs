@@ -74,7 +74,7 @@ carried! {
 
 pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {
     keep! { ClusterSpec: stored => new;
-        kept: node_stop_grace https network_key_period rebalance backup;
+        kept: node_stop_grace https network_key_period rebalance backup stack_quota;
         by_hand: raft;
         carried: annotations task_history_limit heartbeat_period ca default_log_driver autolock
     }

@@ -6,6 +6,7 @@ use swarm_types::object::cluster::{
 use swarm_types::spec::cluster::{
     BackupConfig, CaConfig, ClusterSpec, ExternalCa, HttpsConfig, RaftConfig,
 };
+use swarm_types::spec::quota::StackQuota;
 use swarm_types::{Cluster, Sensitive};
 
 use crate::codec::{addrs, id, mirror, need, small};
@@ -21,6 +22,16 @@ mirror!(HttpsConfig {
     proxy_constraints: same,
     ui_host: same,
 });
+mirror!(StackQuota {
+    services: same,
+    tasks: same,
+    volumes: same,
+    files: same,
+    megabytes: same,
+    networks: same,
+    addresses: same,
+    pool_percent: same,
+});
 mirror!(ClusterSpec {
     annotations: need,
     task_history_limit: same,
@@ -31,6 +42,7 @@ mirror!(ClusterSpec {
     autolock: same,
     backup: maybe,
     https: filled,
+    stack_quota: filled,
 } as {
     heartbeat_period_ns = heartbeat_period: span,
     node_stop_grace_ns = node_stop_grace: span,

@@ -3,7 +3,7 @@
 use swarm_types::{Expect, Expected, ObjectId};
 
 use crate::codec::{id, need};
-use crate::v1::expect::{Absent, Idle, What};
+use crate::v1::expect::{Absent, Idle, What, WithinQuota};
 use crate::v1::object_id::Object;
 use crate::{DecodeError, v1};
 
@@ -50,6 +50,7 @@ impl From<&Expect> for v1::Expect {
         let what = match it.what {
             Expected::Absent => What::Absent(Absent {}),
             Expected::Idle => What::Idle(Idle {}),
+            Expected::WithinQuota => What::WithinQuota(WithinQuota {}),
             Expected::Version(version) => What::Version(version),
             Expected::SpecVersion(version) => What::SpecVersion(version),
             Expected::Decided(version) => What::Decided(version),
@@ -64,6 +65,7 @@ impl TryFrom<v1::Expect> for Expect {
         let what = match it.what.ok_or_else(|| DecodeError::missing("what"))? {
             What::Absent(_) => Expected::Absent,
             What::Idle(_) => Expected::Idle,
+            What::WithinQuota(_) => Expected::WithinQuota,
             What::Version(version) => Expected::Version(version),
             What::SpecVersion(version) => Expected::SpecVersion(version),
             What::Decided(version) => Expected::Decided(version),

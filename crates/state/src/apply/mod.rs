@@ -72,7 +72,10 @@ pub(crate) enum Writer {
 /// Applies a group: first its expectations, then its changes.
 pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
     group.expect.iter().try_for_each(|expect| txn.expect(expect))?;
-    changes(txn, &group.changes)
+    let has_quota = group.expect.iter().any(|it| it.what == Expected::WithinQuota);
+    let (before, first) = (has_quota.then(|| txn.tables.clone()), txn.events.len());
+    changes(txn, &group.changes)?;
+    before.map_or(Ok(()), |before| crate::quota::check(&before, &txn.tables, &txn.events[first..]))
 }
 
 /// Applies the changes of one group.
@@ -178,6 +181,8 @@ impl Txn {
             Expected::SpecVersion(expected) => same(expected, |meta| meta.spec_version),
             Expected::Decided(expected) => same(expected, |meta| meta.decided_version),
             Expected::Idle => self.need_idle(object),
+            // Checked after the changes.
+            Expected::WithinQuota => Ok(()),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_types::spec::cluster::ClusterSpec;
+use swarm_types::spec::quota::StackQuota;
 
 use super::grammar;
 
@@ -28,6 +29,9 @@ pub(crate) struct ClusterFlags {
     /// Number of tasks that may move at the same time to nodes with fewer tasks; 0 moves none
     #[arg(long, value_name = "N", value_parser = grammar::count::<u32>)]
     rebalance: Option<u32>,
+    /// Limit of each stack for deployers, such as tasks=5000; `swarm info` lists the limits
+    #[arg(long, value_name = "RESOURCE=N", value_delimiter = ',')]
+    stack_quota: Vec<String>,
     /// Lifetime of the nodes' certificates; applies from their next renewal on
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration)]
     cert_expiry: Option<Duration>,
@@ -68,7 +72,7 @@ impl ClusterFlags {
     ///
     /// # Errors
     ///
-    /// When a flag is not supported yet.
+    /// When a flag is invalid or not supported yet.
     pub(crate) fn apply(&self, spec: &mut ClusterSpec) -> anyhow::Result<()> {
         anyhow::ensure!(self.external_ca.is_empty(), "not supported yet: --external-ca");
         if let Some(count) = self.max_snapshots {
@@ -98,8 +102,18 @@ impl ClusterFlags {
         if let Some(expiry) = self.cert_expiry {
             spec.ca.node_cert_expiry = expiry;
         }
-        Ok(())
+        self.stack_quota.iter().try_for_each(|pair| set_limit(&mut spec.stack_quota, pair))
     }
+}
+
+fn set_limit(quota: &mut StackQuota, pair: &str) -> anyhow::Result<()> {
+    let invalid =
+        format!("invalid --stack-quota {pair:?}: give a part of {quota} with another number");
+    let (resource, amount) = pair.split_once('=').unwrap_or((pair, ""));
+    let limit = quota.amounts_mut().into_iter().find(|(name, _)| *name == resource);
+    let (Some((_, limit)), Ok(amount)) = (limit, amount.parse()) else { anyhow::bail!(invalid) };
+    *limit = amount;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -142,6 +156,7 @@ mod tests {
                 ["--network-key-period", "1h"],
                 set(|it| it.network_key_period = Duration::from_secs(3600)),
             ),
+            (["--stack-quota", "tasks=7"], set(|it| it.stack_quota.tasks = 7)),
             (["--rebalance", "2"], set(|it| it.rebalance = 2)),
             (["--cert-expiry", "2h"], set(|it| it.ca.node_cert_expiry = Duration::from_secs(7200))),
             (["--max-snapshots", "3"], set(|it| it.raft.keep_old_snapshots = 3)),

@@ -149,6 +149,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "run_dir" => "Host",
         "task_history_limit"
         | "rebalance"
+        | "stack_quota"
         | "dispatcher_heartbeat"
         | "cert_expiry"
         | "max_snapshots"

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::quota::StackQuota;
 use super::{Annotations, Driver};
 
 /// Settings of the whole cluster.
@@ -35,6 +36,8 @@ pub struct ClusterSpec {
     pub backup: Option<BackupConfig>,
     /// Settings of routes and their certificates.
     pub https: HttpsConfig,
+    /// Limits of each stack, for the writes of deployers.
+    pub stack_quota: StackQuota,
 }
 
 /// Settings of routes and their certificates.

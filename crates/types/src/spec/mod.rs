@@ -7,6 +7,7 @@ pub mod macvlan;
 pub mod mount;
 pub mod network;
 pub mod node;
+pub mod quota;
 pub mod secret;
 pub mod service;
 pub mod sidecar;

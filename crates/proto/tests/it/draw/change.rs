@@ -43,6 +43,7 @@ cases! {
     Expected [
         |_| Expected::Absent,
         |_| Expected::Idle,
+        |_| Expected::WithinQuota,
         |from| Expected::Version(from.draw()),
         |from| Expected::SpecVersion(from.draw()),
         |from| Expected::Decided(from.draw()),

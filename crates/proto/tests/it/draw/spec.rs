@@ -9,6 +9,7 @@ use swarm_types::spec::container::*;
 use swarm_types::spec::mount::*;
 use swarm_types::spec::network::*;
 use swarm_types::spec::node::*;
+use swarm_types::spec::quota::StackQuota;
 use swarm_types::spec::secret::*;
 use swarm_types::spec::service::*;
 use swarm_types::spec::task::*;
@@ -81,9 +82,10 @@ fields! {
     SecretReference { id, name, target }
     ConfigReference { id, name, target }
     FileTarget { name, uid, gid, mode }
+    StackQuota { services, tasks, volumes, files, megabytes, networks, addresses, pool_percent }
     ClusterSpec {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
-        network_key_period, rebalance, ca, default_log_driver, autolock, backup, https
+        network_key_period, rebalance, ca, default_log_driver, autolock, backup, https, stack_quota
     }
     HttpsConfig {
         acme_email, acme_server, acme_ca, acme_skip_check, proxy_image, proxy_constraints, ui_host

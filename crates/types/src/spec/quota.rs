@@ -1,0 +1,69 @@
+//! How much of the cluster one stack of a deployer may take.
+
+/// An amount of each resource: the limits of a stack, or its usage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StackQuota {
+    /// Services and jobs.
+    pub services: u64,
+    /// Replicas, and completions of jobs. A global service counts once.
+    pub tasks: u64,
+    /// Mounts of volumes. A volume for each slot counts for each task.
+    pub volumes: u64,
+    /// Secrets and configs, with their older versions.
+    pub files: u64,
+    /// MiB of secrets, configs and specs. Each task counts with its spec and its files.
+    pub megabytes: u64,
+    /// Networks.
+    pub networks: u64,
+    /// IPv4 addresses in the subnets of the networks. An IPv6 /64 counts as one address.
+    pub addresses: u64,
+    /// Share of the cluster's address pools in these subnets.
+    pub pool_percent: u64,
+}
+
+/// Without a setting, `apply` uses these values. So they change only with a new level.
+impl Default for StackQuota {
+    fn default() -> Self {
+        Self {
+            services: 200,
+            tasks: 1000,
+            volumes: 1000,
+            files: 1000,
+            megabytes: 256,
+            networks: 50,
+            addresses: 4 << 16,
+            pool_percent: 25,
+        }
+    }
+}
+
+impl StackQuota {
+    /// Each amount with its name in `--stack-quota`.
+    pub const fn amounts_mut(&mut self) -> [(&'static str, &mut u64); 8] {
+        let Self { services, tasks, volumes, files, megabytes, networks, addresses, pool_percent } =
+            self;
+        [
+            ("services", services),
+            ("tasks", tasks),
+            ("volumes", volumes),
+            ("files", files),
+            ("megabytes", megabytes),
+            ("networks", networks),
+            ("addresses", addresses),
+            ("pool-percent", pool_percent),
+        ]
+    }
+
+    /// As [`Self::amounts_mut`].
+    #[must_use]
+    pub fn amounts(mut self) -> [(&'static str, u64); 8] {
+        self.amounts_mut().map(|(name, amount)| (name, *amount))
+    }
+}
+
+/// In the syntax of `--stack-quota`.
+impl std::fmt::Display for StackQuota {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.amounts().map(|(name, amount)| format!("{name}={amount}")).join(","))
+    }
+}
