@@ -67,6 +67,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let calls = format!("&{:?}", calls.collect::<Vec<_>>());
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("calls.rs"), calls)?;
+    let mut specs = protox::Compiler::new(["../../proto"])?;
+    specs.include_imports(true).open_file("resources.proto")?;
+    std::fs::write(out.join("specs.binpb"), specs.encode_file_descriptor_set())?;
     let mut build =
         tonic_prost_build::configure().btree_map(".").skip_debug([".swarm.v1.Sensitive"]);
     for part in BOXED {

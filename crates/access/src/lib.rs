@@ -4,7 +4,7 @@
 //!
 //! - The node's gate finds each gRPC call with [`call`]. It then checks the request (`requests`), and
 //!   filters the answers (`answers`, `redact`).
-//! - The manager checks each write by its effect on the state (`write`). So all calls have the same rules.
+//! - Admission checks each write by its effect on the state (`write`). So all calls have the same rules.
 //!
 //! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
 //! `docs/decisions/0030-access.md` has the reasons.
@@ -23,6 +23,7 @@ mod service;
 mod write;
 
 use swarm_state::{Event, Snapshot};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Role, Template};
 
 pub use caller::Caller;
@@ -50,6 +51,17 @@ pub enum Action<'a> {
     UseVolume(&'a str, &'a Snapshot),
     /// To let nodes connect to the registry of this image.
     UseImage(&'a str),
+    /// To have managers restore an earlier spec of a service.
+    Restore {
+        /// The state before.
+        before: &'a Snapshot,
+        /// The state after.
+        after: &'a Snapshot,
+        /// The present spec; `None` for a removed service.
+        present: Option<&'a ServiceSpec>,
+        /// The earlier spec.
+        target: &'a ServiceSpec,
+    },
     /// To write the state. `events` lead from `before` to `after`.
     Write {
         /// The state before.
@@ -93,6 +105,9 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         Action::Enter(task, state) => service::check_enter(&Ownership::new(caller, state), task),
         Action::UseVolume(name, state) => Ownership::new(caller, state).check_volume_data(name),
         Action::UseImage(image) => registry::check(caller, image),
+        Action::Restore { before, after, present, target } => {
+            service::check_restore(&Ownership::new(caller, before), after, present, target)
+        }
         Action::Write { before, after, events } => {
             write::check(&Ownership::new(caller, before), after, events)
         }

@@ -114,21 +114,30 @@ pub(crate) fn check_rollback_target(
     present: Option<&ServiceSpec>,
     target: &ServiceSpec,
 ) -> Result<(), Denied> {
-    if present.is_some_and(|present| is_scaled_or_restarted(present, target)) {
-        return Ok(());
-    }
-    let allowed = check_unreserved(own, target, "restore")
-        .and_then(|()| check_networks(own, after, present, target))
-        .and_then(|()| check_ports(own, present, target))
-        .and_then(|()| check_hostnames(own, present, target))
-        .and_then(|()| check_admin_labels(own, present, target));
-    allowed.map_err(|_| {
+    check_restore(own, after, present, target).map_err(|_| {
         let name = &target.annotations.name;
         let action = format!("start a change whose rollback restores an admin's spec of {name}");
         let advice =
             "let the last change of that service complete with a running task, or ask an admin";
         own.caller.deny(action, Grant::Advice(advice))
     })
+}
+
+/// Checks what a service gains if it returns from its `present` spec to `target`.
+pub(crate) fn check_restore(
+    own: &Ownership<'_>,
+    after: &Snapshot,
+    present: Option<&ServiceSpec>,
+    target: &ServiceSpec,
+) -> Result<(), Denied> {
+    if present.is_some_and(|present| is_scaled_or_restarted(present, target)) {
+        return Ok(());
+    }
+    check_unreserved(own, target, "restore")
+        .and_then(|()| check_networks(own, after, present, target))
+        .and_then(|()| check_ports(own, present, target))
+        .and_then(|()| check_hostnames(own, present, target))
+        .and_then(|()| check_admin_labels(own, present, target))
 }
 
 /// Checks the removal of a service.

@@ -142,6 +142,7 @@ impl Client {
                 request_id: request_id(),
                 id: field::put_id(service.id),
                 spec_version: service.meta.spec_version,
+                allow_port_conflict: self.allow_port_conflict,
             };
             let answer = call!(self.control().rollback_service(request))?;
             self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))

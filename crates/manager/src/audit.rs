@@ -201,7 +201,7 @@ mod tests {
             v1::UpdateServiceRequest { request_id: request_id(), id: id(), ..Default::default() };
         let _ = control.update_service(update).await;
         let roll_back =
-            v1::RollbackServiceRequest { request_id: request_id(), id: id(), spec_version: 0 };
+            v1::RollbackServiceRequest { request_id: request_id(), id: id(), ..Default::default() };
         let _ = control.rollback_service(roll_back).await;
         let remove = v1::RemoveServiceRequest { request_id: request_id(), id: id() };
         let _ = control.remove_service(remove).await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_planner::{DeployError, Rejection};
 use swarm_proto::RefusalCode;
 use swarm_raft::{MembershipError, ProposeError, ReadError, StopReason};
 use swarm_state::Snapshot;
@@ -45,6 +46,26 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         }
         _ => status,
     }
+}
+
+pub(crate) fn rejected(rejection: &Rejection) -> Status {
+    let code = match rejection {
+        Rejection::Invalid(_) | Rejection::Conflict(_) => Code::InvalidArgument,
+        Rejection::Unsupported(_) => Code::Unimplemented,
+        Rejection::Denied(_) => Code::PermissionDenied,
+        Rejection::Proxy(_) => Code::FailedPrecondition,
+        Rejection::Refused(refusal) => return refused(refusal),
+        Rejection::Deploy(error) => match error {
+            DeployError::Missing { .. } => Code::NotFound,
+            DeployError::Foreign { .. } | DeployError::NameTaken { .. } => Code::AlreadyExists,
+            DeployError::NotUpdatable { .. } => Code::Unimplemented,
+            DeployError::Conflict { .. } => Code::InvalidArgument,
+            DeployError::NoRollbackTarget { .. } => Code::FailedPrecondition,
+            DeployError::Denied(_) => Code::PermissionDenied,
+            DeployError::Refused(refusal) => return refused(refusal),
+        },
+    };
+    Status::new(code, rejection.to_string())
 }
 
 pub(crate) fn not_proposed(error: &ProposeError) -> Status {

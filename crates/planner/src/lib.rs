@@ -12,14 +12,14 @@
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
-//! tasks that an update would replace. [`review_volumes`] checks a new spec against the volumes.
-//! [`plan_deploy`] and [`plan_rollback`] turn a request for a stack into one group of changes.
+//! tasks that an update would replace. [`admit`] turns a request with specs into one group of changes.
 //! [`service_progress`] says whether a service has converged. [`problems()`] lists what is wrong.
 //!
 //! The leader's driver proposes the changes, retries and waits.
 
 #![warn(missing_docs)]
 
+mod admission;
 mod allocate;
 mod comparison;
 mod deployment;
@@ -41,10 +41,14 @@ mod sidecars;
 mod versions;
 mod volumes;
 
+pub use admission::{
+    AdmissionContext, HostPorts, Rejection, Submission, Submitted, admit, admit_spec,
+    authorize_write, check_heartbeat,
+};
 pub use allocate::default_mtu;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
-    deployment_view, plan_deploy, plan_rollback, service_progress, upload_payload,
+    deployment_view, service_progress, upload_payload,
 };
 pub use dirty::{Dirty, Scope};
 pub use orchestrate::{check_scheduled_job, replaced_tasks};

@@ -14,7 +14,7 @@ use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::network::{ENCRYPTED, NetworkSpec};
 use swarm_types::spec::service::{
-    EndpointMode, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig,
+    EndpointMode, LoginScope, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::{
@@ -144,7 +144,7 @@ fn with_restart_of(other: &ServiceSpec, mut spec: ServiceSpec) -> ServiceSpec {
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
         container.pull = Default::default();
     }
-    spec.keep_credentials(other);
+    spec.keep_credentials(other, LoginScope::Registry);
     spec
 }
 

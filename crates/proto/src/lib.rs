@@ -38,6 +38,9 @@ pub const COMMAND: &str = "swarm-command";
 /// All calls in `/proto`, as `Service/Method`. The tables of who may make a call are complete by it.
 pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
+/// The messages of all specs, as an encoded `google.protobuf.FileDescriptorSet`.
+pub const SPEC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/specs.binpb"));
+
 /// Generated from `/proto`: messages, clients and servers.
 #[allow(clippy::large_enum_variant, clippy::missing_errors_doc)]
 pub mod v1 {

@@ -12,12 +12,12 @@ pub fn floor(package: &str) -> Option<u8> {
         "swarm-types" | "swarm-disk" | "swarm-http" => 0,
         "swarm-proto" | "swarm-transfer" => 1,
         "swarm-state" | "swarm-crypto" | "swarm-compose" | "swarm-template" => 2,
-        "swarm-planner" | "swarm-raft" | "swarm-net" | "swarm-runtime" | "swarm-client" => 3,
-        "swarm-access" => 3,
-        "swarm-manager" | "swarm-agent" | "swarm-docker-json" | "swarm-cni" => 4,
-        "swarm-containers" | "swarm-dev" | "swarm-docker" | "swarm-import" | "swarm-ui" => 5,
-        "swarm-node" => 6,
-        "swarm" => 7,
+        "swarm-access" | "swarm-raft" | "swarm-net" | "swarm-runtime" | "swarm-client" => 3,
+        "swarm-planner" => 4,
+        "swarm-manager" | "swarm-agent" | "swarm-docker-json" | "swarm-cni" => 5,
+        "swarm-containers" | "swarm-dev" | "swarm-docker" | "swarm-import" | "swarm-ui" => 6,
+        "swarm-node" => 7,
+        "swarm" => 8,
         _ => return None,
     })
 }

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_access::Caller;
 use swarm_manager::pure::update_service;
+use swarm_planner::{AdmissionContext, DeployPlan, HostPorts, Rejection, Submission, admit};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
@@ -80,6 +82,12 @@ impl Cluster {
             cluster.apply(groups.into());
         }
         cluster
+    }
+
+    /// Decides on the request of an admin.
+    pub(crate) fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
+        let (view, caller, ports) = (&self.view(), &Caller::local_admin(), &HostPorts::default());
+        admit(AdmissionContext { view, caller, ports, now: self.now }, submission, &mut self.ids)
     }
 
     /// The settings of a cluster that moves tasks to nodes with fewer tasks.

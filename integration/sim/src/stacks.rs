@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_planner::{DeployPlan, DeploymentOrigin, RollbackTarget, plan_deploy, plan_rollback};
+use swarm_planner::{DeployPlan, DeploymentOrigin, RollbackTarget, Submission};
 use swarm_state::Snapshot;
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::DeploymentState;
@@ -177,16 +177,17 @@ impl Sim {
     /// A user deploys or rolls back. The request may be written late, or never.
     fn release(&mut self) {
         let Some(releases) = &mut self.releases else { return };
-        let (view, now, ids) = (self.cluster.view(), self.cluster.now, &mut self.cluster.ids);
         let origin = DeploymentOrigin {
-            id: ids.draw(),
+            id: self.cluster.ids.draw(),
             principal: Principal::LocalAdmin,
             caller: String::new(),
         };
         let id = origin.id;
         let plan = if self.dice.roll(5) == 0 {
-            let request = (STACK, RollbackTarget::Previous, defaults::PROGRESS_DEADLINE);
-            plan_rollback(&view, request, origin, ids, now).unwrap_or_default()
+            let (target, deadline) = (RollbackTarget::Previous, defaults::PROGRESS_DEADLINE);
+            self.cluster
+                .admit(Submission::RollBackStack(STACK.into(), target, deadline, origin))
+                .unwrap_or_default()
         } else {
             releases.version += self.dice.roll(4).min(1);
             let files =
@@ -195,11 +196,11 @@ impl Sim {
             let failure_action =
                 if pauses { FailureAction::Pause } else { FailureAction::Rollback };
             let options = DeployOptions { failure_action, ..DeployOptions::default() };
-            plan_deploy(&view, (&files, &options), origin, ids, now).unwrap()
+            self.cluster.admit(Submission::Deploy(files, options, origin)).unwrap()
         };
         let DeployPlan { expect, changes, objects, blocked_by: None, .. } = plan else { return };
         releases.announced.extend(objects.iter().any(|it| it.runs_job).then_some(id));
-        let group = Group { request: ids.draw(), expect, changes };
+        let group = Group { request: self.cluster.ids.draw(), expect, changes };
         match self.dice.roll(4) {
             0 => self.late.push(group),
             _ => _ = self.commit(vec![group]),

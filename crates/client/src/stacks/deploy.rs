@@ -141,6 +141,7 @@ impl Client {
                     RollbackMode::IfVersion(version) => Some(version),
                     RollbackMode::Write | RollbackMode::DryRun => None,
                 },
+                allow_port_conflict: self.allow_port_conflict,
             };
             outcome(call!(self.control().rollback_stack(request))?)
                 .map_err(|it| self.unreadable(it))

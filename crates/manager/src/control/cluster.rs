@@ -49,7 +49,9 @@ impl Control {
         let root_ca = root_rotation::requested(old, &spec.ca, Timestamp::now())?;
         let spec = served(&old.spec, (*spec).clone())?;
         let mut services = snapshot.services();
-        services.try_for_each(|it| super::disconnect::check(&it.spec, spec.heartbeat_period))?;
+        services
+            .try_for_each(|it| swarm_planner::check_heartbeat(&it.spec, spec.heartbeat_period))
+            .map_err(invalid)?;
         let object = ObjectId::Cluster(old.id);
         let mut expect = vec![Expect { object, what: Expected::SpecVersion(update.spec_version) }];
         let mut changes = vec![Change::UpdateCluster(Box::new(spec.clone()))];

@@ -2,7 +2,6 @@
 //! its image.
 
 use swarm_proto::v1;
-use swarm_types::spec::service::ServiceSpec;
 
 /// A service without its credentials.
 pub(super) fn without(mut service: v1::Service) -> v1::Service {
@@ -31,11 +30,6 @@ pub(super) fn without_of(mut task: v1::Task) -> v1::Task {
 pub(super) fn without_in_spec(mut spec: v1::ServiceSpec) -> v1::ServiceSpec {
     blank(spec.task.as_mut());
     spec
-}
-
-/// True if the spec has credentials.
-pub(super) fn are_stored(spec: &ServiceSpec) -> bool {
-    spec.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty())
 }
 
 fn blank(task: Option<&mut v1::TaskSpec>) {

@@ -1,25 +1,22 @@
 //! The control API for stacks and their deployments.
 //!
-//! The planner decides what a request changes. This file validates the specs, proposes the plan as one
+//! The planner decides what a request changes. This file proposes the plan as one
 //! group, and plans again if the state has changed meanwhile.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_planner::{
-    DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
-    plan_rollback, upload_payload,
+    DeployPlan, DeploymentOrigin, RollbackTarget, Submission, deployment_view, upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
-use swarm_types::spec::Annotations;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Change, Config, Deployment, DeploymentId, IdSource, Refusal, RequestId, Secret};
+use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
 use tonic::Status;
 
-use super::{Control, credentials, invalid, network, payload, service, single_calls};
+use super::{Control, credentials, invalid, single_calls};
 use crate::{errors, origin};
 
 /// How often a request is planned again because the state has changed.
@@ -34,20 +31,15 @@ impl Control {
         deploy: v1::DeployStackRequest,
     ) -> Result<v1::DeployStackResponse, Status> {
         let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
-        check_deadline(options.progress_deadline)?;
-        let stack = self.accepted_stack(field::part(deploy.stack, "stack").map_err(invalid)?)?;
+        let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         for spec in &stack.secrets {
             super::backup::check_rotation(&snapshot, spec).await?;
         }
-        let specs = Vec::from_iter(stack.services.iter().map(|it| &it.spec));
-        super::route::check_issuers(&snapshot, &specs)?;
+        let ports = self.host_ports(deploy.allow_port_conflict);
         let plan = |view: &Snapshot, origin| {
-            let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
-            let mut plan =
-                plan_deploy(view, (&stack, &options), origin, ids, now).map_err(refused)?;
-            check_hosts(view, &mut plan, deploy.allow_port_conflict)?;
-            Ok(plan)
+            let submission = Submission::Deploy(stack.clone(), options, origin);
+            self.admit(view, submission, &ports).map_err(|it| errors::rejected(&it))
         };
         self.release(request, snapshot, deploy.dry_run, &plan).await
     }
@@ -59,7 +51,7 @@ impl Control {
     ) -> Result<v1::DeployStackResponse, Status> {
         let (stack, deadline) =
             (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
-        check_deadline(deadline)?;
+        let ports = self.host_ports(rollback.allow_port_conflict);
         let plan = |view: &Snapshot, origin| {
             if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
                 let text =
@@ -70,8 +62,8 @@ impl Control {
                 0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
                 revision => RollbackTarget::Revision(revision),
             };
-            let (ids, now) = (&mut IdSource::system(), self.core.raft.now());
-            plan_rollback(view, (stack, target, deadline), origin, ids, now).map_err(refused)
+            let submission = Submission::RollBackStack(stack.to_owned(), target, deadline, origin);
+            self.admit(view, submission, &ports).map_err(|it| errors::rejected(&it))
         };
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
@@ -101,8 +93,6 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = plan(&snapshot, origin.clone())?;
-            // Also for a dry run, and before any upload.
-            self.authorize(&snapshot, &plan.changes)?.map_err(|it| errors::refused(&it))?;
             if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
                 return Ok(response(&snapshot, id, plan, dry_run));
             }
@@ -212,40 +202,6 @@ impl Control {
         }
         Ok(v1::RemoveServiceResponse {})
     }
-
-    /// The stack with complete, valid specs. Each error names its object.
-    fn accepted_stack(&self, mut stack: StackSpec) -> Result<StackSpec, Status> {
-        if stack.name.is_empty() {
-            return Err(Status::invalid_argument("a stack needs a name"));
-        }
-        let mut names = BTreeSet::new();
-        let mut check_name = |kind: &'static str, it: &Annotations| {
-            let is_new = names.insert((kind, it.name.to_ascii_lowercase()));
-            let context = format!("{kind} {}", it.name);
-            is_new.then_some(context.clone()).ok_or(invalid(format!("{context} is defined twice")))
-        };
-        for it in stack.networks.iter_mut().filter(|it| !it.is_external) {
-            let context = check_name("network", &it.spec.annotations)?;
-            it.spec = network::accepted(it.spec.clone()).map_err(within(context))?;
-        }
-        for spec in &mut stack.secrets {
-            let context = check_name("secret", &spec.annotations)?;
-            *spec = payload::accepted::<Secret>(spec.clone()).map_err(within(context))?;
-        }
-        for spec in &mut stack.configs {
-            let context = check_name("config", &spec.annotations)?;
-            *spec = payload::accepted::<Config>(spec.clone()).map_err(within(context))?;
-        }
-        for it in &mut stack.services {
-            let context = check_name("service", &it.spec.annotations)?;
-            swarm_types::labels::derive(&mut it.spec);
-            if it.spec.annotations.stack() != stack.name {
-                return Err(invalid(format!("{context} lacks the label of stack {}", stack.name)));
-            }
-            it.spec = self.accepted(it.spec.clone()).map_err(within(context))?.into_inner();
-        }
-        Ok(stack)
-    }
 }
 
 /// A sum of versions. Unlike their maximum, it also changes when a service is removed.
@@ -253,54 +209,6 @@ fn stack_version(view: &Snapshot, stack: &str) -> u64 {
     let services = view.services().filter(|it| it.spec.annotations.stack() == stack);
     let newest = view.deployments_of(stack).last().map(|it| it.meta.spec_version);
     services.map(|it| it.meta.spec_version).chain(newest).fold(0, u64::wrapping_add)
-}
-
-fn check_deadline(deadline: Duration) -> Result<(), Status> {
-    match deadline.is_zero() {
-        true => Err(Status::invalid_argument("--progress-deadline must be longer than 0s")),
-        false => Ok(()),
-    }
-}
-
-/// Checks the new networks and the changed services against the hosts, and adds their warnings.
-fn check_hosts(view: &Snapshot, plan: &mut DeployPlan, allow_ports: bool) -> Result<(), Status> {
-    for change in &plan.changes {
-        let Change::CreateNetwork(new) = change else { continue };
-        let context = format!("network {}", new.spec.annotations.name);
-        plan.warnings.extend(network::check_hosts(view, &new.spec).map_err(within(context))?);
-    }
-    for object in &plan.objects {
-        let is_written = matches!(object.action, DeployAction::Create | DeployAction::Update);
-        let Some(spec) = object.spec.as_ref().filter(|_| is_written) else { continue };
-        let stored = view.service_by_name(&object.name).map(|service| &service.spec);
-        if let Some(stored) = stored {
-            let checked = swarm_planner::check_scheduled_job(view, stored, spec).map_err(invalid);
-            checked.map_err(within(format!("service {}", object.name)))?;
-        }
-        if !allow_ports {
-            let checked = super::host_conflicts::check_ports(view, spec, stored);
-            checked.map_err(within(format!("service {}", object.name)))?;
-        }
-        plan.warnings.extend(service::warnings(view, stored, spec));
-    }
-    Ok(())
-}
-
-/// For `map_err`: puts the name of an object before the message.
-fn within(object: String) -> impl FnOnce(Status) -> Status {
-    move |status| Status::new(status.code(), format!("{object}: {}", status.message()))
-}
-
-fn refused(error: DeployError) -> Status {
-    let text = error.to_string();
-    match error {
-        DeployError::Missing { .. } => Status::not_found(text),
-        DeployError::Foreign { .. } | DeployError::NameTaken { .. } => Status::already_exists(text),
-        DeployError::NotUpdatable { .. } => Status::unimplemented(text),
-        DeployError::Placement { .. } => Status::invalid_argument(text),
-        DeployError::NoRollbackTarget { .. } => Status::failed_precondition(text),
-        DeployError::Refused(refusal) => errors::refused(&refusal),
-    }
 }
 
 fn response(

@@ -4,22 +4,19 @@
 //! Reads are answered from a snapshot. Names, references and versions are checked when the change
 //! is applied, because all replicas must agree on them.
 
+mod admission;
 mod alert;
 mod audited_call;
-mod authorize;
 mod backup;
 mod cluster;
 mod credentials;
 mod deployment;
-mod disconnect;
 mod history;
-mod host_conflicts;
 mod moves;
 mod network;
 mod node;
 pub(crate) mod page_session;
 mod payload;
-mod placeholders;
 mod problem;
 mod read;
 mod removal;

@@ -1,17 +1,13 @@
 //! Networks: create, list, get, remove.
 
+use swarm_planner::{HostPorts, Submission};
 use swarm_proto::{field, v1};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
-use swarm_types::spec::service::Protocol;
-use swarm_types::validate::validate;
-use swarm_types::{
-    Change, Expect, Expected, IdSource, Network, NetworkId, ObjectId, RequestId, Task, defaults,
-};
+use swarm_types::{Change, NetworkId, ObjectId, RequestId, Task};
 use tonic::Status;
 
-use super::{Control, host_conflicts, invalid, object_id};
+use super::{Control, invalid, object_id};
 
 impl Control {
     pub(super) async fn create_network(
@@ -19,17 +15,9 @@ impl Control {
         request: RequestId,
         spec: Option<v1::NetworkSpec>,
     ) -> Result<v1::CreateNetworkResponse, Status> {
-        let spec = accepted(field::part(spec, "spec").map_err(invalid)?)?;
-        let snapshot = self.core.raft.snapshot();
-        // A repeated request must succeed like the first, even if a node uses the subnet now.
-        let warnings = match snapshot.request(&request) {
-            None => check_hosts(&snapshot, &spec)?,
-            Some(_) => Vec::from_iter(host_conflicts::kernels(&snapshot, &spec)),
-        };
-        let id: NetworkId = request.created();
-        let network = Network::new(id, spec);
-        let expect = vec![Expect { object: ObjectId::Network(id), what: Expected::Absent }];
-        self.change(request, expect, Change::CreateNetwork(Box::new(network))).await?;
+        let (id, spec) = (request.created(), field::part(spec, "spec").map_err(invalid)?);
+        let submission = Submission::CreateNetwork(id, spec);
+        let warnings = self.submit(request, submission, &HostPorts::default()).await?;
         let snapshot = self.core.raft.snapshot();
         let network = snapshot.network(&id).ok_or_else(|| {
             Status::aborted(format!("network {id} was created, and removed right after that"))
@@ -80,31 +68,6 @@ impl Control {
     }
 }
 
-/// The complete, valid spec to store. Fails if it has unsupported options.
-pub(super) fn accepted(spec: NetworkSpec) -> Result<NetworkSpec, Status> {
-    let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner();
-    if spec.is_macvlan() {
-        swarm_types::spec::macvlan::check(&spec).map_err(Status::invalid_argument)?;
-    }
-    match unsupported(&spec) {
-        Some(field) => Err(Status::unimplemented(format!("not supported yet: {field}"))),
-        None => Ok(spec),
-    }
-}
-
-/// Checks a new network against the ports, subnets and kernels of the hosts. Returns warnings.
-pub(super) fn check_hosts(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, Status> {
-    // A macvlan network has the subnet of a link of the hosts.
-    if spec.is_macvlan() {
-        return Ok(Vec::new());
-    }
-    check_port(snapshot, spec)?;
-    check_ipv6(snapshot, spec)?;
-    let mut warnings = host_conflicts::check_subnets(snapshot, spec)?;
-    warnings.extend(host_conflicts::kernels(snapshot, spec));
-    Ok(warnings)
-}
-
 /// Why a network that no service names is still in use, and how to free it. `None` if it is unused,
 /// or if only ending tasks use it.
 fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
@@ -131,61 +94,11 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
     })
 }
 
-/// Rejects a network with IPv6 whose MTU is too small for it.
-fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
-    let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
-    let mtu = mtu.unwrap_or_else(|| swarm_planner::default_mtu(snapshot, spec));
-    if !spec.ipv6 || mtu >= defaults::IPV6_MTU {
-        return Ok(());
-    }
-    Err(Status::invalid_argument(format!(
-        "IPv6 needs an MTU of at least 1280, and this network would have {mtu}: create it without \
-         IPv6, or with a larger {MTU} if the links between the nodes allow that"
-    )))
-}
-
-/// Rejects an encrypted network if a service publishes the port that its packets use.
-fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), Status> {
-    let cluster = snapshot.cluster().filter(|_| spec.is_encrypted());
-    let port = cluster.map(|cluster| cluster.encrypted_data_path_port());
-    let holder = port.and_then(|port| Some((port, snapshot.port_holder(Protocol::Udp, port)?)));
-    let Some((port, service)) = holder else { return Ok(()) };
-    Err(Status::failed_precondition(format!(
-        "encrypted networks need port {port}/udp, which service {service} publishes: have it publish \
-         another one"
-    )))
-}
-
-/// The first unsupported field of the spec, by its name in Docker's API.
-fn unsupported(spec: &NetworkSpec) -> Option<String> {
-    let ipam = spec.ipam.as_ref();
-    let is_served = |key: &str, value: &str| match key {
-        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
-        _ => key == ENCRYPTED || spec.is_macvlan(),
-    };
-    let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));
-    if spec.driver.name != defaults::NETWORK_DRIVER && !spec.is_macvlan() {
-        return Some(format!("Driver {} (use overlay or macvlan)", spec.driver.name));
-    }
-    if let Some((key, value)) = option {
-        return Some(format!("Options {key}={value}"));
-    }
-    if spec.ingress && spec.subnets().iter().any(|config| config.subnet.is_ipv6()) {
-        return Some("an IPv6 subnet of the ingress network (leave it out)".to_owned());
-    }
-    if spec.config_from.is_some() {
-        return Some("ConfigFrom".to_owned());
-    }
-    if ipam.is_some_and(|ipam| !matches!(ipam.driver.name.as_str(), "" | "default")) {
-        return Some("IPAM.Driver".to_owned());
-    }
-    spec.has_several_subnets().then(|| "several subnets of one IP version".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use swarm_types::object::task::NetworkAttachment;
     use swarm_types::spec::Annotations;
+    use swarm_types::spec::network::NetworkSpec;
     use swarm_types::{
         AssignTask, CreateTask, NewTemplate, ServiceId, TaskId, TaskState, Timestamp,
     };

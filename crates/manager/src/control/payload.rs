@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_planner::{Rotation, Version, rotation};
+use swarm_planner::{Rotation, Submitted, Version, admit_spec, rotation};
 use swarm_proto::{DecodeError, field, v1};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, VERSION_OF_LABEL};
-use swarm_types::validate::{Spec, validate};
 use swarm_types::{
     Change, Config, Expect, Expected, IdSource, Meta, ObjectId, Payload, RequestId, Secret,
     Sensitive,
@@ -20,10 +19,11 @@ use tonic::Status;
 
 use super::read::View;
 use super::{Control, backup, invalid};
+use crate::errors;
 
 /// The differences between secrets and configs in the control API.
 pub(super) trait Served:
-    Payload<Spec: Spec + TryFrom<<Self as Served>::SpecMessage, Error = DecodeError>>
+    Payload<Spec: Submitted + TryFrom<<Self as Served>::SpecMessage, Error = DecodeError>>
 {
     type Message;
     type SpecMessage: Send;
@@ -41,10 +41,6 @@ pub(super) trait Served:
     /// The object in any other answer.
     fn message(&self) -> Self::Message;
 
-    /// Refuses a new object with unsupported options.
-    fn check_supported(_: &Self::Spec) -> Result<(), Status> {
-        Ok(())
-    }
     /// Refuses a new version that the cluster itself cannot use.
     fn check_rotation<'a>(_: &'a Snapshot, _: &'a Self::Spec) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async { Ok(()) })
@@ -82,13 +78,6 @@ impl Served for Secret {
 
     fn message(&self) -> v1::Secret {
         self.without_data()
-    }
-
-    fn check_supported(spec: &SecretSpec) -> Result<(), Status> {
-        match spec.driver {
-            Some(_) => Err(Status::unimplemented("not supported yet: Driver")),
-            None => Ok(()),
-        }
     }
 
     fn check_rotation<'a>(
@@ -136,7 +125,7 @@ impl Control {
         request: RequestId,
         spec: Option<P::SpecMessage>,
     ) -> Result<P::Message, Status> {
-        let spec = accepted::<P>(field::part(spec, "spec").map_err(invalid)?)?;
+        let spec = admitted(field::part(spec, "spec").map_err(invalid)?)?;
         let id: P::Id = request.created();
         let expect = vec![Expect { object: P::OBJECT(id), what: Expected::Absent }];
         self.change(request, expect, P::CREATE(id, spec)).await?;
@@ -159,7 +148,7 @@ impl Control {
             if !spec.has_data() {
                 spec.copy_data(stored.spec());
             }
-            spec = valid(spec)?;
+            spec = admitted(spec)?;
         }
         let what = Expected::SpecVersion(spec_version);
         let expect = vec![Expect { object: P::OBJECT(id), what }];
@@ -182,7 +171,7 @@ impl Control {
         let mut spec: P::Spec = field::part(spec, "spec").map_err(invalid)?;
         name.clone_into(&mut spec.annotations_mut().name);
         spec.annotations_mut().labels.remove(VERSION_OF_LABEL);
-        let spec = valid(spec)?;
+        let spec = admitted(spec)?;
         P::check_rotation(&snapshot, &spec).await?;
         let rotation = rotation(spec.annotations(), &versions::<P>(&snapshot, &spec), P::RENAME);
         let Rotation { next, mut changes } = rotation.ok_or_else(|| not_found::<P>(id))?;
@@ -238,15 +227,9 @@ impl View {
     }
 }
 
-/// The complete, valid spec of a new object. Fails if it has unsupported options.
-pub(super) fn accepted<P: Served>(spec: P::Spec) -> Result<P::Spec, Status> {
-    let spec = valid(spec)?;
-    P::check_supported(&spec)?;
+fn admitted<S: Submitted>(mut spec: S) -> Result<S, Status> {
+    admit_spec(&mut spec, &mut IdSource::system()).map_err(|it| errors::rejected(&it))?;
     Ok(spec)
-}
-
-fn valid<S: Spec>(spec: S) -> Result<S, Status> {
-    Ok(validate(spec, &mut IdSource::system()).map_err(invalid)?.into_inner())
 }
 
 /// The object, unless it is an internal one of the cluster.

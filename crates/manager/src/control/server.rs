@@ -33,7 +33,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RollbackServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
         let call = self.audit("RollbackService", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, service, request| self.roll_back(id, service, request.spec_version)).await
+        call.run(|id, service, request| self.roll_back(id, service, request)).await
     }
 
     async fn deploy_stack(

@@ -30,6 +30,10 @@ fn update(service: &v1::Service, spec_version: u64, replicas: u64) -> v1::Update
     }
 }
 
+fn rollback(spec_version: u64) -> v1::RollbackServiceRequest {
+    v1::RollbackServiceRequest { spec_version, ..Default::default() }
+}
+
 #[tokio::test]
 async fn a_retry_answers_like_the_first_call_and_does_nothing_more() {
     let mut world = World::new().await;
@@ -130,6 +134,9 @@ async fn unsupported_feature_is_refused_by_name() {
 #[tokio::test]
 async fn ports_that_nodes_reach_each_other_by_are_not_published() {
     let mut world = World::new().await;
+    let mesh = swarm_types::spec::network::NetworkSpec { ingress: true, ..Default::default() };
+    let mesh = swarm_types::Network::new(world.ids.draw(), mesh);
+    world.change(Change::CreateNetwork(Box::new(mesh))).await;
     let mut publish = async |published, protocol: v1::Protocol, mode: v1::PublishMode| {
         let mut spec = spec(&format!("web-{published}"), 1);
         spec.endpoint.as_mut().unwrap().ports.push(v1::PortConfig {
@@ -355,15 +362,15 @@ async fn rollback_restores_previous_spec_at_expected_version() {
     let version = || world.core.raft.snapshot().service(&id).unwrap().meta.spec_version;
     let request = RequestId::MIN;
 
-    let early = control.roll_back(request, id, version()).await.unwrap_err();
+    let early = control.roll_back(request, id, rollback(version())).await.unwrap_err();
     assert!(early.message().contains("does not have a previous spec"), "{early}");
 
     let seen = version();
     control.update(IdSource::system().draw(), id, update(&web, seen, 5)).await.unwrap();
-    let stale = control.roll_back(IdSource::system().draw(), id, seen).await.unwrap_err();
+    let stale = control.roll_back(IdSource::system().draw(), id, rollback(seen)).await.unwrap_err();
     assert_eq!(stale.code(), Code::FailedPrecondition);
 
-    let done = control.roll_back(IdSource::system().draw(), id, version()).await.unwrap();
+    let done = control.roll_back(IdSource::system().draw(), id, rollback(version())).await.unwrap();
     let service = done.service.unwrap();
     assert_eq!(service.spec, web.spec);
     let state = service.update_status.unwrap().state();

@@ -1,6 +1,7 @@
 //! Plans a deploy: compares the services of the files with those of the cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
@@ -20,6 +21,7 @@ use super::writers::added_writer;
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, newest, services_of,
 };
+use crate::admission::HostPorts;
 use crate::rollback_target::update_service;
 
 /// A service of the compose files, with the stored service of the same name.
@@ -31,41 +33,61 @@ struct Candidate<'a> {
     action: DeployAction,
 }
 
-/// Plans the deploy of a stack whose specs are validated. `now` is the time of the cluster's clock.
-///
-/// # Errors
-///
-/// The first object that cannot be written. Then none is.
-pub fn plan_deploy(
-    view: &Snapshot,
-    (stack, options): (&StackSpec, &DeployOptions),
-    origin: DeploymentOrigin,
-    ids: &mut IdSource,
+/// The changes of a deploy, before the checks for conflicts.
+pub(crate) struct DeployDraft<'v> {
+    release: Release<'v>,
+    stack: &'v StackSpec,
+    progress_deadline: Duration,
     now: Timestamp,
-) -> Result<DeployPlan, DeployError> {
-    let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
-    let bound = view.after(&release.objects.changes)?;
-    let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
-    let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
-    await_migrations(view, &mut candidates);
-    remove_undefined(&mut release, stack, options);
-    for candidate in candidates {
-        candidate.write(&mut release, options, ids, now);
-    }
-    let progress_deadline = options.progress_deadline;
-    let mut plan = release.finish(Header { origin, target_revision: None, progress_deadline })?;
-    check_left_over(view, &view.after(&plan.changes)?, stack)?;
-    if may_interrupt_migration(view, &stack.name, &plan) {
-        match jobs::no_migration_runs(view, &stack.name) {
-            Ok(expect) => plan.expect.extend(expect),
-            Err(migration) => plan.blocked_by = Some(migration),
+}
+
+impl<'v> DeployDraft<'v> {
+    /// Compares a stack whose specs are validated with the cluster. `now` is the time of the cluster's clock.
+    pub(crate) fn new(
+        view: &'v Snapshot,
+        (stack, options): (&'v StackSpec, &DeployOptions),
+        ids: &mut IdSource,
+        now: Timestamp,
+    ) -> Result<Self, DeployError> {
+        let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
+        let bound = view.after(&release.objects.changes)?;
+        let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
+        let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        await_migrations(view, &mut candidates);
+        remove_undefined(&mut release, stack, options);
+        for candidate in candidates {
+            candidate.write(&mut release, options, ids, now);
         }
+        Ok(Self { release, stack, progress_deadline: options.progress_deadline, now })
     }
-    if plan.objects.iter().all(|it| it.action == DeployAction::Keep) {
-        let services = services_of(view, &stack.name).into_values();
-        plan.warnings.extend(services.filter_map(|it| shortage(view, it, now)));
+
+    pub(crate) fn changes(&self) -> Vec<Change> {
+        self.release.all_changes()
     }
-    Ok(plan)
+
+    /// Checks the changes for conflicts, and adds the deployment.
+    pub(crate) fn finish(
+        self,
+        origin: DeploymentOrigin,
+        ports: &HostPorts,
+    ) -> Result<DeployPlan, DeployError> {
+        let Self { release, stack, progress_deadline, now } = self;
+        let view = release.view;
+        let mut plan =
+            release.finish(Header { origin, target_revision: None, progress_deadline }, ports)?;
+        check_left_over(view, &view.after(&plan.changes)?, stack)?;
+        if may_interrupt_migration(view, &stack.name, &plan) {
+            match jobs::no_migration_runs(view, &stack.name) {
+                Ok(expect) => plan.expect.extend(expect),
+                Err(migration) => plan.blocked_by = Some(migration),
+            }
+        }
+        if plan.objects.iter().all(|it| it.action == DeployAction::Keep) {
+            let services = services_of(view, &stack.name).into_values();
+            plan.warnings.extend(services.filter_map(|it| shortage(view, it, now)));
+        }
+        Ok(plan)
+    }
 }
 
 /// Refuses a service that would begin to write to the data of one that the files no longer define.
@@ -90,7 +112,7 @@ fn check_left_over(
                 "{data} would have two writers: service {other} still uses it, and is not in the \
                  files; add --prune to remove {other} first"
             );
-            return Err(DeployError::Placement { service: name.to_owned(), message });
+            return Err(DeployError::Conflict { object: format!("service {name}"), message });
         }
     }
     Ok(())
@@ -245,7 +267,6 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
         present.image().clone_into(&mut container.image);
         spec.task.placement.platforms.clone_from(&present.task.placement.platforms);
     }
-    spec.keep_credentials(present);
 }
 
 /// Whether the specs differ in more than their credentials, which many registries renew for each login.

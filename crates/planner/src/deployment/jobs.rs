@@ -115,7 +115,7 @@ pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
     Ok(expect)
 }
 
-fn removal_command(view: &Snapshot, node: &Node) -> String {
+pub(crate) fn removal_command(view: &Snapshot, node: &Node) -> String {
     let volumes =
         view.volumes_concerning(node.id).filter(|it| view.volume_node(it) == Some(node.id));
     let with_data = volumes.filter(|it| it.copy.has_data()).count();

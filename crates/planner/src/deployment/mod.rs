@@ -1,6 +1,6 @@
 //! Deployments: a release of a stack completes as a whole, or is rolled back as a whole.
 //!
-//! [`plan_deploy`] and [`plan_rollback`] turn a request into one group of changes, by way of a
+//! [`DeployDraft`] and [`plan_rollback`] turn a request into one group of changes, by way of a
 //! [`release::Release`]. From then on [`drive`] compares the deployment with the [`health`] of its
 //! services in each round, and completes it, stops it or rolls it back. The rolling update of each
 //! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends.
@@ -30,10 +30,12 @@ use swarm_types::update::NotUpdatable;
 use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service};
 
 pub use convergence::service_progress;
-pub use deploy::plan_deploy;
+pub(crate) use deploy::DeployDraft;
 pub(crate) use health::no_suitable_node;
 pub use objects::upload_payload;
-pub use rollback::{EarlierSpec, RollbackTarget, plan_rollback};
+pub(crate) use release::update_status;
+pub(crate) use rollback::plan_rollback;
+pub use rollback::{EarlierSpec, RollbackTarget};
 pub use view::deployment_view;
 
 /// Number of deployments of a stack that managers store. The newest completed one stays beyond that.
@@ -50,7 +52,7 @@ pub struct DeploymentOrigin {
     pub caller: String,
 }
 
-/// The result of a request to deploy or roll back. The state accepts the changes, unless it has changed.
+/// The result of an admitted request. The state accepts the changes, unless it has changed.
 #[derive(Clone, Debug, Default)]
 pub struct DeployPlan {
     /// Conditions of the group.
@@ -110,11 +112,11 @@ pub enum DeployError {
         /// The part that may not change.
         reason: NotUpdatable,
     },
-    /// The tasks of a service cannot run, or not safely, where their data or their primary is.
-    #[error("service {service}: {message}")]
-    Placement {
-        /// Its name.
-        service: String,
+    /// An object does not fit the other objects, or the hosts.
+    #[error("{object}: {message}")]
+    Conflict {
+        /// Its kind and name.
+        object: String,
         /// The problem, and what to do.
         message: String,
     },
@@ -126,6 +128,9 @@ pub enum DeployError {
         /// The reason, and what to do.
         message: String,
     },
+    /// An automatic rollback needs a right that the user of the deployment has lost.
+    #[error(transparent)]
+    Denied(#[from] swarm_access::Denied),
     /// The state would refuse the changes.
     #[error(transparent)]
     Refused(#[from] Refusal),

@@ -12,9 +12,7 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{
-    Change, Deployment, Expect, Expected, Meta, ObjectId, Service, ServiceId, Timestamp,
-};
+use swarm_types::{Change, Deployment, Expect, Expected, Meta, ObjectId, Service, Timestamp};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_versions};
@@ -22,9 +20,10 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release,
     is_unfinished, jobs, newest, services_of,
 };
+use crate::admission::conflicts::{Conflict, Review, review};
+use crate::admission::{Effect, HostPorts};
 use crate::orchestrate::replaced_tasks;
-use crate::sidecars::{chain, review_sidecars};
-use crate::volumes::review_volumes;
+use crate::sidecars::chain;
 
 /// The changes of one stack that will be written together.
 pub(super) struct Release<'v> {
@@ -133,46 +132,45 @@ impl<'v> Release<'v> {
         self.record(entry, Some(service));
     }
 
-    /// Checks the changes, and returns them with those of volumes. Also returns the state after them.
-    pub(super) fn check(&mut self) -> Result<(DeployPlan, Snapshot), DeployError> {
+    pub(super) fn all_changes(&self) -> Vec<Change> {
+        [&self.objects.changes[..], &self.changes[..]].concat()
+    }
+
+    /// The changes with those of their `review`. Also returns the state after them.
+    pub(super) fn plan(&mut self, review: Review) -> (DeployPlan, Snapshot) {
         let mut plan = DeployPlan {
-            changes: [&self.objects.changes[..], &self.changes[..]].concat(),
+            changes: self.all_changes(),
             objects: std::mem::take(&mut self.objects.objects),
             warnings: std::mem::take(&mut self.objects.warnings),
             ..DeployPlan::default()
         };
-        // The scope and the node of a volume depend on all services that mount it.
-        let mut after = self.view.after(&plan.changes)?;
-        for id in written(&self.changes) {
-            let Some(new) = after.service(&id).cloned() else { continue };
-            let old = self.view.service(&id).map(|it| &it.spec);
-            let refused = |message| DeployError::Placement {
-                service: new.spec.annotations.name.clone(),
-                message,
-            };
-            plan.warnings.extend(review_sidecars(&after, old, &new.spec).map_err(refused)?);
-            let review = review_volumes(&after, id, old, &new.spec).map_err(refused)?;
-            after = after.after(&review.changes)?;
-            plan.changes.extend(review.changes);
-            plan.warnings.extend(review.warnings);
-        }
+        plan.changes.extend(review.changes);
+        plan.warnings.extend(review.warnings);
         for service in services_of(self.view, self.stack).into_values() {
             let what = Expected::SpecVersion(service.meta.spec_version);
             plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
         }
-        Ok((plan, after))
+        (plan, review.after)
     }
 
     /// The whole plan. It has no deployment if nothing changes and the last one completed. A rollback
     /// needs none either if the automatic one has done its work.
-    pub(super) fn finish(mut self, header: Header) -> Result<DeployPlan, DeployError> {
+    pub(super) fn finish(
+        mut self,
+        header: Header,
+        ports: &HostPorts,
+    ) -> Result<DeployPlan, DeployError> {
         let (view, stack) = (self.view, self.stack);
         for (name, service) in services_of(view, stack) {
             if !self.services.contains_key(name) {
                 self.keep(service);
             }
         }
-        let (mut plan, after) = self.check()?;
+        let mut review = review(&Effect::of(view, &self.all_changes())?, ports)?;
+        if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
+            return Err(DeployError::Conflict { object, message });
+        }
+        let (mut plan, after) = self.plan(review);
         self.await_sidecars(&after);
         for (entry, _) in self.services.values_mut() {
             let Some(service) = after.service_by_name(&entry.name) else { continue };
@@ -287,7 +285,7 @@ impl<'v> Release<'v> {
 }
 
 /// The status of an update or a rollback that enters `state` at `now`.
-pub(super) fn update_status(state: UpdateState, message: String, now: Timestamp) -> UpdateStatus {
+pub(crate) fn update_status(state: UpdateState, message: String, now: Timestamp) -> UpdateStatus {
     UpdateStatus { state, started_at: Some(now), completed_at: None, unplaced_tasks: 0, message }
 }
 
@@ -304,14 +302,6 @@ fn stable_spec<'s>(
         && !recorded.any(|spec| is_same_release(service, spec));
     let previous = service.previous.as_ref().map(|previous| &previous.spec);
     previous.filter(|spec| is_unproven && view.can_take(service.id, spec)).unwrap_or(&service.spec)
-}
-
-fn written(changes: &[Change]) -> impl Iterator<Item = ServiceId> {
-    changes.iter().filter_map(|change| match change {
-        Change::CreateService(service) => Some(service.id),
-        Change::UpdateService(id, _) => Some(*id),
-        _ => None,
-    })
 }
 
 /// `None` for a service that an earlier deployment has removed.

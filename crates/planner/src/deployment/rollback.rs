@@ -12,7 +12,7 @@ use swarm_types::object::deployment::{
     Workload,
 };
 use swarm_types::object::service::UpdateState;
-use swarm_types::spec::service::{FailureAction, ServiceSpec};
+use swarm_types::spec::service::{FailureAction, LoginScope, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
 use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Task, Timestamp};
@@ -26,6 +26,7 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release, jobs,
     service_of, services_of,
 };
+use crate::admission::{Effect, HostPorts, conflicts, rights};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -53,10 +54,11 @@ pub struct EarlierSpec {
 /// # Errors
 ///
 /// There is no such target, or the cluster would refuse its specs.
-pub fn plan_rollback(
+pub(crate) fn plan_rollback(
     view: &Snapshot,
     (stack, target, progress_deadline): (&str, RollbackTarget, Duration),
     origin: DeploymentOrigin,
+    ports: &HostPorts,
     ids: &mut IdSource,
     now: Timestamp,
 ) -> Result<DeployPlan, DeployError> {
@@ -105,7 +107,7 @@ pub fn plan_rollback(
         };
         release.record(entry, present);
     }
-    release.finish(Header { origin, target_revision: Some(revision), progress_deadline })
+    release.finish(Header { origin, target_revision: Some(revision), progress_deadline }, ports)
 }
 
 /// Plans the rollback of a deployment that has failed, and updates the states of its services.
@@ -156,7 +158,13 @@ pub(super) fn after_failure(
             }
         }
     }
-    let (plan, after) = release.check()?;
+    let effect = Effect::of(view, &release.all_changes())?;
+    rights::check_rollback(&effect, deployment)?;
+    let review = conflicts::review(&effect, &HostPorts::default())?;
+    if let Some(failure) = status.failures.last_mut() {
+        failure.message.push_str(&review.conflicts_as_warnings());
+    }
+    let (plan, after) = release.plan(review);
     check_retained(view, &after, deployment, status)?;
     Ok(plan)
 }
@@ -180,7 +188,7 @@ fn check_retained(
                 "{data} would have two writers: service {} keeps its new image, and uses it",
                 entry.name
             );
-            return Err(DeployError::Placement { service: name.to_owned(), message });
+            return Err(DeployError::Conflict { object: format!("service {name}"), message });
         }
     }
     Ok(())
@@ -326,16 +334,13 @@ fn restored(
         // Another value would start a run.
         spec.task.force_update = present.task.force_update;
     }
-    // The earlier credentials may have expired. They only stay for another registry.
+    // The earlier credentials may have expired. They only stay for another repository.
     let mut renewed = spec.clone();
     if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
         container.pull.registry_auth = Sensitive::default();
     }
-    renewed.keep_credentials(present);
-    let has_login = |it: &ServiceSpec| {
-        it.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty())
-    };
-    Ok(Some(if has_login(&renewed) { renewed } else { spec }))
+    renewed.keep_credentials(present, LoginScope::Repository);
+    Ok(Some(if renewed.has_login() { renewed } else { spec }))
 }
 
 /// Lets running tasks stay that differ from `spec` only by a forced restart.

@@ -22,7 +22,9 @@ use super::progress::{Due, Progress, is_busy, progress};
 use super::reconcile_slot::Turn;
 use super::slot::Slot;
 use super::succession::is_over;
+use crate::admission::{Effect, HostPorts, conflicts};
 use crate::deployment::rollback_rules::decides_rollback;
+use crate::deployment::update_status;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::constraint::unmet_constraints;
 
@@ -212,24 +214,30 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, 
             format!("rollback paused {why}"),
         );
     }
-    // A rollback may be impossible: secrets and configs of the previous spec may have been removed,
-    // or its ports may be in use.
-    let back = desired.service.previous.as_ref();
-    let possible =
-        back.is_some_and(|previous| builder.view.can_take(desired.service.id, &previous.spec));
-    let is_deployed = || decides_rollback(builder.view, desired.service);
-    if desired.config().failure_action != FailureAction::Rollback || !possible || is_deployed() {
+    let rolls_back = desired.config().failure_action == FailureAction::Rollback
+        && !decides_rollback(builder.view, desired.service);
+    let Some(changes) = rolls_back.then(|| rollback(builder, desired, why)).flatten() else {
         return set(builder, desired, UpdateState::Paused, format!("update paused {why}"));
-    }
-    let status = UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: Some(start(builder, desired)),
-        completed_at: None,
-        unplaced_tasks: 0,
-        message: format!("update rolled back {why}"),
     };
-    let change = Change::RollbackService(desired.service.id, Box::new(status));
-    decide(builder, desired, change)
+    let about = ObjectId::Service(desired.service.id);
+    builder.decide(Reason::Update, about, decided_service(desired.service).into(), changes);
+    true
+}
+
+/// `None` if the state would refuse the previous spec, as when another service has taken its port.
+fn rollback(
+    builder: &PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    why: &str,
+) -> Option<Vec<Change>> {
+    let change = |warnings: &str| {
+        let message = format!("update rolled back {why}{warnings}");
+        let status = update_status(UpdateState::RollbackStarted, message, start(builder, desired));
+        Change::RollbackService(desired.service.id, Box::new(status))
+    };
+    let effect = Effect::of(builder.view, &[change("")]).ok()?;
+    let review = conflicts::review(&effect, &HostPorts::default()).ok()?;
+    Some([change(&review.conflicts_as_warnings())].into_iter().chain(review.changes).collect())
 }
 
 /// Why an update stops at a task, in Docker's words, with the error of the task.

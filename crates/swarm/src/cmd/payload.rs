@@ -8,7 +8,7 @@ use std::io::{self, Read};
 
 use anyhow::Context;
 use swarm_client::{Client, ClientError, Consistency, PayloadApi};
-use swarm_types::labels::Kind;
+use swarm_types::labels::{self, Kind};
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::text::natural_cmp;
@@ -162,7 +162,7 @@ pub(crate) async fn run_config(
                 templating: args.templating(),
             };
             let created = Config::create(client, &spec).await.context("create config")?;
-            Ok(out.line(created.id)?)
+            print_created(&created, out)
         }
         ConfigCommand::Rotate(args) => {
             rotate::<Config>(args, |spec, data| spec.data = data.expose().to_vec(), client, out)
@@ -199,7 +199,7 @@ pub(crate) async fn run_secret(
                 driver: None,
             };
             let created = Secret::create(client, &spec).await.context("create secret")?;
-            Ok(out.line(created.id)?)
+            print_created(&created, out)
         }
         SecretCommand::Rotate(args) => {
             rotate::<Secret>(args, |spec, data| spec.data = data, client, out).await
@@ -219,6 +219,12 @@ pub(crate) async fn run_secret(
         }
         SecretCommand::Rm(args) => remove::<Secret>(args, client, out).await,
     }
+}
+
+fn print_created<P: PayloadApi>(created: &P, out: &mut Printer) -> anyhow::Result<()> {
+    let warnings = labels::check(Kind::Payload, &created.spec().annotations().labels);
+    warnings.iter().flatten().for_each(|warning| out.warn(warning));
+    Ok(out.line(created.id())?)
 }
 
 async fn rotate<P: PayloadApi>(

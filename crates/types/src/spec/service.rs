@@ -55,14 +55,25 @@ impl ServiceSpec {
         self.task.container().map_or("", |container| &container.image)
     }
 
-    /// Takes over the registry credentials of `present`, unless this spec has its own. Credentials are
-    /// never reused for an image from another registry.
-    pub fn keep_credentials(&mut self, present: &Self) {
-        let registry = |image: &str| image.parse().ok().map(|it: ImageRef| it.domain().to_owned());
-        if let TaskRuntime::Container(new) = &mut self.task.runtime
-            && new.pull.registry_auth.expose().is_empty()
+    /// Whether it has credentials for the registry of its image.
+    #[must_use]
+    pub fn has_login(&self) -> bool {
+        self.task.container().is_some_and(|it| !it.pull.registry_auth.expose().is_empty())
+    }
+
+    /// Takes over the registry credentials of `present`, unless this spec has its own, or its image is
+    /// outside of the `scope`.
+    pub fn keep_credentials(&mut self, present: &Self, scope: LoginScope) {
+        let source = |spec: &Self| {
+            spec.image().parse().ok().map(|it: ImageRef| match scope {
+                LoginScope::Registry => it.domain().to_owned(),
+                LoginScope::Repository => it.repository(),
+            })
+        };
+        if !self.has_login()
+            && source(self).is_some_and(|new| Some(new) == source(present))
+            && let TaskRuntime::Container(new) = &mut self.task.runtime
             && let Some(old) = present.task.container()
-            && registry(&new.image).is_some_and(|new| Some(new) == registry(&old.image))
         {
             new.pull.clone_from(&old.pull);
         }
@@ -97,6 +108,15 @@ impl ServiceSpec {
             *replicas = current_replicas;
         }
     }
+}
+
+/// The images for which a service keeps its registry login.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoginScope {
+    /// All images of the same registry.
+    Registry,
+    /// Other tags and digests of the same repository.
+    Repository,
 }
 
 /// A service that another one waits for.
@@ -326,7 +346,7 @@ mod tests {
             ("web:1", "", ""),
         ] {
             let mut update = spec(image, auth);
-            update.keep_credentials(&stored);
+            update.keep_credentials(&stored, LoginScope::Registry);
             let auth = &update.task.container().unwrap().pull.registry_auth;
             assert_eq!(auth.expose(), expected.as_bytes(), "{image}");
         }

@@ -22,6 +22,7 @@ mod images;
 mod jobs;
 mod joins;
 mod labels;
+mod largest_specs;
 mod leftovers;
 mod locked;
 mod managers;

@@ -1,6 +1,6 @@
 //! What a deploy writes, and what it refuses.
 
-use swarm_planner::{DeployError, REVISION_HISTORY_LIMIT, upload_payload};
+use swarm_planner::{REVISION_HISTORY_LIMIT, upload_payload};
 use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, Update};
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Superseded};
 use swarm_types::spec::service::{PortConfig, ServiceMode};
@@ -103,7 +103,7 @@ fn one_refused_object_refuses_the_whole_stack() {
         (external, "secret key is declared as external"),
         (global, "service a: Mode: "),
     ] {
-        let error: DeployError = rig.plan(&files, DeployOptions::default()).unwrap_err();
+        let error = rig.plan(&files, DeployOptions::default()).unwrap_err();
         assert!(error.to_string().starts_with(message), "{error}");
     }
 }

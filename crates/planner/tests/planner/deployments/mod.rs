@@ -1,30 +1,31 @@
 //! Deployments of a stack `s`. The image of a task decides how the task behaves.
 
+mod admission;
 mod convergence;
 mod deploy;
 mod failures;
 mod migrations;
+mod references;
 mod rollback;
 mod writers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_access::Caller;
 use swarm_planner::{
-    DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, deployment_view, plan_deploy,
-    plan_rollback,
+    AdmissionContext, DeployPlan, DeploymentOrigin, HostPorts, Rejection, RollbackTarget,
+    Submission, admit, deployment_view,
 };
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::secret::{SecretReference, SecretSpec};
+use swarm_types::spec::secret::{FileTarget, SecretReference, SecretSpec};
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
-use swarm_types::{
-    Change, Group, IdSource, Principal, SecretId, Sensitive, Service, Task, TaskId, TaskState,
-};
+use swarm_types::{Change, Group, IdSource, SecretId, Sensitive, Service, Task, TaskId, TaskState};
 
 use crate::world::World;
 
@@ -32,6 +33,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) struct Rig {
     pub(crate) world: World,
+    caller: Caller,
     ids: IdSource,
     /// The image of each task that has started, in order.
     starts: Vec<(TaskId, String)>,
@@ -80,10 +82,14 @@ fn with_secret(mut stack: StackSpec, data: &str) -> StackSpec {
     let (annotations, data) = (annotations("key"), Sensitive::new(data.into()));
     stack.secrets = vec![SecretSpec { annotations, data, ..SecretSpec::default() }];
     for service in &mut stack.services {
-        let (id, name, target) = (SecretId::MIN, "key".to_owned(), Default::default());
+        let (id, name, target) = (SecretId::MIN, "key".to_owned(), file("key"));
         container(&mut service.spec).secrets = vec![SecretReference { id, name, target }];
     }
     stack
+}
+
+fn file(name: &str) -> FileTarget {
+    FileTarget { name: name.to_owned(), uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 }
 }
 
 pub(crate) fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
@@ -99,21 +105,26 @@ impl Rig {
     }
 
     pub(crate) fn of(world: World) -> Self {
-        Self { world, ids: IdSource::seeded(7), starts: Vec::new() }
+        Self { world, caller: Caller::local_admin(), ids: IdSource::seeded(7), starts: Vec::new() }
     }
 
     fn origin(&mut self) -> DeploymentOrigin {
         let (id, caller) = (self.ids.draw(), "ann".to_owned());
-        DeploymentOrigin { id, principal: Principal::LocalAdmin, caller }
+        DeploymentOrigin { id, principal: self.caller.principal.clone(), caller }
     }
 
-    fn plan(
-        &mut self,
-        stack: &StackSpec,
-        options: DeployOptions,
-    ) -> Result<DeployPlan, DeployError> {
+    fn plan(&mut self, stack: &StackSpec, options: DeployOptions) -> Result<DeployPlan, Rejection> {
         let origin = self.origin();
-        plan_deploy(&self.world.view(), (stack, &options), origin, &mut self.ids, self.world.now)
+        self.admit(Submission::Deploy(stack.clone(), options, origin))
+    }
+
+    fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
+        let (view, caller, ports) = (&self.world.view(), &self.caller, &HostPorts::default());
+        admit(
+            AdmissionContext { view, caller, ports, now: self.world.now },
+            submission,
+            &mut self.ids,
+        )
     }
 
     fn propose(&mut self, plan: &DeployPlan) {
@@ -121,6 +132,24 @@ impl Rig {
         let (expect, changes) = (plan.expect.clone(), plan.changes.clone());
         let group = Group { request: self.ids.draw(), expect, changes };
         self.world.apply(vec![group]).results.remove(0).expect("the plan was checked");
+    }
+
+    /// Admits an update of one service.
+    fn plan_update(
+        &mut self,
+        name: &str,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Result<DeployPlan, Rejection> {
+        let stored = self.service(name);
+        let mut spec = stored.spec.clone();
+        edit(&mut spec);
+        self.admit(Submission::UpdateService(stored.id, stored.meta.spec_version, spec))
+    }
+
+    /// Writes an update of one service, and lets no time pass.
+    fn update(&mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
+        let plan = self.plan_update(name, edit).expect("the update is allowed");
+        self.propose(&plan);
     }
 
     /// Writes a deployment, and lets no time pass.
@@ -136,9 +165,9 @@ impl Rig {
         self.finish()
     }
 
-    fn plan_rollback(&mut self, target: RollbackTarget) -> Result<DeployPlan, DeployError> {
-        let (origin, request) = (self.origin(), ("s", target, 600 * SECOND));
-        plan_rollback(&self.world.view(), request, origin, &mut self.ids, self.world.now)
+    fn plan_rollback(&mut self, target: RollbackTarget) -> Result<DeployPlan, Rejection> {
+        let origin = self.origin();
+        self.admit(Submission::RollBackStack("s".to_owned(), target, 600 * SECOND, origin))
     }
 
     fn roll_back(&mut self, target: RollbackTarget) -> DeploymentState {

@@ -156,13 +156,13 @@ impl Rig {
     }
 }
 
-fn plain(name: &str) -> ReportedVolume {
+pub(crate) fn plain(name: &str) -> ReportedVolume {
     ReportedVolume { name: name.to_owned(), ..ReportedVolume::default() }
 }
 
 /// A mount from `SOURCE`, `SOURCE:ro` or `SOURCE:SCOPE`. Its target is `/SOURCE`, or `/data` for
 /// the empty source of an anonymous volume.
-fn mount(text: &str) -> Mount {
+pub(crate) fn mount(text: &str) -> Mount {
     let (source, option) = text.split_once(':').unwrap_or((text, ""));
     let labels = [(SCOPE_LABEL.to_owned(), option.to_owned())].into();
     Mount {

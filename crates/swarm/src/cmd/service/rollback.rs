@@ -6,18 +6,21 @@ use anyhow::Context;
 use swarm_client::{Client, Consistency};
 
 use super::wait::{self, Wait};
+use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Rollback {
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    port_conflict: PortConflict,
     /// Service by id, name or unique start of the id
     service: String,
 }
 
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    back(&args.service, args.wait, client, out).await
+    back(&args.service, args.wait, &args.port_conflict.apply(client), out).await
 }
 
 /// Rolls the service back. Waits until it runs unless `--detach` is given.

@@ -67,6 +67,7 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    let client = &args.port_conflict.apply(client);
     if args.rollback {
         alone(&args)?;
         return rollback::back(&args.service, args.wait, client, out).await;
@@ -75,7 +76,6 @@ pub(crate) async fn run(
     wait.check()?;
     binds::check(client, binds::sources(&args.edits.mount_add), &[])?;
     let (is_new_image, is_forced) = (args.image.is_some(), args.force);
-    let client = &args.port_conflict.apply(client);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;
     look_up_networks("--network-rm", &mut args.edits.network_rm, client).await?;
     let (mut warnings, mut is_repeated) = (Vec::new(), false);
@@ -125,7 +125,12 @@ fn repeats_paused_update(args: &Update, service: &Service) -> bool {
 
 /// Fails if `--rollback` is combined with other changes: it restores a complete spec.
 fn alone(args: &Update) -> anyhow::Result<()> {
-    let untouched = Update { rollback: true, wait: args.wait, ..bare(args.service.clone()) };
+    let untouched = Update {
+        rollback: true,
+        wait: args.wait,
+        port_conflict: args.port_conflict,
+        ..bare(args.service.clone())
+    };
     anyhow::ensure!(
         *args == untouched,
         "other flags may not be combined with --rollback, besides --detach and --quiet"

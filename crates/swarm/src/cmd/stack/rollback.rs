@@ -9,6 +9,7 @@ use super::deploy::{Deadline, print_changes};
 use super::follow::follow;
 use super::name;
 use crate::cmd::service::wait::Wait;
+use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -23,12 +24,15 @@ pub(crate) struct Rollback {
     deadline: Deadline,
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    port_conflict: PortConflict,
     #[arg(value_parser = name)]
     stack: String,
 }
 
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
+    let client = &args.port_conflict.apply(client);
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
     let outcome =
         client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;

@@ -1,30 +1,22 @@
 //! Turns commands into requests, by the pure functions that the client and the control API call.
 //!
-//! The handlers of the control API need Raft, and the command line is a program. So these parts do
-//! not run here: rights, conflicts with hosts, the warnings of the handlers, the lookup of images,
-//! and the constraint by which `swarm up` on a node ties a service to its host folder.
+//! The command line is a program. So these parts do not run here: the lookup of images, and the
+//! constraint by which `swarm up` on a node ties a service to its host folder.
 
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
 use swarm_compose::{Dialect, Source};
-use swarm_planner::{
-    DeployPlan, DeploymentOrigin, RollbackTarget, plan_deploy, plan_rollback, review_volumes,
-    update_service,
-};
+use swarm_planner::{DeployPlan, DeploymentOrigin, RollbackTarget, Submission};
 use swarm_state::Removal;
-use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
-use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::stack::DeployOptions;
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::validate::validate;
-use swarm_types::{
-    Change, Expect, Expected, Group, ObjectId, Principal, Reason, Service, TaskState,
-};
+use swarm_types::{Change, Group, ObjectId, Principal, Reason, Service, ServiceId, TaskState};
 
 use super::STACK;
 use crate::Fleet;
@@ -85,17 +77,13 @@ impl Fleet {
 
     fn deploy(&mut self, dialect: Dialect, flags: &[&str]) -> Outcome {
         let (origin, is_up) = (self.origin(), dialect == Dialect::Compose);
-        let (view, file, ids) = (self.cluster.view(), &self.operator.file, &mut self.cluster.ids);
+        let (file, ids) = (&self.operator.file, &mut self.cluster.ids);
         let source = Source { name: "compose.yaml".to_owned(), text: file.yaml().into() };
         let project = swarm_compose::load(vec![source], Path::new("/"), file, dialect, true);
         let mut stack = project.unwrap().stack(STACK, file)?.into_spec(ids);
-        for it in &mut stack.networks {
-            it.spec = validate(it.spec.clone(), ids)?.into_inner();
-        }
         for it in &mut stack.services {
             let rules = is_up.then(|| (RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned()));
             it.spec.annotations.labels.extend(rules);
-            it.spec = validate(it.spec.clone(), ids)?.into_inner();
         }
         let options = DeployOptions {
             prune: flags == ["--prune"],
@@ -103,14 +91,18 @@ impl Fleet {
             progress_deadline: PROGRESS_DEADLINE,
             ..DeployOptions::default()
         };
-        let plan = plan_deploy(&view, (&stack, &options), origin, ids, self.cluster.now)?;
+        let plan = self.cluster.admit(Submission::Deploy(stack, options, origin))?;
         self.submit(Intent::Deploy { release: file.release(), is_up }, plan)
     }
 
     fn roll_back_stack(&mut self) -> Outcome {
-        let (origin, view, now) = (self.origin(), self.cluster.view(), self.cluster.now);
-        let request = (STACK, RollbackTarget::Previous, PROGRESS_DEADLINE);
-        let plan = plan_rollback(&view, request, origin, &mut self.cluster.ids, now)?;
+        let (target, origin) = (RollbackTarget::Previous, self.origin());
+        let plan = self.cluster.admit(Submission::RollBackStack(
+            STACK.into(),
+            target,
+            PROGRESS_DEADLINE,
+            origin,
+        ))?;
         self.submit(Intent::RollBackStack(plan.target_revision), plan)
     }
 
@@ -131,10 +123,7 @@ impl Fleet {
                 spec.mode = ServiceMode::Replicated { replicas: count.parse()? }
             }
             (["rollback"], _) => {
-                let (state, started_at) = (UpdateState::RollbackStarted, Some(self.cluster.now));
-                let message = "manually requested rollback".to_owned();
-                let status = UpdateStatus { state, started_at, message, ..UpdateStatus::swapped() };
-                return self.submit_spec(service, only(Change::RollbackService(id, status.into())));
+                return self.update(id, Submission::RollBackService(id, service.meta.spec_version));
             }
             (["rm"], _) => return self.submit(Intent::Other, only(Change::RemoveService(id))),
             (["restart-task"], _) => {
@@ -146,16 +135,12 @@ impl Fleet {
             }
             _ => panic!("{words:?} is no command of a service"),
         }
-        self.update(service, spec)
+        self.update(id, Submission::UpdateService(id, service.meta.spec_version, spec))
     }
 
-    fn update(&mut self, service: &Service, spec: ServiceSpec) -> Outcome {
-        let view = self.cluster.view();
-        let spec = validate(spec, &mut self.cluster.ids)?.into_inner();
-        let review = review_volumes(&view, service.id, Some(&service.spec), &spec)?;
-        let changes = [update_service(&view, service, spec), review.changes].concat();
-        let plan = DeployPlan { changes, warnings: review.warnings, ..DeployPlan::default() };
-        self.submit_spec(service, plan)
+    fn update(&mut self, service: ServiceId, submission: Submission) -> Outcome {
+        let plan = self.cluster.admit(submission)?;
+        self.submit(Intent::Update(service), plan)
     }
 
     fn change_volume(&mut self, name: &str, verb: &str, node: usize) -> Outcome {
@@ -171,12 +156,6 @@ impl Fleet {
             _ => panic!("{verb} is no command of a volume"),
         }
         if self.unanswered.is_empty() { Err("refused".into()) } else { Ok(()) }
-    }
-
-    fn submit_spec(&mut self, service: &Service, mut plan: DeployPlan) -> Outcome {
-        let what = Expected::SpecVersion(service.meta.spec_version);
-        plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
-        self.submit(Intent::Update(service.id), plan)
     }
 
     fn submit(&mut self, intent: Intent, plan: DeployPlan) -> Outcome {

@@ -1,24 +1,56 @@
 //! Fills in the placeholders of a new spec with sample values. So an invalid placeholder fails
 //! here, and not on the node of each task.
 
-use swarm_template::Placeholders;
+use swarm_template::{Budget, Placeholders};
 use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
-use tonic::Status;
 
-use super::invalid;
+/// The work of all templates in one request.
+const MAX_WORK: usize = 4 * Budget::SPEC.work;
+/// Bytes of a name in DNS.
+const MAX_HOSTNAME: usize = 253;
 
 /// # Errors
 ///
-/// `INVALID_ARGUMENT` with every field that has an invalid placeholder.
-pub(super) fn checked(spec: &ServiceSpec) -> Result<(), Status> {
-    let Some(container) = spec.task.container() else { return Ok(()) };
-    if !texts(container).any(|(_, _, text)| text.contains("{{")) {
-        return Ok(());
+/// A message with the first field that has an invalid placeholder, or at which the budget ends.
+pub(super) fn check<'s>(mut specs: impl Iterator<Item = &'s ServiceSpec>) -> Result<(), String> {
+    let mut work = MAX_WORK;
+    specs.try_for_each(|spec| {
+        let budget = Budget { work: work.min(Budget::SPEC.work), ..Budget::SPEC };
+        let name = &spec.annotations.name;
+        let left = expand(spec, budget)
+            .map_err(|why| format!("service {name}: TaskTemplate.ContainerSpec.{why}"))?;
+        work -= budget.work - left.work;
+        Ok(())
+    })
+}
+
+/// Returns what is left of the budget.
+fn expand(spec: &ServiceSpec, budget: Budget) -> Result<Budget, String> {
+    let Some(container) = spec.task.container() else { return Ok(budget) };
+    if container.hostname.is_empty() && !texts(container).any(|(_, _, text)| text.contains("{{")) {
+        return Ok(budget);
     }
+    let values = samples(spec);
+    let expander = values.expander(budget);
+    for (field, key, text) in texts(container) {
+        expander.fill(text).map_err(|why| format!("{field}{key}: {why}"))?;
+    }
+    // Managers expand these names for each task, within a smaller budget.
+    for mount in container.mounts.iter().filter(|it| it.kind == MountKind::Volume) {
+        values.fill(&mount.source).map_err(|why| format!("Mounts: {why}"))?;
+    }
+    match values.fill(&container.hostname).map_err(|why| format!("Hostname: {why}"))?.len() {
+        0..=MAX_HOSTNAME => Ok(expander.remaining()),
+        bytes => Err(format!("Hostname: it has {bytes} bytes, and the limit is {MAX_HOSTNAME}")),
+    }
+}
+
+fn samples(spec: &ServiceSpec) -> Placeholders {
     // Use the real length, because a template may cut the text.
     let id = "x".repeat(25);
-    let facts = Placeholders {
+    Placeholders {
         service_id: id.clone(),
         service_name: spec.annotations.name.clone(),
         service_labels: spec.annotations.labels.clone(),
@@ -29,14 +61,7 @@ pub(super) fn checked(spec: &ServiceSpec) -> Result<(), Status> {
         task_name: format!("{}.1.{id}", spec.annotations.name),
         task_id: id,
         task_slot: "1".to_owned(),
-    };
-    let wrong: Vec<String> = texts(container)
-        .filter_map(|(field, key, text)| {
-            let why = facts.fill(text).err()?;
-            Some(format!("TaskTemplate.ContainerSpec.{field}{key}: {why}"))
-        })
-        .collect();
-    if wrong.is_empty() { Ok(()) } else { Err(invalid(wrong.join("; "))) }
+    }
 }
 
 /// The fields in which nodes fill in placeholders, with their names and the keys of variables.
@@ -60,17 +85,16 @@ mod tests {
     use swarm_types::spec::Driver;
     use swarm_types::spec::mount::{Mount, VolumeOptions};
     use swarm_types::spec::task::TaskRuntime;
-    use tonic::Code;
 
     use super::*;
 
-    fn refusal(change: impl Fn(&mut ContainerSpec)) -> Option<Status> {
+    fn refusal(change: impl Fn(&mut ContainerSpec)) -> Option<String> {
         let mut spec = ServiceSpec::default();
         spec.annotations.labels = [("tier".to_owned(), "db".to_owned())].into();
         if let TaskRuntime::Container(container) = &mut spec.task.runtime {
             change(container);
         }
-        checked(&spec).err()
+        check([&spec].into_iter()).err()
     }
 
     fn mount(text: &str, place: fn(&mut Mount, String)) -> Vec<Mount> {
@@ -80,7 +104,7 @@ mod tests {
     }
 
     /// The result for each of these fields with the content `text`.
-    fn each(text: &str) -> Vec<(&'static str, Option<Status>)> {
+    fn each(text: &str) -> Vec<(&'static str, Option<String>)> {
         let label = |mount: &mut Mount, text| {
             let labels = [("a".to_owned(), text)].into();
             mount.volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
@@ -103,9 +127,7 @@ mod tests {
     #[test]
     fn invalid_placeholder_is_refused_with_its_field() {
         for (field, refused) in each("{{.Nope}}") {
-            let refused = refused.unwrap_or_else(|| panic!("{field} is taken"));
-            assert_eq!(refused.code(), Code::InvalidArgument);
-            let text = refused.message();
+            let text = refused.unwrap_or_else(|| panic!("{field} is taken"));
             let name = format!("TaskTemplate.ContainerSpec.{field}");
             assert!(text.contains(&name) && text.contains("field Nope"), "{text}");
         }

@@ -6,15 +6,16 @@
 use std::net::IpAddr;
 
 use ipnetwork::{IpNetwork, Ipv4Network};
-use swarm_planner::meets_constraints;
 use swarm_state::Snapshot;
-use swarm_types::Node;
 use swarm_types::object::host_facts::{ENCRYPTION_REMEDY, HostSubnets};
 use swarm_types::object::node::NodeState;
 use swarm_types::route::PROXY_PORTS;
-use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use tonic::Status;
+use swarm_types::{Node, defaults};
+
+use crate::deployment::jobs::removal_command;
+use crate::meets_constraints;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
 /// service publishes it. Otherwise that process, such as sshd, would lose its clients.
@@ -23,27 +24,31 @@ pub(super) fn check_ports(
     snapshot: &Snapshot,
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
-) -> Result<(), Status> {
-    if let Some(conflict) = proxy_conflict(snapshot, spec).filter(|it| it.is_everywhere) {
+) -> Result<(), String> {
+    let is_first = !stored.is_some_and(ServiceSpec::is_routed);
+    if let Some(conflict) = proxy_conflict(snapshot, spec).filter(|it| it.is_everywhere && is_first)
+    {
         let message = format!("{}; --allow-port-conflict deploys anyway", conflict.message);
-        return Err(Status::invalid_argument(message));
+        return Err(message);
     }
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
     let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.try_for_each(|port| {
         let (protocol, number) = (port.protocol, port.published);
-        let same = |old: &PortConfig| old.protocol == protocol && old.published == number;
+        let same = |old: &PortConfig| {
+            (old.protocol, old.published, old.mode) == (protocol, number, port.mode)
+        };
         let listens = |node: &Node| node.description.host.listens(protocol, number);
         let Some(nodes) = names(snapshot, listens) else { return Ok(()) };
         if stored_ports.iter().any(same) {
             return Ok(());
         }
-        Err(Status::invalid_argument(format!(
+        Err(format!(
             "port {number}/{} is used by a process or container of {nodes}, which would lose its \
              clients: publish another port, or add --allow-port-conflict{}",
             protocol.as_str(),
             unless_gone(snapshot, listens)
-        )))
+        ))
     })
 }
 
@@ -99,7 +104,7 @@ pub(super) fn firewalls(snapshot: &Snapshot, spec: &ServiceSpec) -> Vec<String> 
 }
 
 /// Warns about nodes that cannot encrypt, if the network is encrypted.
-pub(super) fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
+fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
     let lacks =
         |node: &Node| node.status.state == NodeState::Ready && !node.description.host.encrypts;
     let nodes = names(snapshot, lacks).filter(|_| spec.is_encrypted())?;
@@ -112,10 +117,7 @@ pub(super) fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String>
 
 /// Rejects subnets that overlap addresses or routes of a node. If a node has a route that no subnet
 /// could avoid, the function returns a warning instead.
-pub(super) fn check_subnets(
-    snapshot: &Snapshot,
-    spec: &NetworkSpec,
-) -> Result<Vec<String>, Status> {
+fn check_subnets(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<Vec<String>, String> {
     let pools = snapshot.cluster().map(|cluster| cluster.ipv4_pools()).unwrap_or_default();
     let configs = spec.ipam.iter().flat_map(|ipam| &ipam.configs);
     let mut warnings = Vec::new();
@@ -124,11 +126,11 @@ pub(super) fn check_subnets(
         let overlaps = |used: &[Ipv4Network]| used.iter().any(|one| one.overlaps(subnet));
         let avoids = |node: &Node| overlaps(&used(node, &pools).avoided);
         if let Some(nodes) = names(snapshot, avoids) {
-            return Err(Status::invalid_argument(format!(
+            return Err(format!(
                 "subnet {subnet} overlaps addresses or routes of {nodes}: tasks would not reach \
                  other hosts there; choose another subnet{}",
                 unless_gone(snapshot, avoids)
-            )));
+            ));
         }
         let wide = names(snapshot, |node| overlaps(&used(node, &pools).wide));
         warnings.extend(wide.map(|nodes| {
@@ -156,7 +158,7 @@ fn used(node: &Node, pools: &[Ipv4Network]) -> HostSubnets {
 fn unless_gone(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> String {
     let nodes = || snapshot.nodes().filter(|node| matches(node));
     let first = nodes().next().filter(|_| nodes().all(|node| node.status.state == NodeState::Down));
-    let remove = first.map(|node| super::node::removal_command(snapshot, node));
+    let remove = first.map(|node| removal_command(snapshot, node));
     remove
         .map(|it| format!(". It is down: if it does not come back, run `{it}`"))
         .unwrap_or_default()
@@ -179,18 +181,70 @@ fn names(snapshot: &Snapshot, matches: impl Fn(&Node) -> bool) -> Option<String>
     })
 }
 
+/// Checks a new network against the ports, subnets and kernels of the hosts. Returns warnings.
+pub(super) fn check_network(
+    snapshot: &Snapshot,
+    spec: &NetworkSpec,
+) -> Result<Vec<String>, String> {
+    // A macvlan network has the subnet of a link of the hosts.
+    if spec.is_macvlan() {
+        return Ok(Vec::new());
+    }
+    check_port(snapshot, spec)?;
+    check_ipv6(snapshot, spec)?;
+    let mut warnings = check_subnets(snapshot, spec)?;
+    warnings.extend(kernels(snapshot, spec));
+    Ok(warnings)
+}
+
+/// Rejects a network with IPv6 whose MTU is too small for it.
+fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
+    let mtu = spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
+    let mtu = mtu.unwrap_or_else(|| crate::default_mtu(snapshot, spec));
+    if !spec.ipv6 || mtu >= defaults::IPV6_MTU {
+        return Ok(());
+    }
+    Err(format!(
+        "IPv6 needs an MTU of at least 1280, and this network would have {mtu}: create it without \
+         IPv6, or with a larger {MTU} if the links between the nodes allow that"
+    ))
+}
+
+/// Rejects an encrypted network if a service publishes the port that its packets use.
+fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
+    let cluster = snapshot.cluster().filter(|_| spec.is_encrypted());
+    let port = cluster.map(|cluster| cluster.encrypted_data_path_port());
+    let holder = port.and_then(|port| Some((port, snapshot.port_holder(Protocol::Udp, port)?)));
+    let Some((port, service)) = holder else { return Ok(()) };
+    Err(format!(
+        "encrypted networks need port {port}/udp, which service {service} publishes: have it publish \
+         another one"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
+    use swarm_state::State;
+    use swarm_types::object::node::NodeDescription;
     use swarm_types::spec::network::{IpamConfig, IpamSpec};
+    use swarm_types::spec::node::NodeRole;
+    use swarm_types::{Change, ClusterId, NodeId};
+    use testkit::objects;
 
     use super::*;
-    use crate::testing::World;
 
-    #[tokio::test]
-    async fn ports_that_a_node_listens_on_are_refused_with_its_name() {
-        let mut world = World::new().await;
-        world.describe("db1", |it| it.host.tcp_ports = vec![22]).await;
-        let snapshot = world.core.raft.snapshot();
+    /// A cluster with the ready node `db1`.
+    fn with_node(edit: impl FnOnce(&mut NodeDescription)) -> Snapshot {
+        let mut node = objects::node(NodeId::MIN, NodeRole::Manager);
+        (node.status.state, node.description.hostname) = (NodeState::Ready, "db1".to_owned());
+        edit(&mut node.description);
+        let cluster = Change::CreateCluster(Box::new(objects::cluster(ClusterId::MIN)));
+        State::new().snapshot().after(&[cluster, Change::CreateNode(Box::new(node))]).unwrap()
+    }
+
+    #[test]
+    fn ports_that_a_node_listens_on_are_refused_with_its_name() {
+        let snapshot = with_node(|it| it.host.tcp_ports = vec![22]);
         let publish = |protocol, mode, published| {
             let mut spec = ServiceSpec::default();
             let name = String::new();
@@ -204,7 +258,7 @@ mod tests {
         let refused = check_ports(&snapshot, &ssh, None).unwrap_err();
 
         for part in ["port 22/tcp", "node db1,", "--allow-port-conflict"] {
-            assert!(refused.message().contains(part), "{refused}");
+            assert!(refused.contains(part), "{refused}");
         }
         check_ports(&snapshot, &ssh, Some(&ssh)).unwrap();
         assert_eq!(firewalls(&snapshot, &ssh), Vec::<String>::new());
@@ -217,11 +271,9 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn first_route_is_refused_if_no_node_has_the_ports_of_the_proxy() {
-        let mut world = World::new().await;
-        world.describe("db1", |it| it.host.tcp_ports = vec![443]).await;
-        let snapshot = world.core.raft.snapshot();
+    #[test]
+    fn first_route_is_refused_if_no_node_has_the_ports_of_the_proxy() {
+        let snapshot = with_node(|it| it.host.tcp_ports = vec![443]);
         let mut spec = ServiceSpec::default();
         check_ports(&snapshot, &spec, None).unwrap();
         spec.annotations.labels.insert("swarm.https".into(), "shop.internal".into());
@@ -230,19 +282,17 @@ mod tests {
         let refused = check_ports(&snapshot, &spec, None).unwrap_err();
 
         for part in ["port 443", "node db1 ", "--allow-port-conflict"] {
-            assert!(refused.message().contains(part), "{refused}");
+            assert!(refused.contains(part), "{refused}");
         }
         let mut settings = snapshot.cluster().unwrap().spec.clone();
         settings.https.proxy_constraints = vec!["node.hostname!=db1".to_owned()];
-        world.change(swarm_types::Change::UpdateCluster(Box::new(settings))).await;
-        assert_eq!(proxy_ports(&world.core.raft.snapshot(), &spec), None);
+        let snapshot = snapshot.after(&[Change::UpdateCluster(Box::new(settings))]).unwrap();
+        assert_eq!(proxy_ports(&snapshot, &spec), None);
     }
 
-    #[tokio::test]
-    async fn firewall_that_drops_published_ports_causes_warning() {
-        let mut world = World::new().await;
-        world.describe("db1", |it| it.host.drops_forwarded = true).await;
-        let snapshot = world.core.raft.snapshot();
+    #[test]
+    fn firewall_that_drops_published_ports_causes_warning() {
+        let snapshot = with_node(|it| it.host.drops_forwarded = true);
         let mut spec = ServiceSpec::default();
         assert_eq!(firewalls(&snapshot, &spec), Vec::<String>::new());
 
@@ -258,27 +308,24 @@ mod tests {
         assert!(firewalls(&snapshot, &spec)[0].contains("the firewall of node db1 drops"));
     }
 
-    #[tokio::test]
-    async fn nodes_that_cannot_encrypt_cause_warning() {
-        let mut world = World::new().await;
-        world.describe("db1", |_| {}).await;
+    #[test]
+    fn nodes_that_cannot_encrypt_cause_warning() {
+        let snapshot = with_node(|_| {});
         let mut spec = NetworkSpec::default();
-        assert_eq!(kernels(&world.core.raft.snapshot(), &spec), None);
+        assert_eq!(kernels(&snapshot, &spec), None);
 
         spec.driver.options.insert("encrypted".to_owned(), String::new());
-        let warning = kernels(&world.core.raft.snapshot(), &spec).unwrap();
+        let warning = kernels(&snapshot, &spec).unwrap();
         assert!(warning.contains("the kernel of node db1 cannot encrypt"), "{warning}");
 
-        world.describe("db1", |it| it.host.encrypts = true).await;
-        assert_eq!(kernels(&world.core.raft.snapshot(), &spec), None);
+        let snapshot = with_node(|it| it.host.encrypts = true);
+        assert_eq!(kernels(&snapshot, &spec), None);
     }
 
-    #[tokio::test]
-    async fn subnets_that_a_node_uses_are_refused_with_its_name() {
-        let mut world = World::new().await;
+    #[test]
+    fn subnets_that_a_node_uses_are_refused_with_its_name() {
         let used = ["10.0.3.0/24", "10.0.0.0/8"].map(|subnet| subnet.parse().unwrap());
-        world.describe("db1", |it| it.host.subnets = used.to_vec()).await;
-        let snapshot = world.core.raft.snapshot();
+        let snapshot = with_node(|it| it.host.subnets = used.to_vec());
         let check = |subnet: &str| {
             let subnet = subnet.parse().unwrap();
             let reserved = std::collections::BTreeMap::new();
@@ -287,7 +334,7 @@ mod tests {
             check_subnets(&snapshot, &NetworkSpec { ipam: Some(ipam), ..NetworkSpec::default() })
         };
 
-        assert!(check("10.0.2.0/23").unwrap_err().message().contains("node db1:"));
+        assert!(check("10.0.2.0/23").unwrap_err().contains("node db1:"));
         assert!(check("10.0.4.0/24").unwrap()[0].contains("node db1:"));
         assert_eq!(check("192.168.3.0/24").unwrap(), Vec::<String>::new());
     }

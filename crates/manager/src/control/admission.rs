@@ -1,0 +1,75 @@
+//! Runs the planner's admission for a request, on a state that is new enough.
+
+use swarm_planner::{
+    AdmissionContext, DeployPlan, HostPorts, Rejection, Submission, admit, authorize_write,
+};
+use swarm_state::Snapshot;
+use swarm_types::{Group, IdSource, Refusal, RequestId};
+use tonic::Status;
+
+use super::Control;
+use crate::errors::rejected;
+
+impl Control {
+    /// Admits and writes a service or network. Returns warnings; a repeated request has none.
+    pub(super) async fn submit(
+        &self,
+        request: RequestId,
+        submission: Submission,
+        ports: &HostPorts,
+    ) -> Result<Vec<String>, Status> {
+        let decide = |view: &Snapshot, submission| match view.request(&request) {
+            // The state answers as it did the first time.
+            Some(_) => Ok(DeployPlan::default()),
+            None => self.admit(view, submission, ports),
+        };
+        let plan = match decide(&self.core.raft.snapshot(), submission.clone()) {
+            decided @ (Ok(_) | Err(Rejection::Invalid(_) | Rejection::Unsupported(_))) => decided,
+            // This replica may lag behind the state that the caller has seen.
+            Err(_) => decide(&self.view(false).await?.snapshot, submission),
+        };
+        let plan = plan.map_err(|rejection| self.core.with_hostnames(&rejected(&rejection)))?;
+        self.change_all(request, plan.expect, plan.changes).await?;
+        Ok(plan.warnings)
+    }
+
+    pub(super) fn admit(
+        &self,
+        view: &Snapshot,
+        submission: Submission,
+        ports: &HostPorts,
+    ) -> Result<DeployPlan, Rejection> {
+        let cx =
+            AdmissionContext { view, caller: &self.principal, ports, now: self.core.raft.now() };
+        admit(cx, submission, &mut IdSource::system())
+    }
+
+    /// `allow_conflict` is the field `allow_port_conflict` of a request.
+    pub(super) fn host_ports(&self, allow_conflict: bool) -> HostPorts {
+        let managers = self.core.managers();
+        let ports = managers.iter().filter_map(|(_, addr)| addr.rsplit_once(':')?.1.parse().ok());
+        HostPorts { of_managers: ports.collect(), allow_conflict }
+    }
+
+    /// Any group as the caller may propose it, or the refusal that the state would give it.
+    pub(super) async fn authorized(
+        &self,
+        mut group: Group,
+    ) -> Result<Result<Group, Refusal>, Status> {
+        let state = match self.principal.is_admin() {
+            true => self.core.raft.snapshot(),
+            false => self.view(false).await?.snapshot,
+        };
+        if state.request(&group.request).is_some() {
+            // The state answers as it did the first time. If it forgets the request meanwhile, it must
+            // find no unchecked changes.
+            group.changes.clear();
+        }
+        match authorize_write(&state, &self.principal, &group.changes) {
+            Ok(conditions) => group.expect.extend(conditions),
+            Err(Rejection::Refused(refusal)) => return Ok(Err(refusal)),
+            Err(rejection) => return Err(rejected(&rejection)),
+        }
+        Ok(Ok(group))
+    }
+}

@@ -1,0 +1,227 @@
+//! The one list of checks of a changed spec against the state and the hosts.
+//!
+//! A fault that the old spec also has is no conflict. So a service can always be scaled down.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::route::{CERTIFICATE_LABEL, HostName, Route};
+use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
+use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
+use swarm_types::{Change, Refusal, Service};
+
+use super::{Effect, hosts};
+use crate::orchestrate::check_scheduled_job;
+use crate::sidecars::review_sidecars;
+use crate::volumes::review_volumes;
+
+/// Minimum number of heartbeat periods in `stop_after_disconnect`.
+const MIN_PERIODS: u32 = 3;
+
+/// Which ports of the hosts a service may publish.
+#[derive(Clone, Debug, Default)]
+pub struct HostPorts {
+    /// The ports on which managers listen. No service may have them.
+    pub of_managers: Vec<u16>,
+    /// The user allows ports on which other processes listen.
+    pub allow_conflict: bool,
+}
+
+/// A reason to refuse a user's request.
+#[derive(Debug)]
+pub(crate) struct Conflict {
+    /// Kind and name of the object.
+    pub(crate) object: String,
+    pub(crate) message: String,
+}
+
+/// The result of [`review`].
+pub(crate) struct Review {
+    pub(crate) conflicts: Vec<Conflict>,
+    pub(crate) warnings: Vec<String>,
+    /// Changes of volumes, to write together with the specs.
+    pub(crate) changes: Vec<Change>,
+    /// The state with these changes.
+    pub(crate) after: Snapshot,
+}
+
+/// Reviews the new networks and the changed services.
+pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, Refusal> {
+    let (conflicts, warnings, changes) = Default::default();
+    let mut review = Review { conflicts, warnings, changes, after: effect.after.clone() };
+    for spec in effect.networks() {
+        review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
+    }
+    for (old, new) in effect.services() {
+        review.service(old, new, ports)?;
+    }
+    Ok(review)
+}
+
+impl Review {
+    fn service(
+        &mut self,
+        old: Option<&ServiceSpec>,
+        new: &Service,
+        ports: &HostPorts,
+    ) -> Result<(), Refusal> {
+        let (view, spec, name) = (&self.after.clone(), &new.spec, &new.spec.annotations.name);
+        let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
+        for checked in [
+            check_cluster_ports(view, old, spec, &ports.of_managers),
+            if ports.allow_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
+            check_heartbeat(spec, period),
+            check_issuer(view, old, spec),
+            old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
+        ] {
+            self.record("service", name, checked.map(|()| Vec::new()));
+        }
+        self.warnings.extend(warnings(view, old, spec));
+        self.record("service", name, review_sidecars(view, old, spec));
+        let volumes = review_volumes(view, new.id, old, spec);
+        // The scope and the node of a volume depend on all services that mount it.
+        if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {
+            self.after = view.after(&volumes.changes)?;
+            self.changes.extend_from_slice(&volumes.changes);
+        }
+        self.record("service", name, volumes.map(|it| it.warnings));
+        Ok(())
+    }
+
+    fn record(&mut self, kind: &str, name: &str, checked: Result<Vec<String>, String>) {
+        match checked {
+            Ok(warnings) => self.warnings.extend(warnings),
+            Err(message) => {
+                self.conflicts.push(Conflict { object: format!("{kind} {name}"), message })
+            }
+        }
+    }
+
+    /// For an automatic rollback, which no user can correct and repeat: the conflicts, as the end of its
+    /// status message.
+    pub(crate) fn conflicts_as_warnings(&self) -> String {
+        self.conflicts
+            .iter()
+            .map(|it| format!("; warning: {}: {}", it.object, it.message))
+            .collect()
+    }
+}
+
+/// Refuses ports that nodes use among each other, because the service would receive their packets.
+fn check_cluster_ports(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+    of_managers: &[u16],
+) -> Result<(), String> {
+    let data_path = view.cluster().map(|it| [it.data_path_port, it.encrypted_data_path_port()]);
+    for port in &spec.endpoint.ports {
+        let number = port.published;
+        let purpose = match port.protocol {
+            Protocol::Tcp if of_managers.contains(&number) => "is the port of the managers",
+            Protocol::Udp if data_path.is_some_and(|it| it.contains(&number)) => {
+                "carries the traffic between nodes"
+            }
+            _ => continue,
+        };
+        if old.is_none_or(|old| !old.endpoint.ports.contains(port)) {
+            return Err(format!(
+                "port {number}/{} {purpose}: publish another one",
+                port.protocol.as_str()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that one late heartbeat does not stop the tasks of the service.
+///
+/// # Errors
+///
+/// A message for the user if `stop_after_disconnect` is too short for the heartbeat period.
+pub fn check_heartbeat(spec: &ServiceSpec, period: Duration) -> Result<(), String> {
+    let limit = spec.task.container().map_or(Duration::ZERO, |it| it.stop_after_disconnect);
+    let min = period.saturating_mul(MIN_PERIODS);
+    if limit.is_zero() || limit >= min {
+        return Ok(());
+    }
+    Err(format!(
+        "stop-after-disconnect is too short: service {} has {limit:?}, and needs at least {min:?}, \
+         which is {MIN_PERIODS} heartbeat periods; raise it, or lower the period with `swarm update \
+         --dispatcher-heartbeat`",
+        spec.annotations.name
+    ))
+}
+
+/// Refuses a new public host name that would get no certificate.
+fn check_issuer(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), String> {
+    if !spec.is_routed() || view.cluster().is_none_or(|it| !it.spec.https.acme_email.is_empty()) {
+        return Ok(());
+    }
+    let certified = view.routes().filter(|(_, route)| route.certificate.is_some());
+    let certified: Vec<HostName> = certified.map(|(_, route)| route.host).collect();
+    let known = old.map(ServiceSpec::routes).unwrap_or_default();
+    let lacks_issuer =
+        |it: &Route| !it.host.is_internal() && !certified.contains(&it.host) && !known.contains(it);
+    let Some(Route { host, .. }) = spec.routes().into_iter().find(lacks_issuer) else {
+        return Ok(());
+    };
+    Err(format!(
+        "no certificate can be ordered for {host}: an admin must first run `swarm update --acme-email \
+         ADDRESS`; or use a name under .internal, or the label {CERTIFICATE_LABEL}"
+    ))
+}
+
+fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Vec<String> {
+    let known = old.map(spec_warnings).unwrap_or_default();
+    let mut warnings = old.map_or_else(|| hosts::firewalls(view, spec), |_| Vec::new());
+    warnings.extend(shared_ports(spec));
+    warnings.extend(hosts::proxy_ports(view, spec));
+    warnings.extend(spec_warnings(spec).into_iter().filter(|it| !known.contains(it)));
+    warnings.extend(old.into_iter().flat_map(|old| changed_volumes(old, spec)));
+    warnings
+}
+
+/// Warns if tasks need the same port on a node, because then only one of them can run there.
+fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
+    let starts_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
+    let is_fixed = |port: &&PortConfig| port.mode == PublishMode::Host && port.published != 0;
+    let port = spec.endpoint.ports.iter().find(is_fixed).filter(|_| starts_first);
+    let warning = port.map(|port| {
+        format!(
+            "port {}/{} can have one task per node: where no other node takes the new task, the old one \
+             stops first, despite the order start-first",
+            port.published,
+            port.protocol.as_str()
+        )
+    });
+    warning.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::service::UpdateConfig;
+
+    use super::*;
+
+    #[test]
+    fn start_first_warns_of_a_port_that_one_task_per_node_can_have() {
+        let mut spec = ServiceSpec::default();
+        spec.endpoint.ports = vec![PortConfig {
+            name: String::new(),
+            protocol: Protocol::Tcp,
+            target: 80,
+            published: 8080,
+            mode: PublishMode::Host,
+            host_ip: None,
+        }];
+        for (order, warnings) in [(UpdateOrder::StopFirst, 0), (UpdateOrder::StartFirst, 1)] {
+            spec.update = Some(UpdateConfig { order, ..UpdateConfig::default() });
+            assert_eq!(shared_ports(&spec).len(), warnings);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! What a group of changes does to the state.
+
+use std::collections::BTreeSet;
+
+use swarm_state::{Event, Snapshot};
+use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Change, Object, ObjectId, Refusal, Service};
+
+/// The states before and after a group of changes.
+pub(crate) struct Effect<'v> {
+    pub(super) before: &'v Snapshot,
+    pub(super) after: Snapshot,
+    pub(super) events: Vec<Event>,
+}
+
+impl<'v> Effect<'v> {
+    pub(crate) fn of(before: &'v Snapshot, changes: &[Change]) -> Result<Self, Refusal> {
+        let (after, events) = before.effects(changes)?;
+        Ok(Self { before, after, events })
+    }
+
+    /// Each service that gets another spec, with its spec before; `None` for a new service.
+    pub(super) fn services(&self) -> impl Iterator<Item = (Option<&ServiceSpec>, &Service)> {
+        let mut seen = BTreeSet::new();
+        let objects = self.events.iter().map(Event::object).filter(move |it| seen.insert(*it));
+        objects.filter_map(|object| {
+            let ObjectId::Service(id) = object else { return None };
+            let (old, new) =
+                (self.before.service(&id).map(|it| &it.spec), self.after.service(&id)?);
+            (old != Some(&new.spec)).then_some((old, &**new))
+        })
+    }
+
+    /// The new networks.
+    pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkSpec> {
+        self.events.iter().filter_map(|event| match event {
+            Event::Created(Object::Network(network)) => Some(&network.spec),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! Admission: the one way by which a new or returning spec enters the state.
+//!
+//! [`admit`] takes these steps, the cheap ones first. The node's gate has checked the caller's role before.
+//!
+//! | step | looks at | file |
+//! |---|---|---|
+//! | sizes | each submitted spec | `sizes` |
+//! | labels to fields, defaults, validation | each submitted spec | `spec` |
+//! | rights and quota | the effect on the state | `rights` |
+//! | templates | each spec that changes | `templates` |
+//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts` |
+//!
+//! The last three steps see only the [`Effect`] of the changes. So a rollback has the rules of an update.
+//! An automatic rollback takes the last step too, and gets warnings in place of refusals.
+
+pub(crate) mod conflicts;
+mod effect;
+mod hosts;
+pub(crate) mod rights;
+mod sizes;
+mod spec;
+mod templates;
+
+use std::time::Duration;
+
+use swarm_access::{Caller, Denied};
+use swarm_state::Snapshot;
+use swarm_types::object::service::UpdateState;
+use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::update::may_update;
+use swarm_types::{
+    Change, ClusterTime, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Refusal,
+    Service, ServiceId,
+};
+
+pub use conflicts::{HostPorts, check_heartbeat};
+pub(crate) use effect::Effect;
+pub use rights::authorize_write;
+pub use spec::{Submitted, admit_spec};
+
+use crate::deployment::{
+    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, plan_rollback,
+    update_status,
+};
+use crate::rollback_target::update_service;
+
+/// A request that writes specs.
+#[derive(Clone, Debug)]
+pub enum Submission {
+    /// Creates a service with this id.
+    CreateService(ServiceId, ServiceSpec),
+    /// Replaces the spec of a service, if it still has this spec version.
+    UpdateService(ServiceId, u64, ServiceSpec),
+    /// Restores the previous spec of a service, if it still has this spec version.
+    RollBackService(ServiceId, u64),
+    /// Creates a network with this id.
+    CreateNetwork(NetworkId, NetworkSpec),
+    /// Deploys a stack.
+    Deploy(StackSpec, DeployOptions, DeploymentOrigin),
+    /// Rolls back the stack with this name, within a progress deadline.
+    RollBackStack(String, RollbackTarget, Duration, DeploymentOrigin),
+}
+
+/// The circumstances of a [`Submission`].
+#[derive(Clone, Copy, Debug)]
+pub struct AdmissionContext<'a> {
+    /// The state.
+    pub view: &'a Snapshot,
+    /// Who submits.
+    pub caller: &'a Caller,
+    /// The ports of the hosts that services must leave alone.
+    pub ports: &'a HostPorts,
+    /// The time of the cluster's clock.
+    pub now: Timestamp,
+}
+
+/// Why a submission is not admitted. Nothing is written then.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Rejection {
+    /// No state would accept it.
+    #[error("{0}")]
+    Invalid(String),
+    /// This version does not serve a part of it.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The caller lacks a right.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// It would change the proxy.
+    #[error(transparent)]
+    Proxy(#[from] crate::ProxyRefusal),
+    /// It does not fit the other objects, or the hosts.
+    #[error("{0}")]
+    Conflict(String),
+    /// The stack cannot be deployed or rolled back.
+    #[error(transparent)]
+    Deploy(#[from] DeployError),
+    /// The state would refuse it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// Decides on a submission. Returns the changes to propose as one group, and warnings. As each
+/// write, the group also needs the conditions of [`authorize_write`].
+///
+/// # Errors
+///
+/// The first step that refuses it.
+pub fn admit(
+    cx: AdmissionContext<'_>,
+    mut submission: Submission,
+    ids: &mut IdSource,
+) -> Result<DeployPlan, Rejection> {
+    let mut warnings = spec::complete(cx, &mut submission, ids)?;
+    let mut plan = plan(cx, submission, ids)?;
+    // The plan has further changes of volumes and deployments.
+    authorize_write(cx.view, cx.caller, &plan.changes)?;
+    warnings.append(&mut plan.warnings);
+    Ok(DeployPlan { warnings, ..plan })
+}
+
+fn plan(
+    cx: AdmissionContext<'_>,
+    submission: Submission,
+    ids: &mut IdSource,
+) -> Result<DeployPlan, Rejection> {
+    let (object, what, changes) = match submission {
+        Submission::Deploy(stack, options, origin) => {
+            let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
+            screen(cx, &draft.changes())?;
+            return Ok(draft.finish(origin, cx.ports)?);
+        }
+        // Its specs have passed the steps before, so planning them is cheap.
+        Submission::RollBackStack(stack, target, deadline, origin) => {
+            return Ok(plan_rollback(
+                cx.view,
+                (&stack, target, deadline),
+                origin,
+                cx.ports,
+                ids,
+                cx.now,
+            )?);
+        }
+        Submission::CreateNetwork(id, spec) => {
+            let change = Change::CreateNetwork(Box::new(Network::new(id, spec)));
+            (ObjectId::Network(id), Expected::Absent, vec![change])
+        }
+        Submission::CreateService(id, spec) => {
+            let change = Change::CreateService(Box::new(Service::new(id, spec)));
+            (ObjectId::Service(id), Expected::Absent, vec![change])
+        }
+        Submission::UpdateService(id, version, spec) => {
+            let stored = service_at(cx.view, id, version)?;
+            may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
+            let changes = update_service(cx.view, stored, spec);
+            (ObjectId::Service(id), Expected::SpecVersion(version), changes)
+        }
+        Submission::RollBackService(id, version) => {
+            service_at(cx.view, id, version)?;
+            let message = "manually requested rollback".to_owned();
+            let status = update_status(UpdateState::RollbackStarted, message, cx.now);
+            let change = Change::RollbackService(id, Box::new(status));
+            (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
+        }
+    };
+    let review = conflicts::review(&screen(cx, &changes)?, cx.ports)?;
+    if let Some(conflict) = review.conflicts.into_iter().next() {
+        return Err(Rejection::Conflict(conflict.message));
+    }
+    Ok(DeployPlan {
+        expect: vec![Expect { object, what }],
+        changes: changes.into_iter().chain(review.changes).collect(),
+        warnings: review.warnings,
+        ..DeployPlan::default()
+    })
+}
+
+/// The steps before any check whose cost grows with the replicas or templates of a spec.
+fn screen<'v>(cx: AdmissionContext<'v>, changes: &[Change]) -> Result<Effect<'v>, Rejection> {
+    crate::check_proxy(cx.view, changes)?;
+    let effect = Effect::of(cx.view, changes)?;
+    rights::check(&effect, cx.caller)?;
+    templates::check(effect.services().map(|(_, new)| &new.spec)).map_err(Rejection::Invalid)?;
+    Ok(effect)
+}
+
+fn service_at(view: &Snapshot, id: ServiceId, expected: u64) -> Result<&Service, Refusal> {
+    let object = ObjectId::Service(id);
+    let service = view.service(&id).ok_or(Refusal::NotFound(object))?;
+    match service.meta.spec_version {
+        found if found == expected => Ok(service),
+        found => Err(Refusal::Stale { object, expected, found }),
+    }
+}

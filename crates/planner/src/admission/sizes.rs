@@ -1,0 +1,101 @@
+//! Bounds for each text, list and spec, and the characters that a text may have.
+//!
+//! The check walks the protocol's description of the spec. So a new field has the default bounds without a
+//! line here.
+
+use std::sync::LazyLock;
+
+use prost::Message;
+use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, Value};
+
+/// Bytes of one spec, without the data of a secret or config.
+const MAX_SPEC: usize = 256 << 10;
+/// Bytes of a text by default: `PATH_MAX`.
+const MAX_TEXT: usize = 4096;
+/// Bytes of an argument or variable: `MAX_ARG_STRLEN` of execve(2), without the final zero.
+const MAX_ARGUMENT: usize = (128 << 10) - 1;
+/// Bytes of the value of a label or option.
+const MAX_VALUE: usize = 64 << 10;
+/// Items of a list by default.
+const MAX_ITEMS: usize = 1000;
+
+static SCHEMA: LazyLock<Result<DescriptorPool, DescriptorError>> =
+    LazyLock::new(|| DescriptorPool::decode(swarm_proto::SPEC_DESCRIPTORS));
+
+/// Lists that cost time for each task or node are short. A range of ports has an item for each port.
+fn max_items(field: &str) -> usize {
+    match field {
+        "preferences" => 32,
+        "networks" | "aliases" | "constraints" | "platforms" | "generic" => 64,
+        "mounts" | "depends_on" => 256,
+        "env" | "args" => 4096,
+        "ports" => 16_384,
+        _ => MAX_ITEMS,
+    }
+}
+
+/// Checks a message of the type `name`.
+///
+/// # Errors
+///
+/// A message with the path of the field and its limit. It never has the value, which may be secret.
+pub(super) fn check(name: &str, message: &impl Message) -> Result<(), String> {
+    let bytes = message.encoded_len();
+    if bytes > MAX_SPEC {
+        return Err(format!(
+            "spec is too large: it has {bytes} bytes, and the limit is {MAX_SPEC}; put long texts into \
+             a config or into the image"
+        ));
+    }
+    let schema = SCHEMA.as_ref().map_err(ToString::to_string)?;
+    let descriptor = schema.get_message_by_name(name).ok_or("the protocol has no such spec")?;
+    let message = DynamicMessage::decode(descriptor, &*message.encode_to_vec());
+    let checked = check_value("", &Value::Message(message.map_err(|error| error.to_string())?));
+    checked.map_err(|fault| format!("invalid spec: {}", fault.trim_start_matches('.')))
+}
+
+/// The error is the rest of the path, and the fault.
+fn check_value(field: &str, value: &Value) -> Result<(), String> {
+    match value {
+        // Admission replaces these by what the labels say.
+        Value::Message(_) if field == "fields" => Ok(()),
+        Value::Message(message) => message.fields().try_for_each(|(field, value)| {
+            check_value(field.name(), value).map_err(|fault| format!(".{}{fault}", field.name()))
+        }),
+        Value::List(items) => {
+            check_count(field, items.len())?;
+            items.iter().try_for_each(|item| check_value(field, item))
+        }
+        Value::Map(entries) => {
+            check_count(field, entries.len())?;
+            entries.iter().try_for_each(|(key, value)| {
+                check_text(key.as_str().unwrap_or_default(), MAX_TEXT, |_| false)?;
+                check_value("value", value)
+            })
+        }
+        Value::String(text) => match field {
+            // Docker's clients print these as they are, so they have no escape sequences.
+            "env" | "command" | "args" | "test" => {
+                check_text(text, MAX_ARGUMENT, |it| it.is_ascii() && it != '\x1b')
+            }
+            "value" => check_text(text, MAX_VALUE, |it| "\n\t".contains(it)),
+            "aliases" => check_text(text, 255, |_| false),
+            _ => check_text(text, MAX_TEXT, |_| false),
+        },
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn check_count(field: &str, count: usize) -> Result<(), String> {
+    let max = max_items(field);
+    if count > max { Err(format!(" has {count} items, and the limit is {max}")) } else { Ok(()) }
+}
+
+/// `allows` chooses among the control characters.
+fn check_text(text: &str, max: usize, allows: fn(char) -> bool) -> Result<(), String> {
+    if text.len() > max {
+        return Err(format!(" has a text of {} bytes, and the limit is {max}", text.len()));
+    }
+    let control = text.chars().find(|it| it.is_control() && !allows(*it));
+    control.map_or(Ok(()), |it| Err(format!(" has the control character {it:?}; remove it")))
+}

@@ -1,0 +1,244 @@
+//! The steps that look at one submitted spec: sizes, labels to fields, defaults and validation.
+
+use std::collections::BTreeSet;
+
+use swarm_proto::v1;
+use swarm_types::labels::{self, Labeled};
+use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
+use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
+use swarm_types::spec::service::{LoginScope, ServiceSpec};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::spec::{Annotations, macvlan};
+use swarm_types::unsupported::unsupported;
+use swarm_types::validate::{Spec, Validated, validate};
+use swarm_types::{IdSource, Service, defaults};
+
+use super::{AdmissionContext, Rejection, Submission, sizes};
+
+/// A kind of spec that deployers submit.
+pub trait Submitted: Spec + Labeled + Default {
+    /// Checks the bounds of its texts and lists.
+    ///
+    /// # Errors
+    ///
+    /// A message with the field and its limit.
+    fn check_sizes(&self) -> Result<(), String>;
+
+    /// Checks a valid spec for options that this version does not serve.
+    ///
+    /// # Errors
+    ///
+    /// The options by name.
+    fn check_supported(_: &Validated<Self>) -> Result<(), Rejection> {
+        Ok(())
+    }
+}
+
+/// Brings a spec into the form that is stored, and returns warnings. [`admit`](super::admit) begins with
+/// this. Secrets and configs have no conflicts, so only [`authorize_write`](super::authorize_write) follows.
+///
+/// # Errors
+///
+/// The spec is too large, invalid or not supported.
+pub fn admit_spec<S: Submitted>(
+    spec: &mut S,
+    ids: &mut IdSource,
+) -> Result<Vec<String>, Rejection> {
+    spec.check_sizes().map_err(Rejection::Invalid)?;
+    let warnings = labels::parse(spec).map_err(invalid)?;
+    let valid = validate(std::mem::take(spec), ids).map_err(invalid)?;
+    S::check_supported(&valid)?;
+    *spec = valid.into_inner();
+    Ok(warnings)
+}
+
+/// Completes all specs of a submission, and returns warnings.
+pub(super) fn complete(
+    cx: AdmissionContext<'_>,
+    submission: &mut Submission,
+    ids: &mut IdSource,
+) -> Result<Vec<String>, Rejection> {
+    match submission {
+        Submission::Deploy(_, DeployOptions { progress_deadline, .. }, _)
+        | Submission::RollBackStack(_, _, progress_deadline, _)
+            if progress_deadline.is_zero() =>
+        {
+            Err(invalid("--progress-deadline must be longer than 0s"))
+        }
+        Submission::CreateService(_, spec) => admit_spec(spec, ids),
+        Submission::UpdateService(id, _, spec) => {
+            service(cx, cx.view.service(id).map(AsRef::as_ref), spec, ids)
+        }
+        Submission::CreateNetwork(_, spec) => admit_spec(spec, ids),
+        Submission::Deploy(spec, ..) => stack(cx, spec, ids),
+        Submission::RollBackService(..) | Submission::RollBackStack(..) => Ok(Vec::new()),
+    }
+}
+
+fn service(
+    cx: AdmissionContext<'_>,
+    stored: Option<&Service>,
+    spec: &mut ServiceSpec,
+    ids: &mut IdSource,
+) -> Result<Vec<String>, Rejection> {
+    let Some(stored) = stored.map(|it| &it.spec) else { return admit_spec(spec, ids) };
+    labels::drop_times_of_labels(stored, spec);
+    // Defaults and the login make a stored spec larger than the one that was admitted.
+    let mut warnings =
+        if is_scaled_down(stored, spec) { Vec::new() } else { admit_spec(spec, ids)? };
+    // The login may be an admin's, and open every private image of the registry.
+    let scope = if cx.caller.is_admin() { LoginScope::Registry } else { LoginScope::Repository };
+    spec.keep_credentials(stored, scope);
+    if stored.has_login() && !spec.has_login() {
+        let warning = "the registry login is dropped, because the image is in another repository: for a \
+                       private image, add --with-registry-auth";
+        warnings.push(warning.to_owned());
+    }
+    Ok(warnings)
+}
+
+fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
+    use swarm_types::spec::service::ServiceMode::Replicated;
+    matches!((stored.mode, spec.mode), (Replicated { replicas: old }, Replicated { replicas: new }) if new < old)
+        && {
+            let mut same = ServiceSpec { mode: stored.mode, ..spec.clone() };
+            same.keep_credentials(stored, LoginScope::Repository);
+            same == *stored
+        }
+}
+
+/// Each error and warning names its object.
+fn stack(
+    cx: AdmissionContext<'_>,
+    stack: &mut StackSpec,
+    ids: &mut IdSource,
+) -> Result<Vec<String>, Rejection> {
+    let StackSpec { name, networks, secrets, configs, services, inactive_services } = stack;
+    if name.is_empty() {
+        return Err(invalid("a stack needs a name"));
+    }
+    for count in
+        [networks.len(), secrets.len(), configs.len(), services.len(), inactive_services.len()]
+    {
+        sizes::check_count("", count)
+            .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
+    }
+    let (mut names, mut warnings) = (BTreeSet::new(), Vec::new());
+    let mut declare = |kind: &str, it: &Annotations| {
+        let object = format!("{kind} {:.255}", it.name);
+        match names.insert(object.to_ascii_lowercase()) {
+            true => Ok(object),
+            false => Err(invalid(format!("{object} is defined twice"))),
+        }
+    };
+    for it in networks.iter_mut().filter(|it| !it.is_external) {
+        let object = declare("network", &it.spec.annotations)?;
+        warnings.extend(within(&object, admit_spec(&mut it.spec, ids))?);
+    }
+    for spec in secrets {
+        let object = declare("secret", &spec.annotations)?;
+        warnings.extend(within(&object, admit_spec(spec, ids))?);
+    }
+    for spec in configs {
+        let object = declare("config", &spec.annotations)?;
+        warnings.extend(within(&object, admit_spec(spec, ids))?);
+    }
+    for spec in services.iter_mut().map(|it| &mut it.spec) {
+        let object = declare("service", &spec.annotations)?;
+        let stored = cx.view.service_by_name(&spec.annotations.name).map(AsRef::as_ref);
+        warnings.extend(within(&object, service(cx, stored, spec, ids))?);
+        if spec.annotations.stack() != name {
+            return Err(invalid(format!(
+                "service {} lacks the label of stack {name}",
+                spec.annotations.name
+            )));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Puts the name of an object before its messages.
+fn within(object: &str, checked: Result<Vec<String>, Rejection>) -> Result<Vec<String>, Rejection> {
+    match checked {
+        Ok(warnings) => Ok(warnings.iter().map(|it| format!("{object}: {it}")).collect()),
+        Err(Rejection::Unsupported(text)) => {
+            Err(Rejection::Unsupported(format!("{object}: {text}")))
+        }
+        Err(other) => Err(invalid(format!("{object}: {other}"))),
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> Rejection {
+    Rejection::Invalid(error.to_string())
+}
+
+fn not_supported(field: Option<impl std::fmt::Display>) -> Result<(), Rejection> {
+    field.map_or(Ok(()), |it| Err(Rejection::Unsupported(format!("not supported yet: {it}"))))
+}
+
+impl Submitted for ServiceSpec {
+    fn check_sizes(&self) -> Result<(), String> {
+        sizes::check("swarm.v1.ServiceSpec", &v1::ServiceSpec::from(self))
+    }
+
+    fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
+        let missing: Vec<String> = unsupported(spec).iter().map(ToString::to_string).collect();
+        if missing.is_empty() { Ok(()) } else { Err(Rejection::Unsupported(missing.join("; "))) }
+    }
+}
+
+impl Submitted for NetworkSpec {
+    fn check_sizes(&self) -> Result<(), String> {
+        sizes::check("swarm.v1.NetworkSpec", &v1::NetworkSpec::from(self))
+    }
+
+    fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
+        if spec.is_macvlan() {
+            macvlan::check(spec).map_err(invalid)?;
+        }
+        not_supported(unsupported_in_network(spec))
+    }
+}
+
+/// Validation bounds the data of secrets and configs.
+impl Submitted for SecretSpec {
+    fn check_sizes(&self) -> Result<(), String> {
+        sizes::check("swarm.v1.SecretSpec", &v1::SecretSpec { data: None, ..self.into() })
+    }
+
+    fn check_supported(spec: &Validated<Self>) -> Result<(), Rejection> {
+        not_supported(spec.driver.as_ref().map(|_| "Driver"))
+    }
+}
+
+impl Submitted for ConfigSpec {
+    fn check_sizes(&self) -> Result<(), String> {
+        sizes::check("swarm.v1.ConfigSpec", &v1::ConfigSpec { data: Vec::new(), ..self.into() })
+    }
+}
+
+/// The first unsupported field of the spec, by its name in Docker's API.
+fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
+    let ipam = spec.ipam.as_ref();
+    let is_served = |key: &str, value: &str| match key {
+        MTU => value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
+        _ => key == ENCRYPTED || spec.is_macvlan(),
+    };
+    let option = spec.driver.options.iter().find(|(key, value)| !is_served(key, value));
+    if spec.driver.name != defaults::NETWORK_DRIVER && !spec.is_macvlan() {
+        return Some(format!("Driver {} (use overlay or macvlan)", spec.driver.name));
+    }
+    if let Some((key, value)) = option {
+        return Some(format!("Options {key}={value}"));
+    }
+    if spec.ingress && spec.subnets().iter().any(|config| config.subnet.is_ipv6()) {
+        return Some("an IPv6 subnet of the ingress network (leave it out)".to_owned());
+    }
+    if spec.config_from.is_some() {
+        return Some("ConfigFrom".to_owned());
+    }
+    if ipam.is_some_and(|ipam| !matches!(ipam.driver.name.as_str(), "" | "default")) {
+        return Some("IPAM.Driver".to_owned());
+    }
+    spec.has_several_subnets().then(|| "several subnets of one IP version".to_owned())
+}

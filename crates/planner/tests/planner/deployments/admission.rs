@@ -1,0 +1,296 @@
+//! All paths by which a spec enters the state have the same checks.
+
+use swarm_planner::authorize_write;
+use swarm_types::spec::cluster::ClusterSpec;
+use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
+use swarm_types::spec::service::{FailureAction, PortConfig};
+use swarm_types::{Principal, Rights, Role, Stacks};
+
+use super::*;
+
+type Edit = fn(&mut ServiceSpec);
+
+fn cluster() -> Rig {
+    let mut rig = Rig::new(1);
+    rig.world.found_as(ClusterSpec::default());
+    rig.world.network(|it| it.ingress = true);
+    rig
+}
+
+/// Further requests come from a deployer of the stack, with the port 2222. The state has no such user.
+fn as_deployer(mut rig: Rig) -> Rig {
+    let rights = Rights::new(Role::Deployer, Stacks::Only(["s".to_owned()].into()));
+    let (principal, name) = (Principal::User(rig.ids.draw()), "dora".to_owned());
+    rig.caller = Caller { principal, name, rights: Rights { ports: [2222].into(), ..rights } };
+    rig
+}
+
+fn web(edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
+    let mut web = service("s_web", "web:1");
+    edit(&mut web.spec);
+    stack([web])
+}
+
+fn create(rig: &mut Rig, edit: impl FnOnce(&mut ServiceSpec)) -> Result<DeployPlan, Rejection> {
+    let (id, mut spec) = (rig.ids.draw(), service("s_new", "web:1").spec);
+    edit(&mut spec);
+    rig.admit(Submission::CreateService(id, spec))
+}
+
+/// The answers to a create, an update and a deploy with the edit.
+fn submit_each_way(rig: &mut Rig, edit: Edit) -> [Result<DeployPlan, Rejection>; 3] {
+    [
+        create(rig, edit),
+        rig.plan_update("s_web", edit),
+        rig.plan(&web(edit), DeployOptions::default()),
+    ]
+}
+
+#[track_caller]
+fn assert_refused(answers: impl IntoIterator<Item = Result<DeployPlan, Rejection>>, part: &str) {
+    for (path, answer) in answers.into_iter().enumerate() {
+        let refusal = answer.map_or_else(|it| it.to_string(), |_| "admitted".to_owned());
+        assert!(refusal.contains(part), "path {path} lacks {part:?}: {refusal}");
+    }
+}
+
+fn publish(spec: &mut ServiceSpec) {
+    spec.endpoint.ports = vec![PortConfig { target: 22, published: 2222, ..PortConfig::default() }];
+}
+
+fn start_sshd(rig: &mut Rig) {
+    rig.world.node_of(&[], |it| it.host.tcp_ports = vec![2222]);
+}
+
+fn set_cluster(rig: &mut Rig, edit: impl FnOnce(&mut ClusterSpec)) {
+    let mut spec = ClusterSpec::default();
+    edit(&mut spec);
+    rig.world.change(Change::UpdateCluster(Box::new(spec)));
+}
+
+fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+    spec.annotations.labels.insert(key.to_owned(), value.to_owned());
+}
+
+const fn scale(spec: &mut ServiceSpec, replicas: u64) {
+    spec.mode = ServiceMode::Replicated { replicas };
+}
+
+#[test]
+fn spec_that_no_longer_fits_is_refused_on_all_five_paths() {
+    type Case = (Edit, fn(&mut Rig), &'static str);
+    let cases: [Case; 4] = [
+        (publish, start_sshd, "port 2222/tcp is used"),
+        (
+            |it| label(it, "swarm.stop-after-disconnect", "20s"),
+            |rig| set_cluster(rig, |it| it.heartbeat_period = 10 * SECOND),
+            "is too short",
+        ),
+        (
+            |it| {
+                label(it, "swarm.https", "shop.example");
+                label(it, "swarm.https.port", "80");
+            },
+            |rig| set_cluster(rig, |_| {}),
+            "--acme-email",
+        ),
+        (
+            |it| container(it).pid = "service:other".to_owned(),
+            |rig| rig.world.change(Change::RemoveService(rig.service("other").id)),
+            "there is no such service",
+        ),
+    ];
+    for (edit, change_cluster, part) in cases {
+        let mut rig = cluster();
+        set_cluster(&mut rig, |it| it.https.acme_email = "ops@example.com".to_owned());
+        rig.world.service_of(2, |it| it.annotations.name = "other".to_owned());
+        assert_eq!(rig.deploy(&web(edit)), DeploymentState::Completed, "{part}");
+        rig.deploy(&web(|it| container(it).image = "web:2".to_owned()));
+
+        change_cluster(&mut rig);
+
+        let web = rig.service("s_web");
+        let rollback = Submission::RollBackService(web.id, web.meta.spec_version);
+        assert_refused([rig.admit(rollback), rig.plan_rollback(RollbackTarget::Previous)], part);
+        assert_refused(submit_each_way(&mut rig, edit), part);
+    }
+}
+
+fn crash_without_port(spec: &mut ServiceSpec) {
+    spec.endpoint.ports.clear();
+    "web:crash".clone_into(&mut container(spec).image);
+    spec.update.get_or_insert_default().failure_action = FailureAction::Rollback;
+}
+
+#[test]
+fn automatic_rollback_gets_a_warning_for_a_conflict() {
+    let mut rig = cluster();
+    rig.deploy(&web(publish));
+    start_sshd(&mut rig);
+
+    assert_eq!(rig.deploy(&web(crash_without_port)), DeploymentState::RolledBack);
+    let mut messages = vec![format!("{:?}", rig.newest())];
+    rig.update("s_web", crash_without_port);
+    let statuses = (0..60).map(|_| {
+        rig.pass(1);
+        format!("{:?}", rig.service("s_web").update_status)
+    });
+    messages.push(statuses.collect());
+
+    assert_eq!(rig.running(), ["web:1", "web:1"]);
+    for message in messages {
+        assert!(message.contains("warning: service s_web: port 2222/tcp"), "{message}");
+    }
+}
+
+#[test]
+fn automatic_rollback_needs_no_user_but_restores_no_withdrawn_right() {
+    let cases: [(Edit, _); 2] =
+        [(|_| {}, DeploymentState::RolledBack), (publish, DeploymentState::Failed)];
+    for (edit, expected) in cases {
+        let mut rig = as_deployer(cluster());
+        rig.deploy(&web(edit));
+
+        assert_eq!(rig.deploy(&web(crash_without_port)), expected);
+        assert_eq!(rig.service("s_web").spec.endpoint.ports, []);
+    }
+}
+
+fn range_over_labels(spec: &mut ServiceSpec) {
+    (0..990).for_each(|n| label(spec, &format!("label{n}"), "x"));
+    container(spec).env =
+        (0..990).map(|n| format!("V{n}={{{{range .Service.Labels}}}}{{{{end}}}}")).collect();
+}
+
+#[test]
+fn spec_beyond_a_bound_is_refused_with_that_bound() {
+    let cases: [(Edit, &str); 12] = [
+        (|it| container(it).hostname = "h".repeat(1 << 20), "spec is too large"),
+        (|it| container(it).hostname = "h".repeat(254), "the limit is 253"),
+        (|it| container(it).hostname = "{{printf \"%999d\" 1}}".to_owned(), "too long"),
+        (|it| container(it).user = "u".repeat(5000), "container.user has a text of 5000 bytes"),
+        (|it| it.task.placement.constraints = vec!["a==b".to_owned(); 65], "has 65 items"),
+        (|it| label(it, "note", "\x1b[2J"), "labels has the control character"),
+        (|it| container(it).dir = "/\u{9b}2J".to_owned(), "dir has the control character"),
+        (|it| container(it).env = vec!["A=\x1b[2J".to_owned()], "env has the control character"),
+        (range_over_labels, "loops too often"),
+        (|it| scale(it, 100_000_000), "--stack-quota tasks="),
+        (
+            |it| {
+                scale(it, 600);
+                let volume = |target: &str| Mount {
+                    kind: MountKind::Volume,
+                    target: target.to_owned(),
+                    ..Mount::default()
+                };
+                container(it).mounts = ["/a", "/b"].map(volume).into();
+            },
+            "--stack-quota volumes=",
+        ),
+        // No template is expanded for a caller without the right.
+        (
+            |it| {
+                range_over_labels(it);
+                container(it).privileged = true;
+            },
+            "permission denied",
+        ),
+    ];
+    let mut rig = as_deployer(cluster());
+    rig.deploy(&web(|_| {}));
+    for (edit, part) in cases {
+        assert_refused(submit_each_way(&mut rig, edit), part);
+    }
+}
+
+#[test]
+fn quota_refuses_only_growth_and_an_admin_can_raise_it() {
+    let mut rig = cluster();
+    rig.submit(&web(|it| scale(it, 3000)), DeployOptions::default());
+    let mut rig = as_deployer(rig);
+
+    rig.update("s_web", |it| scale(it, 2000));
+    assert_refused([rig.plan_update("s_web", |it| scale(it, 2001))], "tasks=2001");
+    set_cluster(&mut rig, |it| it.stack_quota.tasks = 2001);
+    rig.update("s_web", |it| scale(it, 2001));
+}
+
+#[test]
+fn requests_that_race_cannot_pass_the_quota_together() {
+    let mut rig = as_deployer(cluster());
+    let groups = ["s_a", "s_b"].map(|name| {
+        let edit = |it: &mut ServiceSpec| {
+            name.clone_into(&mut it.annotations.name);
+            scale(it, 600);
+        };
+        let changes = create(&mut rig, edit).unwrap().changes;
+        let expect = authorize_write(&rig.world.view(), &rig.caller, &changes).unwrap();
+        Group { request: rig.ids.draw(), expect, changes }
+    });
+
+    let results = rig.world.apply(groups.into()).results;
+
+    assert!(
+        matches!(&results[..], [Ok(_), Err(it)] if it.to_string().contains("tasks=1200")),
+        "{results:?}"
+    );
+}
+
+#[test]
+fn subnets_of_a_deployer_leave_room_for_other_stacks() {
+    for (subnet, addresses, refusal) in [
+        ("10.1.0.0/16", None, None),
+        ("10.128.0.0/9", None, Some("addresses=")),
+        ("10.128.0.0/9", Some(u64::MAX), Some("pool-percent=50")),
+        ("fd00::/8", None, Some("addresses=")),
+    ] {
+        let mut rig = as_deployer(cluster());
+        set_cluster(&mut rig, |it| {
+            it.stack_quota.addresses = addresses.unwrap_or(it.stack_quota.addresses)
+        });
+        let (subnet, reserved) = (subnet.parse().unwrap(), Default::default());
+        let configs = vec![IpamConfig { subnet, range: None, gateway: None, reserved }];
+        let (ipam, ipv6) = (Some(IpamSpec { configs, ..IpamSpec::default() }), subnet.is_ipv6());
+        let spec =
+            NetworkSpec { annotations: annotations("s_net"), ipam, ipv6, ..NetworkSpec::default() };
+        let id = rig.ids.draw();
+
+        assert_refused(
+            [rig.admit(Submission::CreateNetwork(id, spec))],
+            refusal.unwrap_or("admitted"),
+        );
+    }
+}
+
+#[test]
+fn deployer_keeps_a_login_only_for_its_repository() {
+    let set = |spec: &mut ServiceSpec, image: &str, login: &str| {
+        container(spec).image = format!("r.example/{image}");
+        container(spec).pull.registry_auth = Sensitive::new(login.into());
+    };
+    for (is_admin, image, keeps_login) in
+        [(false, "web:2", true), (false, "vault:1", false), (true, "vault:1", true)]
+    {
+        let mut rig = cluster();
+        rig.deploy(&web(|it| set(it, image, "")));
+        rig.deploy(&web(|it| set(it, "web:1", "login")));
+        let mut rig = if is_admin { rig } else { as_deployer(rig) };
+
+        let mut plans = vec![
+            rig.plan_update("s_web", |it| set(it, image, "")).unwrap(),
+            rig.plan(&web(|it| set(it, image, "")), DeployOptions::default()).unwrap(),
+        ];
+        assert!(plans.iter().all(|it| it.warnings.concat().contains("login") != keeps_login));
+        plans.extend((!is_admin).then(|| rig.plan_rollback(RollbackTarget::Previous).unwrap()));
+
+        for plan in plans {
+            let after = rig.world.view().after(&plan.changes).unwrap();
+            assert_eq!(
+                after.service_by_name("s_web").unwrap().spec.has_login(),
+                keeps_login,
+                "{image}"
+            );
+        }
+    }
+}
