@@ -195,8 +195,5 @@ fn a_taken_identifier_is_reported_with_its_holder() {
     assert!(one.namespaces().contains(&names::overlay(70_002)), "the other network is there");
     netns::remove(&left).unwrap();
     // The kernel ends a namespace some time after its last user.
-    let start = std::time::Instant::now();
-    while one.apply(&[&network(1)]).is_err() {
-        assert!(start.elapsed() < TIMEOUT, "the identifier stays in use");
-    }
+    testkit::Wait::at_most(TIMEOUT).until("the identifier is free", || one.apply(&[&network(1)]));
 }

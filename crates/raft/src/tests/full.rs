@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swarm_disk::FreeSpace;
@@ -150,12 +150,11 @@ async fn a_store_runs_and_starts_on_a_full_disk() {
     until(raft.free_space(), |free_space| *free_space == FreeSpace::Short).await;
     // Repeats a refused report, as an agent does.
     let report = async |raft: &Raft, group: Group| {
-        let deadline = soon();
-        while let Err(why) = raft.propose(Lane::Status, group.clone(), deadline).await {
-            assert!(matches!(why, ProposeError::DiskFull { .. }), "{why}");
-            assert!(Instant::now() < deadline, "there is no room again");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let propose = || async {
+            let done = raft.propose(Lane::Status, group.clone(), soon()).await;
+            done.inspect_err(|why| assert!(matches!(why, ProposeError::DiskFull { .. }), "{why}"))
+        };
+        testkit::Wait::DEFAULT.every(Duration::from_millis(100)).retry("free space", propose).await;
     };
     for number in 0..60 {
         let name = format!("report-{number}");

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -324,10 +323,10 @@ fn joined_unheard(first: &Node, second: &Node) -> Option<String> {
     let token = manager_token(first);
     let mut join = second.command(&["join", "--token", &token, "10.77.0.1:2377"]);
     let join = join.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let began = Instant::now();
-    while !second.log().contains("the store is complete") {
-        assert!(began.elapsed() < DEADLINE, "{}", second.log());
-    }
+    let without_pause = testkit::Wait::at_most(DEADLINE).every(std::time::Duration::ZERO);
+    without_pause.until("a complete store", || {
+        testkit::wanted(second.log(), |it| it.contains("the store is complete"))
+    });
     signal(first, Signal::SIGSTOP);
     // It waits for the others' answer longer than anybody else does here.
     let printed = join.wait_with_output().unwrap();
