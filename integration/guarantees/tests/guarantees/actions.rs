@@ -60,6 +60,10 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "crash {service}",
     "set {service} attempts={1|3}; {deploy}; crash {service}; crash {service}",
     "deployer {swarm|docker} service {rm|rollback --detach|update --detach --force} {other-stack}_db",
+    // Attacks on other stacks.
+    "set {service} excess={hostname|variables|templates}; {deploy}; set {service} excess=",
+    "deployer {swarm|docker} service scale --detach STACK_{service}=100000000",
+    "deployer {swarm|docker} network create --driver overlay --subnet {10.0.0.0/9|10.64.0.0/10} STACK_net{n}",
     // What services refer to.
     "swarm secret rotate --timeout 30s STACK_{service} external.secret",
     "{swarm|docker} secret rm STACK_{service}",
@@ -86,6 +90,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; power-off {each-node}; heal",
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; swarm node lead {node}",
+    "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
     "save-state; WORK; restore-state; heal",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill; ALL: interrupt=60000ms swarm volume restore {volume}",
 ];

@@ -6,7 +6,7 @@ use guarantees::{Mode, PORT, Release};
 use serde_json::{Value, json};
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 16] = [
+const DEFAULTS: [(&str, &str); 17] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -23,6 +23,7 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("check", ""),
     ("constraint", ""),
     ("label", ""),
+    ("excess", ""),
 ];
 
 /// All other services wait until the service of this name has completed.
@@ -159,6 +160,7 @@ impl Project {
                 "attempts" => json["deploy"]["restart_policy"]["max_attempts"] = json!(number(key)),
                 "constraint" => json["deploy"]["placement"]["constraints"] = json!([value]),
                 "label" => json["deploy"]["labels"] = json!([value]),
+                "excess" => add_excess(&mut json, value),
                 "check" => {
                     json["healthcheck"] = json!({
                         "test": format!("wget -qO /dev/null 127.0.0.1:{PORT}"), "retries": 1,
@@ -172,5 +174,20 @@ impl Project {
             json["depends_on"][MIGRATION] = json!({"condition": "service_completed_successfully"});
         }
         json
+    }
+}
+
+/// Makes a service far larger, or far more expensive to expand, than any application needs.
+fn add_excess(service: &mut serde_json::Value, kind: &str) {
+    match kind {
+        "hostname" => service["hostname"] = json!("h".repeat(1 << 20)),
+        "variables" => {
+            (0..100).for_each(|n| service["environment"][format!("V{n}")] = json!("v".repeat(2000)))
+        }
+        "templates" => {
+            service["deploy"]["labels"] = (0..990).map(|n| format!("label{n}=x")).collect();
+            service["hostname"] = json!("{{range .Service.Labels}}{{end}}".repeat(120));
+        }
+        _ => panic!("unknown excess {kind}"),
     }
 }

@@ -137,9 +137,14 @@ impl Claim<'_> {
             ["not found", "no such"].iter().any(|it| line.contains(it))
                 && ["network", "secret", "image"].iter().any(|it| line.contains(it))
         };
-        // Users may remove what only a previous spec needs, after a warning.
-        let was_warned =
-            earlier.iter().any(|it| it.name.ends_with(" rm") && it.output.contains("rolled back"));
+        // Users may remove what only a previous spec needs. Docker's API has no place for the warning.
+        let gave_up = |it: &Event| {
+            let by_docker =
+                it.command.has("docker") && it.code == Some(0) && event.name == "service rollback";
+            ["network rm", "secret rm"].contains(&it.name.as_str())
+                && (by_docker || it.output.contains("rolled back"))
+        };
+        let was_warned = earlier.iter().any(gave_up);
         if goes_back && event.code != Some(0) && !was_warned && event.output.lines().any(is_missing)
         {
             return Err(self
