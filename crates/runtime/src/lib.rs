@@ -62,6 +62,8 @@ pub mod sockets;
 mod stats;
 mod volumes;
 
+#[cfg(feature = "fuzzing")]
+pub use archive::fuzz_archive;
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
 pub use build::{Build, BuildError, BuildOptions};

@@ -14,11 +14,15 @@ mod backoff;
 mod changes;
 mod files;
 mod forward;
+#[cfg(feature = "fuzzing")]
+pub mod fuzz;
 mod hand_over;
 mod log;
 mod process;
 mod program;
 mod resolver;
+#[cfg(any(test, feature = "fuzzing"))]
+mod samples;
 mod serve;
 mod sockets;
 #[cfg(test)]

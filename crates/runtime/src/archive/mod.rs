@@ -114,6 +114,13 @@ pub(crate) async fn read(
     Ok(read.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))??)
 }
 
+/// Reads an archive without containerd, for `integration/fuzz`.
+#[cfg(feature = "fuzzing")]
+pub async fn fuzz_archive(archive: &[u8]) {
+    let limits = ArchiveLimits { bytes: 16 << 20, members: 64 };
+    drop(read(archive, None, &FreeSpace::of(&std::env::temp_dir(), 0), limits, None).await);
+}
+
 /// Refuses `given` if several images of the archive have names. `unnamed` is the number of images
 /// without one.
 fn check_given(given: Option<&str>, images: usize, unnamed: usize) -> Result<(), BadArchive> {
