@@ -20,7 +20,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 34] = [
+const BOXED: [&str; 35] = [
     "Annotations.fields",
     "Change.change.add_page_session",
     "Change.change.assign_task",
@@ -38,6 +38,7 @@ const BOXED: [&str; 34] = [
     "Change.change.observe_task",
     "Change.change.open_session",
     "Change.change.origin",
+    "Change.change.set_backup_status",
     "Change.change.set_certificate",
     "Change.change.set_cluster",
     "Change.change.set_user",

@@ -241,10 +241,7 @@ fn first_cluster(
         internal_root: None,
         acme_account: None,
         backup_key: None,
-        backup_status: None,
         removed_nodes: Vec::new(),
-        page_sessions: Vec::new(),
-        alerts: Vec::new(),
     })
 }
 

@@ -5,7 +5,11 @@
 //! hash until it is used. These bytes are neither stored nor parsed.
 
 use prost::Message;
-use swarm_types::{Object, PastChange, Refusal, RememberedRequest, Task, Template, Timestamp};
+use swarm_types::object::alert::Alert;
+use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::{
+    Object, PageSession, PastChange, Refusal, RememberedRequest, Task, Template, Timestamp,
+};
 use zeroize::Zeroizing;
 
 use crate::codec::{id, maybe_id, time};
@@ -55,6 +59,24 @@ pub fn request(remembered: &RememberedRequest) -> Bytes {
 #[must_use]
 pub fn past_change(change: &PastChange) -> Bytes {
     write(Wire::PastChange(change.into()))
+}
+
+/// An alert.
+#[must_use]
+pub fn alert(alert: &Alert) -> Bytes {
+    write(Wire::Alert(alert.into()))
+}
+
+/// A session of the web page.
+#[must_use]
+pub fn page_session(session: &PageSession) -> Bytes {
+    write(Wire::PageSession(session.into()))
+}
+
+/// The results of the cluster's backups.
+#[must_use]
+pub fn backup_status(status: &ClusterBackupStatus) -> Bytes {
+    write(Wire::BackupStatus(status.into()))
 }
 
 /// The time of the state.

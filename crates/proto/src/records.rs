@@ -146,6 +146,9 @@ impl RecordEncoder {
                 Wire::Task(task)
             }
             Record::Object(object) => write_object(object),
+            Record::Alert(it) => Wire::Alert(it.as_ref().into()),
+            Record::PageSession(it) => Wire::PageSession(it.as_ref().into()),
+            Record::BackupStatus(it) => Wire::BackupStatus(it.as_ref().into()),
             Record::Request(request) => Wire::Request(request.into()),
             Record::PastChange(change) => Wire::PastChange(change.into()),
         };
@@ -248,6 +251,13 @@ impl RecordDecoder {
                 self.templates.add(template).map_err(|error| error.within("template"))?;
                 return Ok(None);
             }
+            Wire::Alert(it) => return Ok(Some(Record::Alert(boxed(it, "alert")?))),
+            Wire::PageSession(it) => {
+                return Ok(Some(Record::PageSession(boxed(it, "page_session")?)));
+            }
+            Wire::BackupStatus(it) => {
+                return Ok(Some(Record::BackupStatus(boxed(it, "backup_status")?)));
+            }
             Wire::Request(request) => {
                 return Ok(Some(Record::Request(need::dec(Some(request), "request")?)));
             }
@@ -303,6 +313,10 @@ pub fn records<C: AsRef<[u8]>, E: From<DecodeError>>(
 
 fn shared<W, T: TryFrom<W, Error = DecodeError>>(it: W, name: &str) -> Result<Arc<T>, DecodeError> {
     need::dec(Some(it), name).map(Arc::new)
+}
+
+fn boxed<W, T: TryFrom<W, Error = DecodeError>>(it: W, name: &str) -> Result<Box<T>, DecodeError> {
+    need::dec(Some(it), name).map(Box::new)
 }
 
 fn read_header(header: v1::SnapshotHeader) -> Result<SnapshotHeader, DecodeError> {

@@ -169,10 +169,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 internal_root: None,
                 acme_account: None,
                 backup_key: None,
-                backup_status: None,
                 removed_nodes: Vec::new(),
-                page_sessions: Vec::new(),
-                alerts: Vec::new(),
                 ..Cluster::clone(it)
             };
             cluster.spec.ca.signing_key = Sensitive::default();

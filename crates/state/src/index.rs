@@ -25,6 +25,7 @@ use crate::hash::Sum;
 use crate::history::History;
 use crate::map::Map;
 use crate::routes::RouteKey;
+use crate::side_tables::SideTables;
 use crate::task_table::{Row, TaskTable};
 
 pub(crate) type Table<K, V> = Map<K, Arc<V>>;
@@ -63,6 +64,7 @@ pub(crate) struct Tables {
     pub(crate) deployments: Table<DeploymentId, Deployment>,
     pub(crate) users: Table<UserId, User>,
     pub(crate) certificates: Table<CertificateId, Certificate>,
+    pub(crate) side: Arc<SideTables>,
     /// Templates in use, by service and spec version.
     pub(crate) templates: Map<TemplateKey, SharedTemplate>,
     /// Values that only one object may hold, each with its holder.
@@ -81,7 +83,7 @@ pub(crate) struct Tables {
     pub(crate) unassigned: Map<TaskId, Row>,
     /// Past changes of specs.
     pub(crate) history: History,
-    /// Hash of all objects and templates.
+    /// Hash of all objects, templates and side tables.
     pub(crate) sum: Sum,
 }
 

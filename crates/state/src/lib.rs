@@ -29,6 +29,7 @@ mod references;
 mod request;
 mod restore;
 mod routes;
+mod side_tables;
 mod snapshot;
 mod state;
 mod task_table;

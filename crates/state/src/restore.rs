@@ -12,6 +12,7 @@ use crate::apply::{Txn, exists};
 use crate::event::Event;
 use crate::index::{Stored, Tables};
 use crate::kind::{deployment_references, service_references};
+use crate::side_tables::SideTables;
 use crate::snapshot::state_hash;
 use crate::state::State;
 
@@ -78,10 +79,14 @@ impl State {
         };
         let mut state = Self { applied: header.applied, at: header.at, ..Self::default() };
         let (mut newest, mut last) = (Timestamp::default(), 0);
+        let mut side = SideTables::default();
         for record in records {
             match record {
                 Record::Header(_) => return Err(RestoreError::SecondHeader),
                 Record::Object(object) => load(&mut state.tables, object)?,
+                Record::Alert(alert) => side.alerts.push(*alert),
+                Record::PageSession(session) => side.page_sessions.push(*session),
+                Record::BackupStatus(status) => side.backup_status = Some(*status),
                 Record::Request(request) => {
                     if request.at < newest || header.at < request.at {
                         return Err(RestoreError::RequestOutOfOrder(request.request));
@@ -98,6 +103,7 @@ impl State {
                 }
             }
         }
+        state.tables.edit_side(|empty| *empty = side);
         state.verify(&header)?;
         state.keep_hash();
         Ok(state)

@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use swarm_proto::canonical;
 use swarm_proto::records::decode_object;
+use swarm_types::object::alert::Alert;
+use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
     Certificate, CertificateId, Change, Cluster, Config, ConfigId, Deployment, DeploymentId,
-    Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PastChange, Record, Refusal,
-    RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader, Task,
-    TaskId, Template, Timestamp, User, UserId, Volume, VolumeId, known_level,
+    Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession, PastChange, Record,
+    Refusal, RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader,
+    Task, TaskId, Template, Timestamp, User, UserId, Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -105,6 +107,24 @@ impl Snapshot {
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.0.tables.cluster.as_ref()
+    }
+
+    /// The alerts, sorted by name.
+    #[must_use]
+    pub fn alerts(&self) -> &[Alert] {
+        &self.0.tables.side.alerts
+    }
+
+    /// The sessions and login links of the web page, the oldest first.
+    #[must_use]
+    pub fn page_sessions(&self) -> &[PageSession] {
+        &self.0.tables.side.page_sessions
+    }
+
+    /// The results of the cluster's backups in the present repository.
+    #[must_use]
+    pub fn backup_status(&self) -> ClusterBackupStatus {
+        self.0.tables.side.backup_status.clone().unwrap_or_default()
     }
 
     kinds! {
@@ -339,7 +359,7 @@ impl Snapshot {
         let Self(view) = self;
         let header = SnapshotHeader { applied: view.applied, at: view.at, hash: self.hash() };
         let requests = view.requests.iter().map(|it| Record::Request(it.clone()));
-        let objects = self.objects().map(Record::Object);
+        let objects = self.objects().map(Record::Object).chain(view.tables.side.records());
         let history = view.tables.history.iter().map(|it| Record::PastChange((**it).clone()));
         std::iter::once(Record::Header(header)).chain(objects).chain(requests).chain(history)
     }

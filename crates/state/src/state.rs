@@ -224,7 +224,7 @@ impl Pass {
 
         let careful = savepoints == Savepoints::EveryGroup;
         let savepoint = careful.then(|| self.txn.tables.clone());
-        let written = self.txn.events.len();
+        let (written, side) = (self.txn.events.len(), Arc::clone(&self.txn.tables.side));
 
         let guarded = catch_unwind(AssertUnwindSafe(|| {
             act(&mut self.txn, group)?;
@@ -239,7 +239,9 @@ impl Pass {
         let panicked = guarded.is_err();
         let outcome = guarded.unwrap_or_else(|panic| Err(apply::panicked(&*panic)));
 
-        if outcome.is_err() && (panicked || self.txn.events.len() > written) {
+        let has_written =
+            self.txn.events.len() > written || !Arc::ptr_eq(&side, &self.txn.tables.side);
+        if outcome.is_err() && (panicked || has_written) {
             let Some(tables) = savepoint else {
                 self.spoiled = true;
                 return;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::object::alert::{Alert, Delivery, SentProblem};
 use crate::object::certificate::Certificate;
-use crate::object::cluster::Cluster;
+use crate::object::cluster::{Cluster, ClusterBackupStatus};
 use crate::object::deployment::{Deployment, DeploymentStatus};
 use crate::object::job::JobStatus;
 use crate::object::network::Network;
@@ -158,6 +158,8 @@ pub enum Change {
     /// A manager replaces what it owns of the cluster: CA, keys, tokens, epoch, level.
     /// Its `spec` and `id` must equal the stored ones.
     SetCluster(Box<Cluster>),
+    /// The leader records the result of a job on the cluster's backup repository.
+    SetBackupStatus(Box<ClusterBackupStatus>),
 
     /// A node joins.
     CreateNode(Box<Node>),

@@ -1,15 +1,23 @@
 //! Records of a snapshot of the replicated state, in the order they are written.
 
-use crate::{Object, PastChange, Refusal, RequestId, Timestamp};
+use crate::object::alert::Alert;
+use crate::object::cluster::ClusterBackupStatus;
+use crate::{Object, PageSession, PastChange, Refusal, RequestId, Timestamp};
 
-/// One record of a snapshot. The header comes first. Objects come in any order, requests and past
-/// changes in the order they were applied in.
+/// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
+/// and sessions, requests and past changes in the order they were applied in.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
     /// Where in the log the snapshot was taken.
     Header(SnapshotHeader),
     /// An object. Tasks that share a template share it on disk too.
     Object(Object),
+    /// An alert.
+    Alert(Box<Alert>),
+    /// A session or login link of the web page.
+    PageSession(Box<PageSession>),
+    /// The results of the cluster's backups.
+    BackupStatus(Box<ClusterBackupStatus>),
     /// A request that may still be retried.
     Request(RememberedRequest),
     /// An entry of the history.

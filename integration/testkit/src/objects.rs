@@ -47,10 +47,7 @@ pub fn cluster(id: ClusterId) -> Cluster {
         internal_root: None,
         acme_account: None,
         backup_key: None,
-        backup_status: None,
         removed_nodes: Vec::new(),
-        page_sessions: Vec::new(),
-        alerts: Vec::new(),
     }
 }
 

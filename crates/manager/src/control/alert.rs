@@ -6,7 +6,6 @@ use swarm_types::object::alert::{Alert, AlertKind};
 use swarm_types::{Change, RequestId, Sensitive};
 use tonic::Status;
 
-use super::read::cluster;
 use super::{Control, invalid};
 use crate::leader::alerts::{record_delivery, webhook};
 
@@ -47,7 +46,7 @@ impl Control {
         let view = self.view(request.stale).await?;
         let redacted =
             |it: &Alert| v1::Alert::from(&Alert { url: Sensitive::default(), ..it.clone() });
-        let alerts = cluster(&view.snapshot)?.alerts.iter().map(redacted).collect();
+        let alerts = view.snapshot.alerts().iter().map(redacted).collect();
         Ok(v1::ListAlertsResponse { alerts, applied_index: view.index(), age_ms: view.age_ms })
     }
 
@@ -79,6 +78,6 @@ impl Control {
 }
 
 fn find(snapshot: &Snapshot, name: &str) -> Result<Alert, Status> {
-    let found = cluster(snapshot)?.alerts.iter().find(|it| it.name == name).cloned();
+    let found = snapshot.alerts().iter().find(|it| it.name == name).cloned();
     found.ok_or_else(|| Status::not_found(format!("alert {name} not found: see `swarm alert ls`")))
 }

@@ -6,7 +6,6 @@ use swarm_crypto::backup::generate_passphrase;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
-use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::spec::cluster::BackupConfig;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::{Change, Cluster, Expect, Expected, ObjectId, RequestId, Sensitive};
@@ -59,16 +58,11 @@ pub(super) async fn check_settings(
     Ok(Vec::from_iter(warning))
 }
 
-/// Draws the key at the first setup, and drops the results of other settings. `next` has the new spec.
+/// Draws the key at the first setup. `next` has the new spec.
 pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
-    let new = next.spec.backup.as_ref();
-    if new == old {
-        return;
+    if next.spec.backup.as_ref() != old {
+        next.backup_key.get_or_insert_with(generate_passphrase);
     }
-    let is_same_place = new.map(|it| &it.repository) == old.map(|it| &it.repository);
-    let status = next.backup_status.take().filter(|_| is_same_place);
-    next.backup_status = status.map(|status| ClusterBackupStatus { attempt: None, ..status });
-    next.backup_key.get_or_insert_with(generate_passphrase);
 }
 
 /// Refuses new content for the backup secret that does not open the repository.

@@ -146,7 +146,7 @@ impl PageSessions {
             Principal::Container(_) => return Err(no_person(caller)),
         };
         let (snapshot, now) = (self.control().view(false).await?.snapshot, Timestamp::now());
-        let all = snapshot.cluster().into_iter().flat_map(|it| &it.page_sessions);
+        let all = snapshot.page_sessions().iter();
         let own: Vec<_> = all.filter(|it| it.user == user && it.expires_at > now).collect();
         if !own.is_empty() {
             let ends = own.iter().map(|it| Change::RemovePageSession(it.token_hash.clone()));
@@ -175,7 +175,7 @@ fn no_person(caller: &Caller) -> Status {
 
 /// The session or link with this token, unless it has ended.
 fn find(snapshot: &Snapshot, token_hash: &[u8], now: Timestamp) -> Option<(PageSession, Caller)> {
-    let mut sessions = snapshot.cluster()?.page_sessions.iter();
+    let mut sessions = snapshot.page_sessions().iter();
     let session = sessions.find(|it| it.token_hash == token_hash && now < it.expires_at)?;
     let caller = match session.user {
         None => {

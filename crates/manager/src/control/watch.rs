@@ -196,13 +196,6 @@ fn to_object_event(event: &Event) -> Option<v1::ObjectEvent> {
     let (action, object, attributes) = match event {
         Event::Created(object) => (Action::Create, object, facts(object)),
         Event::Removed(object) => (Action::Remove, object, facts(object)),
-        // Logins to the web page and deliveries of alerts change nothing that users see.
-        Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) }
-            if old.page_sessions != new.page_sessions
-                || old.alerts != new.alerts && old.alerts.len() == new.alerts.len() =>
-        {
-            return None;
-        }
         Event::Updated { old, new } => {
             (Action::Update, new, [facts(new), differences(old, new)].concat())
         }

@@ -448,9 +448,6 @@ impl SessionRegistry {
                     self.volume_changed(old);
                     self.volume_changed(new);
                 }
-                // These lists have changes of their own, and no node gets them.
-                Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) }
-                    if old.alerts != new.alerts || old.page_sessions != new.page_sessions => {}
                 Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
                     self.everything_changed();
                     if new.level > old.level {

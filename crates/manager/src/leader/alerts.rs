@@ -81,11 +81,11 @@ async fn serve(core: &Core, duty: Duty) {
                 continue;
             }
         }
-        let Some(cluster) = core.raft.snapshot().cluster().cloned() else { continue };
-        let has_receiver = cluster.alerts.iter().any(|it| it.kind != AlertKind::Heartbeat);
+        let snapshot = core.raft.snapshot();
+        let has_receiver = snapshot.alerts().iter().any(|it| it.kind != AlertKind::Heartbeat);
         let found = if has_receiver { duty.problems(core) } else { Vec::new() };
         sightings.send_modify(|it| it.observe(found, started.elapsed(), Timestamp::now()));
-        for alert in cluster.alerts.iter().filter(|alert| served.insert(alert.id)) {
+        for alert in snapshot.alerts().iter().filter(|alert| served.insert(alert.id)) {
             senders.push(serve_alert(core, duty, alert.clone(), sightings.subscribe()));
         }
     }
@@ -168,7 +168,7 @@ async fn send_next(
 /// Reads from the replicated alert; `None` after its removal.
 fn stored<T>(core: &Core, id: RequestId, read: impl FnOnce(&Alert) -> T) -> Option<T> {
     let snapshot = core.raft.snapshot();
-    snapshot.cluster()?.alerts.iter().find(|alert| alert.id == id).map(read)
+    snapshot.alerts().iter().find(|alert| alert.id == id).map(read)
 }
 
 /// Stores the result of a request for `swarm alert ls`, if it differs from the one before.

@@ -84,8 +84,7 @@ async fn run_due_job(core: &Core, led: Leadership) {
     };
     let due = schedule::next_job(&state).filter(|(_, at)| *at <= core.raft.now());
     let (Some((job, _)), Some(cluster)) = (due, state.cluster()) else { return };
-    let (hashes, mut status) =
-        (Hashes::of(&state), cluster.backup_status.clone().unwrap_or_default());
+    let (hashes, mut status) = (Hashes::of(&state), state.backup_status());
     let ended = |result: Result<(), String>| {
         let error = result.err().unwrap_or_default();
         if !error.is_empty() {
@@ -119,13 +118,14 @@ async fn back_up(
     hashes: Hashes,
     last: &mut Option<SavedBackup>,
 ) -> Result<(), String> {
-    let taken_at = core.raft.now();
+    let (taken_at, clock_ahead) = core.raft.now_and_ahead();
     let failed = |error| format!("the backup of the cluster failed: {error}");
     let repository = backup_root(state).map_err(failed)?.cluster();
     let snapshot = save(&repository, state.clone()).await.map_err(failed)?;
     tracing::info!(%snapshot, "saved a backup of the cluster");
     let (content_hash, keys_hash) = (hashes.content, hashes.keys);
-    let previous = last.replace(SavedBackup { snapshot, taken_at, content_hash, keys_hash });
+    let previous =
+        last.replace(SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash });
     // Directly after a setup, a restore or a new key, the user may still need the older backups.
     if previous.is_none_or(|previous| previous.keys_hash != keys_hash) {
         return Ok(());
@@ -178,9 +178,8 @@ fn no_temporary(error: io::Error) -> String {
 /// The change that stores `status`; `None` if the backup settings differ from those in `before`.
 fn recording(now: &Snapshot, before: &Cluster, status: &ClusterBackupStatus) -> Option<Arc<Group>> {
     let cluster = now.cluster().filter(|cluster| cluster.spec.backup == before.spec.backup)?;
-    let what = Expected::Decided(cluster.meta.decided_version);
+    let what = Expected::SpecVersion(cluster.meta.spec_version);
     let expect = vec![Expect { object: ObjectId::Cluster(cluster.id), what }];
-    let next = Cluster { backup_status: Some(status.clone()), ..Cluster::clone(cluster) };
-    let changes = vec![Change::SetCluster(Box::new(next))];
+    let changes = vec![Change::SetBackupStatus(Box::new(status.clone()))];
     Some(Arc::new(Group { request: IdSource::system().draw(), expect, changes }))
 }

@@ -85,12 +85,12 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
 /// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
 #[must_use]
 pub fn cluster_backup_faults(view: &Snapshot, now: Timestamp) -> Vec<String> {
-    let Some(cluster) = view.cluster().filter(|it| it.spec.backup.is_some()) else {
+    if view.cluster().is_none_or(|it| it.spec.backup.is_none()) {
         return Vec::new();
-    };
+    }
     let unreported = view.nodes().filter(|node| node.unreported_since != 0);
     let unreported: Vec<&str> = unreported.map(|it| it.description.hostname.as_str()).collect();
-    backup_faults(&cluster.backup_status.clone().unwrap_or_default(), &unreported, now)
+    backup_faults(&view.backup_status(), &unreported, now)
 }
 
 fn backup_faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
@@ -123,8 +123,13 @@ mod tests {
     #[test]
     fn faults_name_failed_overdue_and_paused_backups() {
         let (start, day) = (Timestamp(1 << 60), Duration::from_secs(24 * 3600));
-        let last =
-            SavedBackup { snapshot: "a".into(), taken_at: start, content_hash: 1, keys_hash: 1 };
+        let last = SavedBackup {
+            snapshot: "a".into(),
+            taken_at: start,
+            clock_ahead: Duration::ZERO,
+            content_hash: 1,
+            keys_hash: 1,
+        };
         let attempt = |error: &str| Attempt { ended_at: start, error: error.into(), keys_hash: 1 };
         let saved =
             ClusterBackupStatus { last: Some(last), attempt: Some(attempt("")), check: None };

@@ -78,6 +78,7 @@ changes! {
         CreateCluster "create_cluster",
         UpdateCluster "update_cluster",
         SetCluster "set_cluster",
+        SetBackupStatus "set_backup_status",
         CreateNode "create_node",
         CreateService "create_service",
         CreateNetwork "create_network",

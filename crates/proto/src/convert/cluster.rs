@@ -80,17 +80,14 @@ mirror!(Cluster {
     key_clock: same,
     unlock_key: need,
     backup_key: maybe,
-    backup_status: maybe,
     removed_nodes: list,
-    page_sessions: list,
-    alerts: list,
 });
 mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
 mirror!(SavedBackup {
     snapshot: same,
     content_hash: same,
     keys_hash: same,
-} as { taken_at_ns = taken_at: time });
+} as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
 mirror!(Attempt { error: same, keys_hash: same } as { ended_at_ns = ended_at: time });
 mirror!(RootCa {
     cert: same,

@@ -1,5 +1,6 @@
 //! The cluster object: founded once, never removed, its counters only grow.
 
+use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::{Cluster, ObjectId, Refusal};
 
@@ -17,15 +18,24 @@ impl Txn {
         let Some(cluster) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
         let repository = |it: &ClusterSpec| it.backup.as_ref().map(|it| it.repository.clone());
         let has_other_repository = repository(spec) != repository(&cluster.spec);
+        let has_other_settings = spec.backup != cluster.spec.backup;
         let cluster = Cluster { spec: spec.clone(), ..(**cluster).clone() };
         if has_other_repository {
             self.forget_backups()?;
+            self.tables.edit_side(|side| side.backup_status = None);
+        } else if has_other_settings {
+            self.tables
+                .edit_side(|side| side.backup_status.iter_mut().for_each(|it| it.attempt = None));
         }
         self.update(cluster, Writer::User)
     }
 
-    /// Removed nodes and sessions of the page are kept: they may have changed since the manager read
-    /// the object.
+    pub(super) fn set_backup_status(&mut self, new: &ClusterBackupStatus) -> Result<(), Refusal> {
+        self.tables.edit_side(|side| side.backup_status = Some(new.clone()));
+        Ok(())
+    }
+
+    /// Removed nodes are kept: they may have changed since the manager read the object.
     pub(super) fn set_cluster(&mut self, new: &Cluster) -> Result<(), Refusal> {
         let Some(old) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
         if new.id != old.id {
@@ -38,9 +48,7 @@ impl Txn {
             return invalid("epoch, level and key clock of the cluster only grow");
         }
         let removed_nodes = old.removed_nodes.clone();
-        let (page_sessions, alerts) = (old.page_sessions.clone(), old.alerts.clone());
-        let cluster =
-            Cluster { meta: old.meta, removed_nodes, page_sessions, alerts, ..new.clone() };
+        let cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
         if new.epoch > old.epoch {
             self.await_volume_reports()?;
         }

@@ -297,6 +297,7 @@ impl Txn {
             Change::CreateCluster(cluster) => self.create_cluster(cluster),
             Change::UpdateCluster(spec) => self.update_cluster(spec),
             Change::SetCluster(cluster) => self.set_cluster(cluster),
+            Change::SetBackupStatus(status) => self.set_backup_status(status),
             Change::CreateNode(node) => self.create_node(node),
             Change::UpdateNode(id, spec) => self.update_node(*id, spec),
             Change::RemoveNode { node, refuse_until } => self.remove_node(*node, *refuse_until),

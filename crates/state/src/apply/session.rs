@@ -49,7 +49,8 @@ impl Txn {
             let node = Node { session: None, status, unreported_since: self.index, ..node };
             self.update(node, Writer::Planner)?;
         }
-        self.forget_page_sessions()?;
+        // The backup may have sessions of the web page that have ended since.
+        self.tables.edit_side(|side| side.page_sessions.clear());
         self.forget_volume_operations()
     }
 

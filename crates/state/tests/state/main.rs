@@ -16,4 +16,5 @@ mod refusals;
 mod restores;
 mod routes;
 mod scenarios;
+mod side_tables;
 mod stops;

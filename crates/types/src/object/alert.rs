@@ -1,4 +1,4 @@
-//! Alerts: addresses to which the leader sends problems. They are a list in the cluster object.
+//! Alerts: addresses to which the leader sends problems.
 
 use crate::problem::Severity;
 use crate::{RequestId, Sensitive, Timestamp};

@@ -5,9 +5,7 @@ use std::time::Duration;
 use ipnetwork::{IpNetwork, Ipv4Network};
 
 use super::Meta;
-use super::alert::Alert;
 use super::certificate::{AcmeAccount, KeyPair};
-use super::page_session::PageSession;
 use crate::spec::cluster::ClusterSpec;
 use crate::{ClusterId, NodeId, Sensitive, Timestamp, defaults};
 
@@ -47,14 +45,8 @@ pub struct Cluster {
     pub unlock_key: Sensitive,
     /// Key that seals the cluster's backups in the repository; `None` before the first setup.
     pub backup_key: Option<Sensitive>,
-    /// Results of these backups; `None` before the first attempt with the present repository.
-    pub backup_status: Option<ClusterBackupStatus>,
     /// Certificates of removed nodes, refused until they expire.
     pub removed_nodes: Vec<RemovedNode>,
-    /// Sessions and login links of the web page, the oldest first.
-    pub page_sessions: Vec<PageSession>,
-    /// Receivers of problems, sorted by name.
-    pub alerts: Vec<Alert>,
 }
 
 impl Cluster {
@@ -140,6 +132,8 @@ pub struct SavedBackup {
     pub snapshot: String,
     /// The moment that it shows.
     pub taken_at: Timestamp,
+    /// How far the cluster's clock was ahead of the wall clock at that moment.
+    pub clock_ahead: Duration,
     /// Hash of its services, networks, secrets, configs, nodes and volumes.
     pub content_hash: u64,
     /// Hash of its keys, tokens and backup settings.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
-use swarm_types::{Cluster, Sensitive, Timestamp};
+use swarm_types::{Sensitive, Timestamp};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -55,7 +55,7 @@ fn keys_hash(state: &Snapshot) -> u64 {
 fn content_hash(state: &Snapshot) -> u64 {
     let hasher = &mut DefaultHasher::new();
     state.cluster().map(|it| it.meta.spec_version).hash(hasher);
-    state.cluster().into_iter().flat_map(|it| &it.alerts).for_each(|it| it.id.hash(hasher));
+    state.alerts().iter().for_each(|it| it.id.hash(hasher));
     state.nodes().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.services().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
     state.networks().for_each(|it| (it.id, it.meta.spec_version).hash(hasher));
@@ -73,7 +73,7 @@ fn content_hash(state: &Snapshot) -> u64 {
 
 /// The next job and its time; `None` without a repository, and while backups are paused.
 pub(super) fn next_job(state: &Snapshot) -> Option<(Job, Timestamp)> {
-    let status = status(state.cluster()?)?;
+    let status = status(state)?;
     (!has_unreported_nodes(state)).then(|| due(&status, Hashes::of(state)))
 }
 
@@ -96,8 +96,8 @@ fn has_failed(attempt: &Attempt) -> bool {
 }
 
 /// `None` without a repository.
-fn status(cluster: &Cluster) -> Option<ClusterBackupStatus> {
-    cluster.spec.backup.as_ref().map(|_| cluster.backup_status.clone().unwrap_or_default())
+fn status(state: &Snapshot) -> Option<ClusterBackupStatus> {
+    state.cluster()?.spec.backup.as_ref().map(|_| state.backup_status())
 }
 
 /// Whether nodes have not connected since a restore or `--force-new-cluster`.
@@ -110,12 +110,11 @@ fn has_unreported_nodes(state: &Snapshot) -> bool {
 
 /// The state of the backups for users; `None` without a repository.
 pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackupView> {
-    let cluster = state.cluster()?;
-    let status = status(cluster)?;
+    let status = status(state)?;
     let last = status.last.as_ref();
     Some(v1::ClusterBackupView {
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
-        taken_at_ns: last.map_or(0, |last| cluster.meta.wall_time(last.taken_at).0),
+        taken_at_ns: last.map_or(0, |last| last.taken_at.before(last.clock_ahead).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
         faults: swarm_planner::cluster_backup_faults(state, now),
     })
@@ -123,9 +122,9 @@ pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackup
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::Change;
     use swarm_types::object::cluster::{RootRotation, SavedBackup};
     use swarm_types::spec::cluster::BackupConfig;
+    use swarm_types::{Change, Cluster};
 
     use super::*;
     use crate::testing::{World, manager};
@@ -139,8 +138,13 @@ mod tests {
     }
 
     fn saved() -> ClusterBackupStatus {
-        let last =
-            SavedBackup { snapshot: "a".into(), taken_at: START, content_hash: 1, keys_hash: 1 };
+        let last = SavedBackup {
+            snapshot: "a".into(),
+            taken_at: START,
+            clock_ahead: Duration::ZERO,
+            content_hash: 1,
+            keys_hash: 1,
+        };
         let success = Some(attempt(START, ""));
         ClusterBackupStatus { last: Some(last), attempt: success.clone(), check: success }
     }
@@ -185,8 +189,8 @@ mod tests {
         world.change(Change::UpdateCluster(Box::new(spec))).await;
         let first = hashes(&world);
 
-        let mut cluster = Cluster { backup_status: Some(saved()), ..stored(&world) };
-        world.change(Change::SetCluster(Box::new(cluster.clone()))).await;
+        let mut cluster = stored(&world);
+        world.change(Change::SetBackupStatus(Box::new(saved()))).await;
         assert_eq!(hashes(&world), first);
         cluster.root_ca.rotation = Some(RootRotation::default());
         world.change(Change::SetCluster(Box::new(cluster))).await;

@@ -80,6 +80,7 @@ cases! {
         |from| Change::CreateCluster(from.draw()),
         |from| Change::UpdateCluster(from.draw()),
         |from| Change::SetCluster(from.draw()),
+        |from| Change::SetBackupStatus(from.draw()),
         |from| Change::CreateNode(from.draw()),
         |from| Change::UpdateNode(from.draw(), from.draw()),
         |from| Change::RemoveNode { node: from.draw(), refuse_until: from.draw() },
@@ -158,6 +159,9 @@ cases! {
     ]
     Record [
         |from| Record::Object(from.draw()),
+        |from| Record::Alert(from.draw()),
+        |from| Record::PageSession(from.draw()),
+        |from| Record::BackupStatus(from.draw()),
         |from| Record::Request(from.draw()),
         |from| Record::PastChange(from.draw()),
     ]

@@ -28,8 +28,7 @@ fields! {
     Cluster {
         internal_root, acme_account,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
-        vni_base, data_path_keys, key_clock, unlock_key, backup_key, backup_status, removed_nodes,
-        page_sessions, alerts
+        vni_base, data_path_keys, key_clock, unlock_key, backup_key, removed_nodes
     }
     Alert { id, name, kind, url, delivery, sent }
     Delivery { since, error }
@@ -40,7 +39,7 @@ fields! {
     KeyPair { chain, key }
     AcmeAccount { key, thumbprint, root_digest }
     ClusterBackupStatus { last, attempt, check }
-    SavedBackup { snapshot, taken_at, content_hash, keys_hash }
+    SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash }
     Attempt { ended_at, error, keys_hash }
     RootCa {
         cert, key, digest, worker_token, manager_token, rotation, last_forced_rotation,

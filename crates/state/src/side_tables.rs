@@ -1,0 +1,48 @@
+//! Replicated records that are no objects: alerts, sessions of the web page, and the status of backups.
+//!
+//! They have no versions, and no plan or assignment depends on them. So their writes cause no events.
+
+use swarm_proto::canonical;
+use swarm_types::object::alert::Alert;
+use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::{PageSession, Record};
+
+use crate::hash::Sum;
+use crate::index::Tables;
+
+#[derive(Clone, Default)]
+pub(crate) struct SideTables {
+    /// Sorted by name.
+    pub(crate) alerts: Vec<Alert>,
+    /// The oldest first.
+    pub(crate) page_sessions: Vec<PageSession>,
+    /// `None` before the first attempt with the present repository.
+    pub(crate) backup_status: Option<ClusterBackupStatus>,
+}
+
+impl SideTables {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+        let alerts = self.alerts.iter().map(|it| Record::Alert(it.clone().into()));
+        let sessions = self.page_sessions.iter().map(|it| Record::PageSession(it.clone().into()));
+        let status = self.backup_status.iter().map(|it| Record::BackupStatus(it.clone().into()));
+        alerts.chain(sessions).chain(status)
+    }
+
+    fn digests(&self) -> impl Iterator<Item = Sum> {
+        let alerts = self.alerts.iter().map(canonical::alert);
+        let sessions = self.page_sessions.iter().map(canonical::page_session);
+        let status = self.backup_status.iter().map(canonical::backup_status);
+        alerts.chain(sessions).chain(status).map(|bytes| Sum::of(&bytes))
+    }
+}
+
+impl Tables {
+    /// Replaces the side tables by an edited copy, and updates the hash.
+    pub(crate) fn edit_side(&mut self, edit: impl FnOnce(&mut SideTables)) {
+        let mut side = SideTables::clone(&self.side);
+        edit(&mut side);
+        self.side.digests().for_each(|it| self.sum.subtract(it));
+        side.digests().for_each(|it| self.sum.add(it));
+        self.side = side.into();
+    }
+}
