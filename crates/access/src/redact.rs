@@ -116,7 +116,7 @@ pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {
 pub(crate) fn plain_container(container: &mut v1::LocalContainer) {
     container.task.iter_mut().for_each(task);
     container.health.iter_mut().for_each(health);
-    if let Some(request) = &mut container.request {
+    if let Some(request) = &mut container.settings {
         request.spec.iter_mut().for_each(task_spec);
         request.options.iter_mut().for_each(|it| option_values(&mut it.annotations));
     }

@@ -92,7 +92,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Attachment, ClientError>> {
         Box::pin(async move {
             let wanted = wanted.clone();
-            let request = v1::AttachContainerRequest {
+            let settings = v1::AttachmentSettings {
                 container: wanted.container,
                 interface: wanted.interface,
                 netns: wanted.netns,
@@ -102,6 +102,7 @@ impl Client {
                 ipv6_address: String::new(),
                 ports: wanted.ports.iter().map(Into::into).collect(),
             };
+            let request = v1::AttachContainerRequest { settings: Some(settings) };
             let answer = call!(self.attachment_service().attach(request))?;
             Ok(answer.attachment.unwrap_or_default().into())
         })

@@ -47,7 +47,7 @@ impl Client {
         })
     }
 
-    /// Fills in the containers whose namespaces or volumes a new container shares. `network`, `pid` and
+    /// Fills in the containers whose namespaces a new container shares. `network`, `pid` and
     /// `ipc` are the modes as the user wrote them; only `container:NAME` has an effect.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ impl Client {
     /// [`ClientError::Refused`] when the node has no such container.
     pub async fn share_namespaces(
         &self,
-        request: &mut v1::CreateContainerRequest,
+        request: &mut v1::ContainerSettings,
         network: &str,
         pid: &str,
         ipc: &str,
@@ -74,16 +74,21 @@ impl Client {
         if let Some(other) = self.container_of_mode(ipc).await? {
             request.options.get_or_insert_default().ipc_of = field::put_id(other.id);
         }
-        if !request.volumes_from.is_empty() {
-            let all = self.local_containers().await?;
-            let names = request.volumes_from.iter().filter_map(|it| it.split(':').next());
-            let sources = names.filter_map(|name| pick_container(&all, name).ok());
-            let tasks =
-                sources.filter(|it| it.task.service().is_some()).map(|it| (&it.task).into());
-            let tasks: Vec<v1::Task> = tasks.collect();
-            request.options.get_or_insert_default().source_tasks = tasks;
-        }
         Ok(())
+    }
+
+    /// The tasks among the containers that `--volumes-from` names.
+    pub(crate) async fn source_tasks(
+        &self,
+        volumes_from: &[String],
+    ) -> Result<Vec<v1::Task>, ClientError> {
+        if volumes_from.is_empty() {
+            return Ok(Vec::new());
+        }
+        let all = self.local_containers().await?;
+        let names = volumes_from.iter().filter_map(|it| it.split(':').next());
+        let sources = names.filter_map(|name| pick_container(&all, name).ok());
+        Ok(sources.filter(|it| it.task.service().is_some()).map(|it| (&it.task).into()).collect())
     }
 
     /// Refuses the `container_name` of a task on the node. The node itself compares only its other containers.

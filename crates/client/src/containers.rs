@@ -115,10 +115,12 @@ impl Client {
     /// [`ClientError::Refused`] when its name is taken or the node does not have the image.
     pub fn create_container(
         &self,
-        request: v1::CreateContainerRequest,
+        settings: v1::ContainerSettings,
     ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ClientError>> {
         Box::pin(async move {
-            self.check_name_is_free(&request.name).await?;
+            self.check_name_is_free(&settings.name).await?;
+            let source_tasks = self.source_tasks(&settings.volumes_from).await?;
+            let request = v1::CreateContainerRequest { settings: Some(settings), source_tasks };
             let mut service = self.container_service();
             // A second call would make a second container.
             let answer = self.call_once(service.create(request), CALL_DEADLINE).await?;

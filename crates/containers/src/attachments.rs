@@ -37,7 +37,7 @@ impl attachments_server::Attachments for ContainerAttachments {
         &self,
         request: Request<v1::AttachContainerRequest>,
     ) -> Result<Response<v1::AttachContainerResponse>, Status> {
-        let request = request.into_inner();
+        let request = request.into_inner().settings.unwrap_or_default();
         let audit = Audit::local("AttachContainer", &request.container);
         let attachments = self.present().await?.ok_or_else(|| {
             Status::failed_precondition(

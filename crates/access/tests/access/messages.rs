@@ -474,14 +474,11 @@ fn plain_containers_and_images_lose_their_environment() {
     let task = world.task("loose");
     let annotations = [("token".to_owned(), PASSWORD.to_owned())].into();
     let options = Some(v1::HostOptions { annotations, ..Default::default() });
-    let request = v1::CreateContainerRequest {
-        spec: Some(task.spec().into()),
-        options,
-        ..Default::default()
-    };
+    let request =
+        v1::ContainerSettings { spec: Some(task.spec().into()), options, ..Default::default() };
     let container = v1::LocalContainer {
         task: Some(task.into()),
-        request: Some(request),
+        settings: Some(request),
         ..Default::default()
     };
     let containers = v1::ListContainersResponse { containers: vec![container] }.encode_to_vec();

@@ -90,7 +90,7 @@ impl Attachments {
     /// [`AttachError`]. The container is not attached then.
     pub async fn attach(
         &self,
-        wanted: v1::AttachContainerRequest,
+        wanted: v1::AttachmentSettings,
     ) -> Result<v1::Attachment, AttachError> {
         let key = Key::of(&wanted.container, &wanted.interface).ok_or(AttachError::Unnamed)?;
         let known = self.records.get(&key).and_then(|record| self.records.of(record.task));
@@ -122,7 +122,7 @@ impl Attachments {
         key: &Key,
         task: TaskId,
         session: SessionStreams,
-        request: v1::AttachContainerRequest,
+        request: v1::AttachmentSettings,
     ) -> Result<v1::Attachment, AttachError> {
         let netns = Path::new(&request.netns);
         let netns = self.net.adopt(task.as_str(), netns, &request.interface).await?;
@@ -150,13 +150,13 @@ impl Attachments {
         let v1::ContainerNetwork { network, mut aliases, address, ipv6_address, .. } =
             wanted.clone();
         aliases.push(container.short_hex());
-        let request = v1::AttachContainerRequest {
+        let request = v1::AttachmentSettings {
             container: container.to_string(),
             network,
             aliases,
             address,
             ipv6_address,
-            ..v1::AttachContainerRequest::default()
+            ..v1::AttachmentSettings::default()
         };
         let record = Record { task: IdSource::system().draw(), request, netns: 0 };
         let key = record.key().ok_or(AttachError::Unnamed)?;

@@ -43,7 +43,7 @@ impl Key {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Record {
     pub(crate) task: TaskId,
-    pub(crate) request: v1::AttachContainerRequest,
+    pub(crate) request: v1::AttachmentSettings,
     /// Inode number of the network namespace. Another namespace can later have the same path.
     pub(crate) netns: u64,
 }
@@ -88,7 +88,7 @@ impl Records {
     /// Writes a record in place of an earlier one.
     pub(crate) fn keep(&self, key: &Key, record: &Record) -> io::Result<()> {
         let bytes = v1::AttachmentRecord {
-            request: Some(record.request.clone()),
+            settings: Some(record.request.clone()),
             task: field::put_id(record.task),
             netns_number: record.netns,
         };
@@ -154,7 +154,7 @@ impl Records {
 
 fn read(path: &Path) -> Option<Record> {
     let bytes = fs::read(path).ok()?;
-    let v1::AttachmentRecord { request, task, netns_number } =
+    let v1::AttachmentRecord { settings: request, task, netns_number } =
         v1::AttachmentRecord::decode(&*bytes).ok()?;
     Some(Record { task: field::id(&task, "task").ok()?, request: request?, netns: netns_number })
 }
@@ -186,7 +186,7 @@ mod tests {
         let mut ids = IdSource::seeded(1);
         let mut record = |container: &str, netns| Record {
             task: ids.draw(),
-            request: v1::AttachContainerRequest {
+            request: v1::AttachmentSettings {
                 container: container.to_owned(),
                 interface: "eth0".to_owned(),
                 netns: own.clone(),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_proto::v1::mount_notation::Form;
-use swarm_proto::v1::{CreateContainerRequest, MountNotation};
+use swarm_proto::v1::{ContainerSettings, MountNotation};
 use swarm_runtime::{CgroupSupport, ImageConfig};
 use swarm_types::lookup::{self, Match};
 use swarm_types::spec::container::ContainerSpec;
@@ -20,7 +20,8 @@ impl Containers {
     /// Completes and checks a request. Returns warnings for the user.
     pub(super) async fn complete(
         &self,
-        request: &mut CreateContainerRequest,
+        request: &mut ContainerSettings,
+        tasks: Vec<swarm_proto::v1::Task>,
     ) -> Result<Vec<String>, ContainerError> {
         let mut task: TaskSpec = request.spec.take().unwrap_or_default().try_into()?;
         let TaskRuntime::Container(spec) = &mut task.runtime else {
@@ -34,7 +35,7 @@ impl Containers {
         let parsed = swarm_types::labels::parse(&mut **spec);
         let mut warnings = parsed.map_err(|error| ContainerError::Invalid(error.to_string()))?;
         inherit(request, spec, &image.config);
-        let tasks = std::mem::take(&mut request.options.get_or_insert_default().source_tasks);
+        request.options.get_or_insert_default();
         let tasks = tasks.into_iter().map(Task::try_from).collect::<Result<Vec<_>, _>>()?;
         // As in Docker, the last one wins a path.
         for source in request.volumes_from.clone().iter().rev() {
@@ -57,7 +58,7 @@ impl Containers {
         &self,
         source: &str,
         tasks: &[Task],
-        request: &mut CreateContainerRequest,
+        request: &mut ContainerSettings,
         spec: &mut ContainerSpec,
     ) -> Result<(), ContainerError> {
         let (name, read_only) = match source.split_once(':') {
@@ -139,7 +140,7 @@ impl Containers {
 
 /// As in Docker, the driver only matters for a container with a volume, which may be its image's.
 fn check_volume_driver(
-    request: &CreateContainerRequest,
+    request: &ContainerSettings,
     spec: &ContainerSpec,
 ) -> Result<(), ContainerError> {
     let driver = request.notation.as_ref().map_or("", |it| it.volume_driver.as_str());
@@ -165,7 +166,7 @@ fn shared_mount(mount: &Mount, owner: TaskId, read_only: bool) -> Mount {
 }
 
 /// Copies the defaults of the image, by the rules of moby's `merge`.
-fn inherit(request: &mut CreateContainerRequest, spec: &mut ContainerSpec, image: &ImageConfig) {
+fn inherit(request: &mut ContainerSettings, spec: &mut ContainerSpec, image: &ImageConfig) {
     let mut defaults = image.defaults();
     if request.no_entrypoint {
         defaults.command.clear();
@@ -185,12 +186,7 @@ fn inherit(request: &mut CreateContainerRequest, spec: &mut ContainerSpec, image
 }
 
 /// Adds a mount, unless the container already has a mount at the same target.
-fn add_mount(
-    request: &mut CreateContainerRequest,
-    spec: &mut ContainerSpec,
-    mount: Mount,
-    form: Form,
-) {
+fn add_mount(request: &mut ContainerSettings, spec: &mut ContainerSpec, mount: Mount, form: Form) {
     if spec.mounts.iter().all(|it| clean_target(&it.target) != clean_target(&mount.target)) {
         let notation = MountNotation { form: form.into(), mode: String::new() };
         request.notation.get_or_insert_default().mounts.insert(mount.target.clone(), notation);

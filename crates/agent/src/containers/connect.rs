@@ -82,7 +82,7 @@ impl Owner {
 
     /// Connects a container that runs, or one that is about to start with [`Phase::Created`].
     pub(super) async fn connect_in(&mut self, phase: Phase) -> Result<(), ExecError> {
-        let request = self.record.request.clone().unwrap_or_default();
+        let request = self.record.settings.clone().unwrap_or_default();
         let (networks, executor) = (&self.parts.networks, &self.parts.executor);
         if let Some(of) = self.network_of() {
             let is_there = netns::number(&networks.netns(of.container)).is_some();
@@ -182,7 +182,7 @@ impl Owner {
 
     /// The container whose network this one shares.
     pub(super) fn network_of(&self) -> Option<NetworkOf> {
-        let request = self.record.request.as_ref()?;
+        let request = self.record.settings.as_ref()?;
         let container: TaskId = field::id(&request.network_of, "network_of").ok()?;
         let dirs = [&self.parts.executor.files, &self.parts.files_of_tasks];
         let dirs = dirs.map(|dir| dir.join(container.as_str()));
@@ -192,7 +192,7 @@ impl Owner {
 
     pub(super) async fn rename(&mut self, name: &str) -> Result<(), ContainerError> {
         let before = self.record.clone();
-        self.record.request.get_or_insert_default().name = name.to_owned();
+        self.record.settings.get_or_insert_default().name = name.to_owned();
         if let Err(error) = self.keep() {
             self.record = before;
             return Err(error);
@@ -248,7 +248,7 @@ impl Owner {
 
     /// The networks that the container is on. A request that names no network means `bridge`.
     pub(super) fn networks(&self) -> Vec<ContainerNetwork> {
-        let named = self.record.request.as_ref().map(|it| it.networks.clone()).unwrap_or_default();
+        let named = self.record.settings.as_ref().map(|it| it.networks.clone()).unwrap_or_default();
         if named.is_empty() && self.task.spec().networks.is_empty() {
             return vec![ContainerNetwork {
                 network: BRIDGE.to_owned(),
@@ -269,7 +269,7 @@ impl Owner {
             return Err(ContainerError::Invalid(ON_HOST.to_owned()));
         }
         let (before, had_links) = (self.record.clone(), !self.bridge_links().is_empty());
-        let request = self.record.request.get_or_insert_default();
+        let request = self.record.settings.get_or_insert_default();
         request.networks = networks;
         request.spec.get_or_insert_default().networks = others;
         let endpoints = self.live.endpoints.clone();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use swarm_proto::v1::CreateContainerRequest;
+use swarm_proto::v1::ContainerSettings;
 use swarm_types::TaskId;
 use swarm_types::text::grammar::port_key;
 
@@ -28,7 +28,7 @@ pub(super) fn split(link: &str) -> (&str, &str) {
 }
 
 /// Ties each link on `bridge` to its container, which may get another name later.
-pub(super) fn record_ids(request: &mut CreateContainerRequest, all: &Peers) {
+pub(super) fn record_ids(request: &mut ContainerSettings, all: &Peers) {
     let links = request.networks.iter().filter(|it| it.network == BRIDGE).flat_map(|it| &it.links);
     let entry = |name: &str| Some((name.to_owned(), peers::find(all, name)?.0.to_hex()));
     let ids = links.filter_map(|link| entry(split(link).0)).collect();
@@ -37,7 +37,7 @@ pub(super) fn record_ids(request: &mut CreateContainerRequest, all: &Peers) {
 
 impl Owner {
     pub(super) fn bridge_links(&self) -> &[String] {
-        let mut networks = self.record.request.iter().flat_map(|request| &request.networks);
+        let mut networks = self.record.settings.iter().flat_map(|request| &request.networks);
         networks.find(|it| it.network == BRIDGE).map_or(&[], |it| &it.links)
     }
 
@@ -56,7 +56,7 @@ impl Owner {
     /// The links on `bridge`, without those to containers that were removed.
     pub(super) fn linked(&self) -> Vec<Linked> {
         let all = self.parts.peers.borrow();
-        let options = self.record.request.as_ref().and_then(|it| it.options.as_ref());
+        let options = self.record.settings.as_ref().and_then(|it| it.options.as_ref());
         let linked = self.bridge_links().iter().filter_map(|link| {
             let (container, alias) = split(link);
             let (id, peer) = match options.and_then(|it| it.linked_ids.get(container)) {
@@ -83,7 +83,7 @@ impl Owner {
     /// The links on other networks: names of containers by alias, in lower case.
     pub(super) fn aliases_of_links(&self) -> BTreeMap<String, String> {
         let all = self.parts.peers.borrow();
-        let networks = self.record.request.iter().flat_map(|request| &request.networks);
+        let networks = self.record.settings.iter().flat_map(|request| &request.networks);
         let links = networks.filter(|it| it.network != BRIDGE).flat_map(|it| &it.links);
         let entry = |link: &String| {
             let (container, alias) = split(link);

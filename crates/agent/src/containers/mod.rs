@@ -39,7 +39,7 @@ use swarm_net::NetError;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::wait_request::Condition;
 use swarm_proto::v1::{
-    ContainerRecord, CreateContainerRequest, CreateContainerResponse, LocalContainer, WaitResponse,
+    ContainerRecord, ContainerSettings, CreateContainerResponse, LocalContainer, WaitResponse,
 };
 use swarm_proto::{DecodeError, field};
 use swarm_runtime::{Events, Runtime, Signal, UnknownSignal};
@@ -137,7 +137,7 @@ struct Entry {
 
 impl Entry {
     fn has_name(&self, name: &str) -> bool {
-        self.view.borrow().container.request.as_ref().is_some_and(|request| request.name == name)
+        self.view.borrow().container.settings.as_ref().is_some_and(|request| request.name == name)
     }
 }
 
@@ -306,20 +306,21 @@ impl Containers {
     /// [`ContainerError`]; nothing is left then.
     pub async fn create(
         &self,
-        mut request: CreateContainerRequest,
+        mut request: ContainerSettings,
+        source_tasks: Vec<swarm_proto::v1::Task>,
     ) -> Result<CreateContainerResponse, ContainerError> {
         let id: TaskId = IdSource::system().draw();
         if request.name.is_empty() {
             request.name = id.short_hex();
         }
-        let warnings = self.complete(&mut request).await?;
+        let warnings = self.complete(&mut request, source_tasks).await?;
         for network in &mut request.networks {
             *network = self.0.parts.checked(std::mem::take(network))?;
         }
         let record = ContainerRecord {
             id: field::put_id(id),
             created_at_ns: Timestamp::now().0,
-            request: Some(request.clone()),
+            settings: Some(request.clone()),
             phase: Phase::Created.into(),
             ..ContainerRecord::default()
         };
@@ -366,7 +367,7 @@ impl Containers {
     /// What a container was made of; `None` if there is none with this id.
     #[must_use]
     pub fn spec(&self, id: TaskId) -> Option<TaskSpec> {
-        let request = self.all().get(&id)?.view.borrow().container.request.clone()?;
+        let request = self.all().get(&id)?.view.borrow().container.settings.clone()?;
         request.spec?.try_into().ok()
     }
 

@@ -248,7 +248,7 @@ impl Owner {
             Command::Start => {
                 (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
                 let started = self.start().await;
-                let request = self.record.request.as_ref();
+                let request = self.record.settings.as_ref();
                 if started.is_err() && request.is_some_and(|it| it.auto_remove) {
                     // Clients wait for the removal while they are attached.
                     if let Err(error) = self.remove().await {
@@ -387,7 +387,7 @@ impl Owner {
                 started_at_ns: started,
                 finished_at_ns: self.record.finished_at_ns,
                 restarts: self.record.restarts,
-                request: self.record.request.clone(),
+                settings: self.record.settings.clone(),
                 endpoints: self.live.endpoints.clone(),
                 files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),
                 netns: once_started(self.parts.networks.netns(task.id)),

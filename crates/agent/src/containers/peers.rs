@@ -49,7 +49,7 @@ pub(super) struct Peer {
 impl Peer {
     /// A container whose process is not known.
     pub(super) fn of(record: &ContainerRecord, task: &Task) -> Self {
-        let networks = record.request.iter().flat_map(|request| &request.networks);
+        let networks = record.settings.iter().flat_map(|request| &request.networks);
         let fixed = networks.flat_map(|it| {
             let both = [&it.address, &it.ipv6_address].into_iter();
             both.filter_map(move |address| Some((it.network.clone(), address.parse().ok()?)))
@@ -59,7 +59,7 @@ impl Peer {
             is_started: matches!(record.phase(), Phase::Running | Phase::Paused),
             pid: 0,
             on_bridge: None,
-            exposed_ports: record.request.iter().flat_map(|it| it.exposed_ports.clone()).collect(),
+            exposed_ports: record.settings.iter().flat_map(|it| it.exposed_ports.clone()).collect(),
             fixed: fixed.collect(),
         }
     }
@@ -141,7 +141,7 @@ impl Owner {
 
     /// Whether this container should start again, because its parent runs in another namespace.
     fn has_lost_network(&self) -> bool {
-        let policy = self.record.request.as_ref().map(|it| it.restart()).unwrap_or_default();
+        let policy = self.record.settings.as_ref().map(|it| it.restart()).unwrap_or_default();
         let parent = self.parent().map_or(0, |parent| parent.pid);
         let namespace = |pid| netns::number(&PathBuf::from(format!("/proc/{pid}/ns/net")));
         let shared = self.network_of().map(|of| self.parts.networks.netns(of.container));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_proto::v1::{ContainerRecord, CreateContainerRequest};
+use swarm_proto::v1::{ContainerRecord, ContainerSettings};
 use swarm_proto::{DecodeError, field};
 use swarm_types::object::Meta;
 use swarm_types::object::task::{ContainerStatus, Template};
@@ -18,8 +18,8 @@ pub(super) type Records = RecordFiles<ContainerRecord>;
 
 /// The container as a task of no service, which is what the executor carries out.
 pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
-    let CreateContainerRequest { name, spec, ports, exposed_ports, publish_all, .. } =
-        record.request.clone().unwrap_or_default();
+    let ContainerSettings { name, spec, ports, exposed_ports, publish_all, .. } =
+        record.settings.clone().unwrap_or_default();
     let mut ports: Vec<PortConfig> =
         ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
     let exposed = exposed_ports.iter().filter(|_| publish_all).filter_map(|key| port_key(key).ok());

@@ -13,7 +13,7 @@ const LONG_RUN: Duration = Duration::from_secs(10);
 /// The pause before a container that has ended starts again; `None` if it does not start again. `last` is the
 /// pause before its last start.
 pub(super) fn pause(record: &ContainerRecord, last: Duration) -> Option<Duration> {
-    let request = record.request.clone().unwrap_or_default();
+    let request = record.settings.clone().unwrap_or_default();
     let starts = match request.restart() {
         _ if record.stopped => false,
         RestartMode::Unspecified => false,
@@ -35,23 +35,23 @@ pub(super) fn pause(record: &ContainerRecord, last: Duration) -> Option<Duration
 
 /// Whether a container that does not run starts with the daemon.
 pub(super) fn starts_with_daemon(record: &ContainerRecord) -> bool {
-    let mode = record.request.as_ref().map_or(RestartMode::Unspecified, |it| it.restart());
+    let mode = record.settings.as_ref().map_or(RestartMode::Unspecified, |it| it.restart());
     mode == RestartMode::Always && record.stopped
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_proto::v1::CreateContainerRequest;
+    use swarm_proto::v1::ContainerSettings;
 
     use super::*;
 
     fn ended(restart: RestartMode, exit_code: i32) -> ContainerRecord {
-        let request = CreateContainerRequest {
+        let request = ContainerSettings {
             restart: restart.into(),
             most_restarts: 3,
-            ..CreateContainerRequest::default()
+            ..ContainerSettings::default()
         };
-        ContainerRecord { request: Some(request), exit_code, ..ContainerRecord::default() }
+        ContainerRecord { settings: Some(request), exit_code, ..ContainerRecord::default() }
     }
 
     #[test]

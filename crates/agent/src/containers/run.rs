@@ -42,7 +42,7 @@ impl Owner {
     }
 
     async fn create(&self) -> Result<(), ExecError> {
-        let request = self.record.request.clone().unwrap_or_default();
+        let request = self.record.settings.clone().unwrap_or_default();
         self.parts.executor.make_plain(&self.task, &request, self.network_of().as_ref()).await
     }
 
@@ -106,7 +106,7 @@ impl Owner {
     /// runc ignores the links at that time. A network other than `bridge` may take long to connect,
     /// and would delay other starts.
     fn may_connect_during_start(&self) -> bool {
-        let options = self.record.request.as_ref().and_then(|it| it.options.as_ref());
+        let options = self.record.settings.as_ref().and_then(|it| it.options.as_ref());
         options.is_none_or(|it| RUNC.contains(&it.runtime.as_str()))
             && self.task.spec().container().is_some_and(|it| it.sysctls.is_empty())
             && self.network_of().is_none()
@@ -227,7 +227,7 @@ impl Owner {
         if freed.is_err() {
             self.release().await;
         }
-        let request = self.record.request.as_ref();
+        let request = self.record.settings.as_ref();
         let phase = match restart::pause(&self.record, self.live.pause) {
             Some(pause) => {
                 (self.live.pause, self.live.due) = (pause, Some(Instant::now() + pause));

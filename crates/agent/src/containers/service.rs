@@ -35,7 +35,11 @@ impl containers_server::Containers for Containers {
         &self,
         request: Request<v1::CreateContainerRequest>,
     ) -> Result<Response<v1::CreateContainerResponse>, Status> {
-        self.create(request.into_inner()).await.map(Response::new).map_err(refused)
+        let v1::CreateContainerRequest { settings, source_tasks } = request.into_inner();
+        self.create(settings.unwrap_or_default(), source_tasks)
+            .await
+            .map(Response::new)
+            .map_err(refused)
     }
 
     async fn list(
@@ -158,7 +162,7 @@ impl Containers {
             self.submit(id, Command::Attach).await?;
         }
         let reader = readers.read_owned().await;
-        let request = view.container.request.unwrap_or_default();
+        let request = view.container.settings.unwrap_or_default();
         let spec = request.spec.and_then(|spec| spec.runtime).and_then(|it| it.runtime);
         let spec = match spec {
             Some(v1::task_runtime::Runtime::Container(spec)) => *spec,

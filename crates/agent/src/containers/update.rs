@@ -12,7 +12,7 @@ use crate::executor::host_options::{cgroup, refusal};
 impl Owner {
     pub(super) async fn update(&mut self, update: Update) -> Result<(), ContainerError> {
         let mut record = self.record.clone();
-        let request = record.request.get_or_insert_default();
+        let request = record.settings.get_or_insert_default();
         if request.auto_remove && update.restart() != RestartMode::Unspecified {
             let why =
                 "Restart policy cannot be updated because AutoRemove is enabled for the container";

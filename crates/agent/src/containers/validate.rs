@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_proto::v1::{CgroupSettings, ContainerNetwork, CreateContainerRequest, RestartMode};
+use swarm_proto::v1::{CgroupSettings, ContainerNetwork, ContainerSettings, RestartMode};
 use swarm_runtime::{CgroupSupport, Signal};
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::mount::clean_target;
@@ -29,7 +29,7 @@ fn refuse(condition: bool, why: impl Into<String>) -> Checked {
 /// Checks a request that has the defaults of its image.
 pub(super) fn container(
     task: &TaskSpec,
-    request: &CreateContainerRequest,
+    request: &ContainerSettings,
     host: &CgroupSupport,
 ) -> Checked {
     let Some(spec) = task.container() else { return Ok(()) };
@@ -100,7 +100,7 @@ fn health_check(check: &HealthConfig) -> Checked {
     Ok(())
 }
 
-fn namespaces(spec: &ContainerSpec, request: &CreateContainerRequest) -> Checked {
+fn namespaces(spec: &ContainerSpec, request: &ContainerSettings) -> Checked {
     let options = request.options.clone().unwrap_or_default();
     refuse(!spec.network_mode.is_empty(), "only a service can join the network of a service")?;
     refuse(spec.ipc == "none", "not supported yet: --ipc none: use private")?;
@@ -133,7 +133,7 @@ fn namespaces(spec: &ContainerSpec, request: &CreateContainerRequest) -> Checked
 /// Checks the settings that `docker update` can change.
 pub(super) fn limits(
     resources: &Resources,
-    request: &CreateContainerRequest,
+    request: &ContainerSettings,
     host: &CgroupSupport,
 ) -> Checked {
     refuse(
@@ -224,7 +224,7 @@ fn numbers(list: &str) -> Option<BTreeSet<u32>> {
 
 /// Removes the settings that this kernel lacks, as Docker does, and returns a warning for each.
 pub(super) fn discard_unsupported(
-    request: &mut CreateContainerRequest,
+    request: &mut ContainerSettings,
     host: &CgroupSupport,
 ) -> Vec<String> {
     let cgroup = request.options.get_or_insert_default().cgroup.get_or_insert_default();

@@ -1,7 +1,7 @@
 //! Translates the settings that only containers without a service have. Pure.
 
 use swarm_proto::v1::cgroup_settings::DeviceValue;
-use swarm_proto::v1::{self, CreateContainerRequest};
+use swarm_proto::v1::{self, ContainerSettings};
 use swarm_runtime::{CgroupSettings, ContainerConfig, Error};
 use swarm_types::cdi::NVIDIA_RUNTIME;
 use swarm_types::spec::task::TaskSpec;
@@ -15,7 +15,7 @@ use super::containerd::read;
 pub(crate) const RUNC: [&str; 4] = ["", "runc", "io.containerd.runc.v2", NVIDIA_RUNTIME];
 
 /// Adds to the configuration of `task` what only its request has.
-pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateContainerRequest) {
+pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &ContainerSettings) {
     let options = request.options.clone().unwrap_or_default();
     config.image.clone_from(&request.image_id);
     // The spec has the image's command already, so the runtime must not add an entry point.
@@ -42,7 +42,7 @@ pub(super) fn apply(config: &mut ContainerConfig, task: &Task, request: &CreateC
 }
 
 /// The settings of a container's cgroup, as the runtime wants them.
-pub(crate) fn cgroup(spec: &TaskSpec, request: &CreateContainerRequest) -> CgroupSettings {
+pub(crate) fn cgroup(spec: &TaskSpec, request: &ContainerSettings) -> CgroupSettings {
     let it: v1::CgroupSettings =
         request.options.as_ref().and_then(|it| it.cgroup.clone()).unwrap_or_default();
     let devices = |all: Vec<DeviceValue>| {

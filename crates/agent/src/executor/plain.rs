@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use swarm_net::dns::TaskResolver;
 use swarm_net::{Attached, Mode};
-use swarm_proto::v1::CreateContainerRequest;
+use swarm_proto::v1::ContainerSettings;
 use swarm_runtime::Network;
 use swarm_types::{Task, TaskId};
 
@@ -44,7 +44,7 @@ impl Containerd {
     pub(crate) async fn make_plain(
         &self,
         task: &Task,
-        request: &CreateContainerRequest,
+        request: &ContainerSettings,
         shared: Option<&NetworkOf>,
     ) -> Result<(), ExecError> {
         let mut config = config::container(task, &self.node)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use swarm_proto::v1::host_options::Paths;
 use swarm_proto::v1::mount_notation::Form;
-use swarm_proto::v1::{CreateContainerRequest, HostOptions, MountNotation, Notation, TerminalSize};
+use swarm_proto::v1::{ContainerSettings, HostOptions, MountNotation, Notation, TerminalSize};
 use swarm_types::cdi::DeviceRequest;
 use swarm_types::defaults::{MASKED_PATHS, READ_ONLY_PATHS, SHM_SIZE_BYTES, STOP_GRACE_PERIOD};
 use swarm_types::spec::Driver;
@@ -31,7 +31,7 @@ type Result<T> = std::result::Result<T, ReadError>;
 #[derive(Debug)]
 pub struct Creation {
     /// Lacks the containers that the three modes name.
-    pub request: CreateContainerRequest,
+    pub request: ContainerSettings,
     pub image: String,
     pub network_mode: String,
     pub pid_mode: String,
@@ -67,7 +67,7 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
         log_driver: log_driver(host)?,
         ..TaskSpec::default()
     };
-    let request = CreateContainerRequest {
+    let request = ContainerSettings {
         name: name.trim_start_matches('/').to_owned(),
         spec: Some((&spec).into()),
         ports: ports.iter().map(Into::into).collect(),
@@ -84,7 +84,7 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
         volumes: config.volumes.keys().cloned().collect(),
         volumes_from: host.volumes_from.clone(),
         no_entrypoint: config.entrypoint == Some(Words::Many(Vec::new())),
-        ..CreateContainerRequest::default()
+        ..ContainerSettings::default()
     };
     let is_unknown = |field: &String| field.contains('.') || beside_config.contains(field);
     let warnings = warnings(beside_create.into_iter().filter(is_unknown), host);

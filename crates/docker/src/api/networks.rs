@@ -131,7 +131,7 @@ async fn used(api: &Api) -> Result<BTreeSet<String>, ApiError> {
 /// The networks that this node's containers use, including stopped containers.
 async fn used_here(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     let containers = api.client.containers().await?;
-    let requests = containers.into_iter().filter_map(|it| it.container?.request);
+    let requests = containers.into_iter().filter_map(|it| it.container?.settings);
     Ok(requests.flat_map(|request| request.networks).map(|it| it.network).collect())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_client::LocalTask;
 use swarm_proto::v1::local_container::Phase;
-use swarm_proto::v1::{CreateContainerRequest, HostOptions, Notation, container_health};
+use swarm_proto::v1::{ContainerSettings, HostOptions, Notation, container_health};
 use swarm_types::image::ImageRef;
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::text::human_duration;
@@ -21,7 +21,7 @@ pub struct Instance<'a> {
     pub local: &'a LocalTask,
     pub spec: ContainerSpec,
     /// Without `options` and `notation`. For a task it has only the id, ports and volumes of the image.
-    pub settings: CreateContainerRequest,
+    pub settings: ContainerSettings,
     pub(super) options: HostOptions,
     pub(super) notation: Notation,
 }
@@ -31,7 +31,7 @@ impl<'a> Instance<'a> {
     pub fn new(local: &'a LocalTask, image: &Config) -> Self {
         let mut spec = local.task.spec().container().cloned().unwrap_or_default();
         spec.labels = container_labels(&local.task);
-        let own = local.container.as_ref().and_then(|it| it.request.clone());
+        let own = local.container.as_ref().and_then(|it| it.settings.clone());
         let mut settings = own.unwrap_or_else(|| {
             let mut defaults = image_defaults(image);
             if spec.drops_entrypoint() {
@@ -39,11 +39,11 @@ impl<'a> Instance<'a> {
                 defaults.command.clear();
             }
             spec.inherit(&defaults);
-            CreateContainerRequest {
+            ContainerSettings {
                 exposed_ports: image.exposed_ports.keys().cloned().collect(),
                 volumes: image.volumes.keys().cloned().collect(),
                 image_id: local.task.image_id().unwrap_or_default().to_owned(),
-                ..CreateContainerRequest::default()
+                ..ContainerSettings::default()
             }
         });
         let options = settings.options.take().unwrap_or_default();

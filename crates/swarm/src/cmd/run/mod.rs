@@ -12,7 +12,7 @@ use std::io::IsTerminal;
 
 use anyhow::Context;
 use swarm_client::{Attaching, Client, ContainerChange, WaitCondition};
-use swarm_proto::v1::CreateContainerRequest;
+use swarm_proto::v1::ContainerSettings;
 use swarm_types::{StartFailure, TaskId};
 
 use crate::attached::{self, Keys, Output, Process, Sender, Session, Signals, Streams};
@@ -106,7 +106,7 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
 /// Makes the container. Pulls its image if this node does not have it.
 async fn create(
     client: &Client,
-    mut request: CreateContainerRequest,
+    mut request: ContainerSettings,
     (image, options): (&str, &ContainerOptions),
     out: &mut Printer,
 ) -> anyhow::Result<TaskId> {

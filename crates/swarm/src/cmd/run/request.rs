@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_docker_json::view::json::words::BRIDGE;
 use swarm_proto::v1::mount_notation::Form;
-use swarm_proto::v1::{ContainerNetwork, CreateContainerRequest, MountNotation, Notation};
+use swarm_proto::v1::{ContainerNetwork, ContainerSettings, MountNotation, Notation};
 use swarm_types::cdi::DeviceRequest;
 use swarm_types::defaults::STOP_GRACE_PERIOD;
 use swarm_types::spec::Driver;
@@ -24,7 +24,7 @@ pub(super) fn request(
     it: &ContainerOptions,
     attach: Attach,
     (image, command): (&str, &[String]),
-) -> anyhow::Result<CreateContainerRequest> {
+) -> anyhow::Result<ContainerSettings> {
     let mut notation = it.notation(attach);
     let container = ContainerSpec {
         image: image.to_owned(),
@@ -53,7 +53,7 @@ pub(super) fn request(
     let bindings = || it.publish.iter().flat_map(|ports| &ports.0);
     let ranges = bindings().filter(|it| it.last > it.port.published);
     let (restart, most_restarts) = it.restart.unwrap_or_default();
-    Ok(CreateContainerRequest {
+    Ok(ContainerSettings {
         name: it.name.trim_start_matches('/').to_owned(),
         spec: Some((&spec).into()),
         ports: bindings().map(|it| (&it.port).into()).collect(),
@@ -69,7 +69,7 @@ pub(super) fn request(
         networks,
         volumes: it.volume.iter().filter(|it| !it.contains(':')).cloned().collect(),
         notation: Some(notation),
-        ..CreateContainerRequest::default()
+        ..ContainerSettings::default()
     })
 }
 
