@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 use syn::{Item, ItemTrait, ReturnType, TraitItem, parse_quote};
 
 const FILES: [&str; 11] = [
@@ -71,6 +72,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut specs = protox::Compiler::new(["../../proto"])?;
     specs.include_imports(true).open_file("resources.proto")?;
     std::fs::write(out.join("specs.binpb"), specs.encode_file_descriptor_set())?;
+    std::fs::write(out.join("schema.txt"), schema(&files))?;
     let mut build =
         tonic_prost_build::configure().btree_map(".").skip_debug([".swarm.v1.Sensitive"]);
     for part in BOXED {
@@ -82,6 +84,45 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     build.compile_fds(files)?;
     use_native_async(&out.join("swarm.v1.rs"))
+}
+
+/// All messages and enums in the form of `/proto/levels`. A call is a message whose field 1 is its request.
+fn schema(files: &FileDescriptorSet) -> String {
+    let mut lines = Vec::new();
+    for file in &files.file {
+        define("", &file.message_type, &file.enum_type, &mut lines);
+        for service in &file.service {
+            lines.extend(service.method.iter().map(|it| {
+                format!("/swarm.v1.{}/{}{}", service.name(), it.name(), member(1, it.input_type()))
+            }));
+        }
+    }
+    lines.join("\n")
+}
+
+fn define(
+    prefix: &str,
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    lines: &mut Vec<String>,
+) {
+    for it in enums {
+        let values: String = it.value.iter().map(|value| member(value.number(), "")).collect();
+        lines.push(format!("{prefix}{}{values}", it.name()));
+    }
+    for it in messages {
+        let fields: String =
+            it.field.iter().map(|it| member(it.number(), it.type_name())).collect();
+        lines.push(format!("{prefix}{}{fields}", it.name()));
+        define(&format!("{prefix}{}.", it.name()), &it.nested_type, &it.enum_type, lines);
+    }
+}
+
+fn member(number: i32, type_name: &str) -> String {
+    match type_name.strip_prefix(".swarm.v1.") {
+        Some(inner) => format!(" {number}={inner}"),
+        None => format!(" {number}"),
+    }
 }
 
 /// Rewrites the server traits in a generated file, so that they are implemented without

@@ -75,6 +75,7 @@ pub(crate) fn describe(
         nano_cpus: nano_cpus(),
         memory_bytes: memory_bytes(),
         engine_version: identity.engine_version.clone(),
+        level: swarm_types::known_level(),
         engine_labels: identity.labels.clone(),
         plugins: plugins(identity),
         tls,

@@ -6,6 +6,7 @@ use swarm_proto::v1::attachments_client::AttachmentsClient;
 use swarm_types::spec::service::PortConfig;
 
 use crate::retry::call;
+use crate::transport::Transport;
 use crate::{Client, ClientError};
 
 /// A container that should join a network.
@@ -77,7 +78,7 @@ impl From<v1::Attachment> for Attachment {
 }
 
 impl Client {
-    fn attachment_service(&self) -> AttachmentsClient<tonic::transport::Channel> {
+    fn attachment_service(&self) -> AttachmentsClient<Transport> {
         AttachmentsClient::new(self.channel.clone())
     }
 

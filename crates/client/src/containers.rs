@@ -7,9 +7,9 @@ use swarm_proto::{DecodeError, field, v1};
 use swarm_types::{Task, TaskId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
+use crate::transport::Transport;
 use crate::{CALL_DEADLINE, Client, ClientError, LocalTask, MAX_ANSWER, TerminalSize};
 
 /// Messages to a container that wait for the daemon.
@@ -104,7 +104,7 @@ impl ContainerEnd {
 pub type Written = (Vec<u8>, bool);
 
 impl Client {
-    fn container_service(&self) -> ContainersClient<Channel> {
+    fn container_service(&self) -> ContainersClient<Transport> {
         ContainersClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 

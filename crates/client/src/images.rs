@@ -97,7 +97,7 @@ pub struct RemovedImage {
 }
 
 impl Client {
-    pub(crate) fn image_store(&self) -> ImagesClient<tonic::transport::Channel> {
+    pub(crate) fn image_store(&self) -> ImagesClient<Transport> {
         ImagesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 

@@ -145,7 +145,7 @@ pub struct Answer<T> {
 /// A connection to a cluster. It is opened at the first call, and again after it broke.
 #[derive(Clone, Debug)]
 pub struct Client {
-    channel: Channel,
+    channel: Transport,
     /// For the calls with tars, and for the short reads of each Docker command.
     direct: Transport,
     /// Name of the server in errors.
@@ -185,7 +185,7 @@ impl Client {
             .connect_with_connector_lazy(connector);
         Self {
             direct: Transport::Connection(channel.clone()),
-            channel,
+            channel: Transport::Connection(channel),
             target,
             allow_port_conflict: false,
             command: None,
@@ -207,7 +207,7 @@ impl Client {
         let target = format!("the manager at {address}");
         Self {
             direct: Transport::Connection(channel.clone()),
-            channel,
+            channel: Transport::Connection(channel),
             target,
             allow_port_conflict: false,
             command: None,
@@ -237,7 +237,7 @@ impl Client {
         Self { command, ..self.clone() }
     }
 
-    fn control(&self) -> ControlClient<Channel> {
+    fn control(&self) -> ControlClient<Transport> {
         ControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 }

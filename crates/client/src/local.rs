@@ -14,6 +14,7 @@ use swarm_types::{ClusterId, NodeId, Sensitive};
 
 use crate::retry::call;
 use crate::services::request_id;
+use crate::transport::Transport;
 use crate::{Client, ClientError, MAX_ANSWER};
 
 /// How long creating a cluster may take. The daemon gives up earlier.
@@ -197,7 +198,7 @@ pub struct NewCluster {
 }
 
 impl Client {
-    pub(crate) fn local(&self) -> NodeLocalClient<tonic::transport::Channel> {
+    pub(crate) fn local(&self) -> NodeLocalClient<Transport> {
         NodeLocalClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 

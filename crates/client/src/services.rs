@@ -93,11 +93,25 @@ impl Client {
         &'a self,
         spec: &'a ServiceSpec,
     ) -> BoxFuture<'a, Result<Changed, ClientError>> {
+        self.create_service_like(spec, None)
+    }
+
+    /// As [`Self::create_service`], for a spec whose task is a copy from the service `like`.
+    ///
+    /// # Errors
+    ///
+    /// Also [`ClientError::Refused`] if that service has settings that this version does not know.
+    pub fn create_service_like<'a>(
+        &'a self,
+        spec: &'a ServiceSpec,
+        like: Option<ServiceId>,
+    ) -> BoxFuture<'a, Result<Changed, ClientError>> {
         Box::pin(async move {
             let request = v1::CreateServiceRequest {
                 request_id: request_id(),
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                like: like.map(field::put_id),
             };
             let answer = call!(self.control().create_service(request))?;
             self.changed(None, (answer.service, answer.warnings, answer.cursor))

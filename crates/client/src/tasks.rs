@@ -10,10 +10,10 @@ use swarm_types::{TaskId, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use tonic::transport::Channel;
 
 use crate::retry::call;
 use crate::services::request_id;
+use crate::transport::Transport;
 use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// Maximum number of messages to a command that wait for the daemon.
@@ -171,7 +171,7 @@ pub struct StatsStream {
 }
 
 impl Client {
-    pub(crate) fn task_service(&self) -> TasksClient<Channel> {
+    pub(crate) fn task_service(&self) -> TasksClient<Transport> {
         TasksClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 

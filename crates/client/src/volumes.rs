@@ -12,6 +12,7 @@ use swarm_types::{NodeId, Timestamp};
 use tonic::Code;
 
 use crate::retry::call;
+use crate::transport::Transport;
 use crate::{Client, ClientError};
 
 /// How long a list of a node's volumes may take. The managers give up earlier.
@@ -75,7 +76,7 @@ impl From<v1::LocalVolume> for LocalVolume {
 }
 
 impl Client {
-    fn volume_store(&self) -> VolumesClient<tonic::transport::Channel> {
+    fn volume_store(&self) -> VolumesClient<Transport> {
         VolumesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 

@@ -27,11 +27,13 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::service::LayerExt;
 use tonic::service::interceptor::InterceptedService;
 use tonic::service::{Interceptor, Routes};
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
+use tower::util::MapRequestLayer;
 use tower::util::MapResponseLayer;
 
 use crate::access::{self, Access};
@@ -200,8 +202,10 @@ fn routes(core: &Arc<Core>, credentials: &Credentials) -> Routes {
     let ca = CaServer::new(Ca::new(core.clone()));
     let relay = RelayServer::new(Relay::new(core.clone()));
     let relay = relay.max_decoding_message_size(MAX_PIECE);
+    let control = MapRequestLayer::new(swarm_proto::version::strict);
+    let control = control.named_layer(control_server(core, Access::Certificate));
     Routes::new(ca.max_decoding_message_size(MAX_CSR))
-        .add_service(InterceptedService::new(control_server(core, Access::Certificate), users))
+        .add_service(InterceptedService::new(control, users))
         .add_service(InterceptedService::new(
             dispatcher.max_decoding_message_size(MAX_REPORT),
             nodes.clone(),

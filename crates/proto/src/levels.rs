@@ -1,18 +1,22 @@
-//! Keeps replicated messages readable by older managers during a rolling upgrade.
+//! Says which parts of a replicated message an older manager, node or client does not know.
 //!
 //! A manager stops at an unknown change or field, so the leader writes only what the oldest manager
 //! supports. The cluster's level is that schema version. `/proto/levels` lists the field numbers of
 //! each level; the file for [`LEVEL`] is added at its first release.
 
-use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use prost::Message;
-use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
-};
-use swarm_types::{Change, Group, LEVEL, known_level};
+use swarm_types::spec::cluster::ClusterSpec;
+use swarm_types::spec::network::NetworkSpec;
+use swarm_types::spec::node::NodeSpec;
+use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Change, Group, LEVEL, Template, User, known_level};
 
+use crate::canonical::Bytes;
+use crate::schema::Schema;
 use crate::v1;
 
 /// The levels before the present one, from 1.
@@ -21,8 +25,46 @@ const OLDER: [&str; LEVEL as usize - 1] = [include_str!("../../../proto/levels/1
 static SCHEMAS: LazyLock<Vec<Schema>> =
     LazyLock::new(|| OLDER.into_iter().map(Schema::parse).collect());
 
-/// The fields of each message by number, with the message in the field; empty for other types.
-struct Schema(HashMap<&'static str, HashMap<u32, &'static str>>);
+/// A value whose fields `/proto/levels` lists.
+pub trait Leveled {
+    /// The name of its message.
+    const MESSAGE: &str;
+    /// The encoded message.
+    fn encoded(&self) -> Bytes;
+}
+
+macro_rules! leveled {
+    ($($kind:ident)*) => {$(
+        impl Leveled for $kind {
+            const MESSAGE: &str = stringify!($kind);
+            fn encoded(&self) -> Bytes {
+                v1::$kind::from(self).encode_to_vec().into()
+            }
+        }
+    )*};
+}
+
+leveled!(ClusterSpec ConfigSpec NetworkSpec NodeSpec SecretSpec ServiceSpec TaskSpec Template User);
+
+/// The lowest level that knows all fields and enum values that are set in `value`.
+#[must_use]
+pub fn level_of<T: Leveled>(value: &T) -> u32 {
+    let bytes = value.encoded();
+    let knows = |schema: &Schema| schema.first_unknown(T::MESSAGE, &bytes).is_none();
+    (1..LEVEL).find(|level| older(*level).is_some_and(knows)).unwrap_or(LEVEL)
+}
+
+/// Names a part of `old` that `level` does not know, and that `new` lacks or has with another value.
+#[must_use]
+pub fn erased<T: Leveled>(level: u32, old: &T, new: &T) -> Option<String> {
+    let schema = older(level)?;
+    let (old, new) = (old.encoded(), new.encoded());
+    let [mut old, mut new] = [&old, &new].map(|it| schema.all_unknown(T::MESSAGE, it));
+    old.sort_unstable();
+    new.sort_unstable();
+    let mut new = new.into_iter();
+    old.into_iter().find(|part| !new.any(|it| it == *part)).map(|part| part.to_string())
+}
 
 /// A group as managers of that level read it.
 ///
@@ -33,8 +75,8 @@ pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
     let Some(schema) = older(level) else { return Some(group) };
     let (mut changes, mut is_same) = (Vec::with_capacity(group.changes.len()), true);
     for change in &group.changes {
-        let (bytes, mut known) = (v1::Change::from(change).encode_to_vec(), Vec::new());
-        if schema.reduce("Change", &bytes, &mut known)? {
+        let bytes = v1::Change::from(change).encode_to_vec();
+        if schema.first_unknown("Change", &bytes).is_none() {
             changes.push(change.clone());
             continue;
         }
@@ -45,6 +87,7 @@ pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
         if !is_report(change) {
             return None;
         }
+        let known = schema.reduce("Change", &bytes)?;
         changes.push(v1::Change::decode(known.as_slice()).ok()?.try_into().ok()?);
     }
     if is_same {
@@ -61,60 +104,12 @@ const fn is_report(change: &Change) -> bool {
 /// Whether this process knows all fields of an encoded message. The generated code checks this for
 /// the present version. This function is for a process that simulates an older version.
 pub(crate) fn is_known(message: &str, bytes: &[u8]) -> bool {
-    older(known_level())
-        .is_none_or(|schema| schema.reduce(message, bytes, &mut Vec::new()) == Some(true))
+    older(known_level()).is_none_or(|schema| schema.first_unknown(message, bytes).is_none())
 }
 
 /// `None` for the present level.
 fn older(level: u32) -> Option<&'static Schema> {
     SCHEMAS.get(usize::try_from(level).ok()?.checked_sub(1)?)
-}
-
-impl Schema {
-    fn parse(text: &'static str) -> Self {
-        let messages = text.lines().filter_map(|line| {
-            let mut words = line.split(' ');
-            let message = words.next()?;
-            let fields: HashMap<u32, &str> = words
-                .filter_map(|word| {
-                    let (number, inner) = word.split_once('=').unwrap_or((word, ""));
-                    Some((number.parse().ok()?, inner))
-                })
-                .collect();
-            Some((message, fields))
-        });
-        Self(messages.collect())
-    }
-
-    /// Appends the part of an encoded message that this level knows. Returns whether that is all of it,
-    /// and `None` for bytes that are no message.
-    fn reduce(&self, message: &str, mut bytes: &[u8], known: &mut Vec<u8>) -> Option<bool> {
-        let (fields, mut is_all) = (self.0.get(message), true);
-        while !bytes.is_empty() {
-            let field = bytes;
-            let (number, form) = decode_key(&mut bytes).ok()?;
-            match fields.and_then(|fields| fields.get(&number)) {
-                Some(inner) if !inner.is_empty() && form == WireType::LengthDelimited => {
-                    let len = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
-                    let (part, rest) = bytes.split_at_checked(len)?;
-                    let mut reduced = Vec::with_capacity(len);
-                    is_all &= self.reduce(inner, part, &mut reduced)?;
-                    encode_key(number, form, known);
-                    encode_varint(reduced.len() as u64, known);
-                    known.extend(reduced);
-                    bytes = rest;
-                }
-                found => {
-                    skip_field(form, number, &mut bytes, DecodeContext::default()).ok()?;
-                    match found {
-                        Some(_) => known.extend(field.get(..field.len() - bytes.len())?),
-                        None => is_all = false,
-                    }
-                }
-            }
-        }
-        Some(is_all)
-    }
 }
 
 #[cfg(test)]
@@ -151,6 +146,22 @@ mod tests {
         assert_eq!(group_at(opened(new.clone()), 1), Some(opened(old.clone())));
         assert_eq!(group_at(opened(new.clone()), LEVEL), Some(opened(new)));
         assert_eq!(group_at(opened(old.clone()), 1), Some(opened(old)));
+    }
+
+    #[test]
+    fn newer_field_raises_the_level_and_counts_as_erased_unless_it_is_equal() {
+        let [unset, one, two] = [0, 1, 2].map(|seconds| {
+            let mut spec = ClusterSpec::default();
+            spec.raft.election_timeout = std::time::Duration::from_secs(seconds);
+            spec
+        });
+        let edited = ClusterSpec { autolock: true, ..one.clone() };
+
+        assert_eq!([&unset, &one].map(level_of), [1, 2]);
+        assert_eq!(erased(1, &one, &unset).as_deref(), Some("field 6 of RaftConfig"));
+        assert!(erased(1, &one, &two).is_some());
+        assert_eq!(erased(1, &one, &edited), None);
+        assert_eq!(erased(2, &one, &unset), None);
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! - [`canonical`]: the input of the state hash.
 //! - [`field`]: single fields of requests.
 //! - [`levels`]: the fields that older versions know.
+//! - [`version`]: the version in each call, and the refusal of unknown fields.
 //!
 //! Whether a value makes sense is checked in `swarm-types` and `swarm-state`.
 
@@ -21,8 +22,10 @@ pub mod field;
 pub mod levels;
 pub mod records;
 mod refusal_code;
+mod schema;
 mod sensitive;
 pub mod shared;
+pub mod version;
 
 pub use error::{DecodeError, Why};
 pub use refusal_code::RefusalCode;

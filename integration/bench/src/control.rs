@@ -66,7 +66,7 @@ impl Control {
 
 fn request(id: &RequestId) -> v1::CreateServiceRequest {
     let spec = Some(v1::ServiceSpec::from(&spec(id)));
-    v1::CreateServiceRequest { request_id: id.as_str().into(), spec, allow_port_conflict: false }
+    v1::CreateServiceRequest { request_id: id.as_str().into(), spec, ..Default::default() }
 }
 
 /// Bytes of what [`Control::create`] sends.

@@ -98,7 +98,7 @@ impl Manager {
         let request = v1::CreateServiceRequest {
             request_id: field::put_id(request),
             spec: Some((&spec(name, mark)).into()),
-            allow_port_conflict: false,
+            ..Default::default()
         };
         let mut control = self.control.clone();
         let answer = write(within, control.create_service(request)).await;

@@ -476,6 +476,7 @@ pub(crate) fn serve(local: &LocalNode, connections: mpsc::Receiver<DuplexStream>
         // A command that does not take its input must not hold up other calls.
         .initial_stream_window_size(CALL_WINDOW)
         .initial_connection_window_size(CALL_WINDOW * MAX_CALLS)
+        .layer(tower::util::MapRequestLayer::new(swarm_proto::version::strict))
         .add_service(tasks_server::TasksServer::new(tasks))
         .serve_with_incoming(connections);
     let stopping = local.stopping.clone();

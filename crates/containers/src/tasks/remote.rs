@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_proto::version::Version;
 use swarm_proto::{field, v1};
 use swarm_raft::{Raft, WatchError};
 use swarm_types::object::node::NodeState;
@@ -117,6 +118,7 @@ impl Remote {
         let node = MetadataValue::try_from(self.node.as_str());
         let node = node.map_err(|error| Status::internal(error.to_string()))?;
         request.metadata_mut().insert(swarm_manager::FOR_NODE, node);
+        Version::own().write(request.metadata_mut().as_mut());
         Ok(request)
     }
 

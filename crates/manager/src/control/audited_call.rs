@@ -5,9 +5,11 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use swarm_proto::field;
+use swarm_proto::version::Version;
 use swarm_types::{FreshId, IdSource, Origin, RequestId};
 use tonic::{Request, Response, Status};
 
+use super::older_client::CLIENT;
 use super::{Control, invalid, object_id};
 use crate::audit::Audit;
 use crate::origin;
@@ -20,6 +22,7 @@ pub(super) struct AuditedCall<R, O> {
     audit: Audit,
     /// An error if the access check failed.
     origin: Result<Origin, Status>,
+    client: Version,
     target: RequestTarget<O>,
     request: R,
 }
@@ -37,11 +40,17 @@ impl Control {
         let audit = Audit::new(call, &caller, &target.0, &target.1);
         let origin =
             caller.map(|it| origin::of(it, &request, &self.core.raft.snapshot(), self.core.node));
-        AuditedCall { audit, origin, target, request: request.into_inner() }
+        let client = Version::of(request.metadata().as_ref());
+        AuditedCall { audit, origin, client, target, request: request.into_inner() }
     }
 }
 
 impl<R: Send, O: Send> AuditedCall<R, O> {
+    /// For a call that writes specs from the state. The version of its client cannot change them.
+    pub(super) fn with_stored_specs(self) -> Self {
+        Self { client: Version::own(), ..self }
+    }
+
     /// Makes the change unless caller or target were refused, and logs the outcome.
     pub(super) async fn run<T, F>(
         self,
@@ -50,10 +59,11 @@ impl<R: Send, O: Send> AuditedCall<R, O> {
     where
         F: Future<Output = Result<T, Status>> + Send,
     {
-        let Self { audit, origin, target: (id, object), request } = self;
+        let Self { audit, origin, client, target: (id, object), request } = self;
         let done = async move {
             let (origin, id, object) = (origin?, id?, object?);
-            origin::within(origin, async move { change(id, object, request).await }).await
+            let change = CLIENT.scope(client, async move { change(id, object, request).await });
+            origin::within(origin, change).await
         };
         audit.end(done).await
     }

@@ -15,6 +15,7 @@ mod history;
 mod moves;
 mod network;
 mod node;
+mod older_client;
 pub(crate) mod page_session;
 mod payload;
 mod problem;
@@ -111,6 +112,7 @@ impl Control {
             Ok(group) => group,
             Err(refusal) => return Ok(Err(ProposeError::Refused(refusal))),
         };
+        self.keeps_newer_fields(&group).await?;
         group.changes.splice(..0, origin::change(&self.principal));
         let group = Arc::new(group);
         let deadline = Instant::now() + PROPOSE_DEADLINE;

@@ -17,7 +17,11 @@ impl v1::control_server::Control for Control {
         request: Request<v1::CreateServiceRequest>,
     ) -> Answer<v1::CreateServiceResponse> {
         let call = self.audit("CreateService", request, |it| created::<ServiceId>(&it.request_id));
-        call.run(|id, _, request| self.create(id, request)).await
+        call.run(|id, _, request| async move {
+            self.copies_all_fields(request.like.as_deref()).await?;
+            self.create(id, request).await
+        })
+        .await
     }
 
     async fn update_service(
@@ -33,6 +37,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RollbackServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
         let call = self.audit("RollbackService", request, |it| by_id(&it.request_id, &it.id));
+        let call = call.with_stored_specs();
         call.run(|id, service, request| self.roll_back(id, service, request)).await
     }
 
@@ -53,7 +58,7 @@ impl v1::control_server::Control for Control {
         let name =
             if request.get_ref().dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
         let call = self.audit(name, request, |it| named(&it.request_id, it.stack.clone()));
-        call.run(|id, _, request| self.roll_back_stack(id, request)).await
+        call.with_stored_specs().run(|id, _, request| self.roll_back_stack(id, request)).await
     }
 
     async fn list_deployments(

@@ -168,6 +168,8 @@ impl Gate {
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
         let call = swarm_access::call(request.uri().path());
+        // First, because the filters encode the message again.
+        let request = swarm_proto::version::strict(request);
         let request = self.admit(&caller, call, request).await?;
         let mut request = self.api.daemon.options.containers.admit(request).await?;
         request.extensions_mut().insert(caller.clone());

@@ -137,6 +137,12 @@ fn lacks(
             )
         }
         Filter::Encryption => format!("the kernel cannot encrypt networks: {ENCRYPTION_REMEDY}"),
+        Filter::Version => format!(
+            "version {} (level {}) would ignore a setting of level {}: upgrade the node",
+            node.description.engine_version,
+            node.description.level,
+            task.level()
+        ),
     }
 }
 

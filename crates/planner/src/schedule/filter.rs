@@ -33,10 +33,12 @@ pub enum Filter {
     MaxReplicas,
     /// The node's kernel supports encryption, if a network of the task is encrypted.
     Encryption,
+    /// The node's version knows all settings of the task.
+    Version,
 }
 
 impl Filter {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Volume,
         Self::Ready,
         Self::Resources,
@@ -46,6 +48,7 @@ impl Filter {
         Self::HostPort,
         Self::MaxReplicas,
         Self::Encryption,
+        Self::Version,
     ];
 
     /// Name of the filter in `swarm explain`.
@@ -61,6 +64,7 @@ impl Filter {
             Self::HostPort => "host-port",
             Self::MaxReplicas => "max-replicas",
             Self::Encryption => "encryption",
+            Self::Version => "version",
         }
     }
 
@@ -81,6 +85,7 @@ impl Filter {
                 max == 0 || info.of_service(task.template.service) < max
             }
             Self::Encryption => !task.encrypted || node.description.host.encrypts,
+            Self::Version => task.is_known_to(node),
         }
     }
 
@@ -97,6 +102,7 @@ impl Filter {
             Self::HostPort => format!("host-mode port already in use on {nodes_text}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
             Self::Encryption => format!("the kernel cannot encrypt networks on {nodes_text}"),
+            Self::Version => format!("the version of Swarm is too old on {nodes_text}"),
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Requirements of a task. They are read from its template once for all nodes.
 
+use std::cell::OnceCell;
+
+use swarm_proto::levels::level_of;
 use swarm_state::Snapshot;
-use swarm_types::Template;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::PublishMode;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
+use swarm_types::{LEVEL, Network, Node, ObjectId, Template};
 
 use super::constraint::Constraints;
 use super::node_info::{Port, host_ports};
@@ -27,6 +30,9 @@ pub(super) struct Requirements<'a> {
     pub(super) encrypted: bool,
     /// Its tracked volumes.
     pub(super) volumes: &'a TaskVolumes,
+    view: &'a Snapshot,
+    /// Only an older node needs it, and it costs an encoding of the template.
+    level: OnceCell<u32>,
 }
 
 /// A required plug-in, in the form that nodes report.
@@ -46,26 +52,46 @@ impl<'a> Requirements<'a> {
             constraints: Constraints::read(&template.spec.placement.constraints),
             ports: host_ports(&template.endpoint.ports).collect(),
             plugins: plugins(&template.spec, view),
-            encrypted: is_encrypted(template, view),
+            encrypted: networks(template, view).any(|network| network.spec.is_encrypted()),
             volumes: &NO_VOLUMES,
+            view,
+            level: OnceCell::new(),
         }
     }
 
     pub(super) fn with_volumes(self, volumes: &'a TaskVolumes) -> Self {
         Self { volumes, ..self }
     }
+
+    /// Whether the node's version knows all settings of the task.
+    pub(super) fn is_known_to(&self, node: &Node) -> bool {
+        let level = node.description.level;
+        !(1..LEVEL).contains(&level) || self.level() <= level
+    }
+
+    /// The lowest level that knows the template, and its networks, secrets and configs.
+    pub(super) fn level(&self) -> u32 {
+        *self.level.get_or_init(|| {
+            let networks = networks(self.template, self.view).map(|it| level_of(&it.spec));
+            let payloads = self.template.spec.payloads().filter_map(|id| match id {
+                ObjectId::Secret(id) => Some(level_of(&self.view.secret(&id)?.spec)),
+                ObjectId::Config(id) => Some(level_of(&self.view.config(&id)?.spec)),
+                _ => None,
+            });
+            networks.chain(payloads).fold(level_of(self.template), u32::max)
+        })
+    }
 }
 
-fn is_encrypted(template: &Template, view: &Snapshot) -> bool {
-    let mut own = template.spec.networks.iter().filter_map(|network| match &network.target {
+/// All networks of the cluster that the task joins.
+fn networks<'a>(template: &'a Template, view: &'a Snapshot) -> impl Iterator<Item = &'a Network> {
+    let own = template.spec.networks.iter().filter_map(|network| match &network.target {
         NetworkTarget::Network(id) => view.network(id),
         NetworkTarget::Host | NetworkTarget::None => None,
     });
     let is_published = template.endpoint.ports.iter().any(|it| it.mode == PublishMode::Ingress);
     let proxy = view.proxy_network().filter(|_| template.is_routed());
-    own.any(|network| network.spec.is_encrypted())
-        || proxy.is_some_and(|network| network.spec.is_encrypted())
-        || is_published && view.ingress().is_some_and(|network| network.spec.is_encrypted())
+    own.chain(proxy).chain(view.ingress().filter(|_| is_published)).map(AsRef::as_ref)
 }
 
 fn plugins<'a>(spec: &'a TaskSpec, view: &'a Snapshot) -> Vec<Needs<'a>> {

@@ -367,3 +367,22 @@ fn a_node_that_returns_during_an_update_runs_one_task_at_a_time() {
 
     assert_eq!(world.wanted(db).len(), 1);
 }
+
+#[test]
+fn task_with_a_newer_field_waits_for_a_node_that_knows_it() {
+    let mut world = World::new(0);
+    let older = world.node_of(&[], |it| it.level = 1);
+    let plain = world.service_of(1, |_| ());
+    let newer = world.service_of(2, |spec| spec.task.restart.replace_lost = true);
+    world.settle();
+
+    assert_eq!((world.count_on(plain, older), world.count_on(newer, older)), (1, 0));
+    let waiting = world.wanted_in(newer, 1);
+    assert_eq!(waiting.status.err, "no suitable node (the version of Swarm is too old on 1 node)");
+    let verdicts = swarm_planner::explain(&world.view(), &waiting, world.now);
+    assert!(verdicts[0].detail.contains("(level 1) would ignore a setting of level 2"));
+
+    let upgraded = world.node_of(&[], |it| it.level = 2);
+    world.settle();
+    assert_eq!(world.count_on(newer, upgraded), 2);
+}

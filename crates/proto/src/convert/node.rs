@@ -42,6 +42,7 @@ mirror!(NodeDescription {
     generic: list,
     devices: list,
     engine_version: same,
+    level: same,
     engine_labels: same,
     plugins: list,
     tls: need,

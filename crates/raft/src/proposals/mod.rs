@@ -13,6 +13,7 @@ use swarm_disk::FreeSpace;
 use swarm_proto::levels::group_at;
 use swarm_proto::v1;
 use swarm_proto::v1::propose_result::Outcome;
+use swarm_proto::version::Version;
 use swarm_state::Accepted;
 use swarm_types::{Group, Refusal};
 use tokio::sync::oneshot;
@@ -155,11 +156,21 @@ impl Raft {
     /// The group as all members can read it. Refuses a group that an older member would not
     /// understand: the member would stop.
     fn at_cluster_level(&self, group: Arc<Group>) -> Result<Arc<Group>, ProposeError> {
-        let level = self.0.publisher.snapshot().level().max(group.cluster_level());
+        let snapshot = self.0.publisher.snapshot();
+        let level = snapshot.level().max(group.cluster_level());
         group_at(group, level).ok_or_else(|| {
-            let text = "some managers have an older version, which does not know a part of this \
-                        change: upgrade all managers first; `swarm node ls` shows their versions";
-            Refusal::Invalid(text.to_owned()).into()
+            let managers = snapshot.nodes().filter(|it| it.is_manager()).map(|it| &it.description);
+            let oldest = managers.min_by_key(|it| it.level).filter(|it| it.level <= level);
+            let oldest =
+                oldest.map(|it| format!(", and {} has version {}", it.hostname, it.engine_version));
+            Refusal::Invalid(format!(
+                "some managers have an older version, which does not know a part of this change: \
+                 this manager has {}, the cluster has level {level}{}; upgrade all managers first; \
+                 `swarm node ls` shows their versions",
+                Version::own(),
+                oldest.unwrap_or_default()
+            ))
+            .into()
         })
     }
 

@@ -30,6 +30,8 @@ pub struct NodeDescription {
     pub devices: Vec<CdiDevice>,
     /// Version of the daemon.
     pub engine_version: String,
+    /// The highest [level](crate::LEVEL) that the daemon knows; 0 before its first session.
+    pub level: u32,
     /// Labels set on the machine.
     pub engine_labels: BTreeMap<String, String>,
     /// Plug-ins as (type, name), such as `("Network", "overlay")`.

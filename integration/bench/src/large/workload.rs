@@ -76,7 +76,7 @@ pub(super) async fn create(
     let request = v1::CreateServiceRequest {
         request_id: request_id(control),
         spec: Some((&spec).into()),
-        allow_port_conflict: false,
+        ..Default::default()
     };
     let created = control.client.create_service(request).await?.into_inner();
     Ok(field::part(created.service, "service")?)

@@ -61,7 +61,7 @@ fields! {
     }
     NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, generic, devices, engine_version, engine_labels,
-        plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port
+        plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port, level
     }
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,

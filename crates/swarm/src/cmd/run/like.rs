@@ -48,7 +48,8 @@ pub(super) async fn run(
         Err(why) => out.warn(format_args!("the nodes get no login for the registry: {why:#}")),
     }
     let mut signals = Signals::to_forward()?;
-    let created = client.create_service(&spec).await.context("create the job")?.service.id;
+    let created = client.create_service_like(&spec, Some(found.id)).await;
+    let created = created.context("create the job")?.service.id;
     let ready = tokio::select! {
         ready = ready(created, client, out) => ready,
         number = signals.next() => {
