@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_types::object::task::{TaskStatus, Template};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::{IdSource, Meta, Service, Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, IdSource, Meta, Service, Task, TaskState};
 
 pub(crate) fn service(replicas: u64) -> Service {
     Service::new(
@@ -32,7 +32,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         desired_reason: None,
         status: TaskStatus { state, ..TaskStatus::default() },
         replaces: None,
-        start_after: Timestamp::default(),
+        start_after: ClusterTime::default(),
         networks: Vec::new(),
         generic: Vec::new(),
         job_iteration: None,
@@ -40,7 +40,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         is_move: false,
         primary: None,
         earlier_starts: Vec::new(),
-        ran_at: Timestamp::default(),
+        ran_at: ClusterTime::default(),
         volumes: Vec::new(),
     }
 }

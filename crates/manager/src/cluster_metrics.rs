@@ -11,7 +11,7 @@ use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, Severity};
-use swarm_types::{Node, Service, Timestamp};
+use swarm_types::{ClusterTime, Node, Service, Timestamp};
 
 use crate::Core;
 use crate::control::task_counts::TaskCounts;
@@ -72,7 +72,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(services(&snapshot));
         families.push(deployments(&snapshot));
         let (now, ahead) = core.raft.now_and_ahead();
-        families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.before(ahead)));
+        families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.wall(ahead)));
         families.push(gauge(
             "swarm_cluster_clock_ahead_seconds",
             "How far the clock of the cluster is ahead of this manager's wall clock.",
@@ -112,7 +112,7 @@ fn tasks(snapshot: &Snapshot) -> MetricFamily {
 }
 
 /// `None` without a backup repository.
-fn cluster_backup(snapshot: &Snapshot, now: Timestamp) -> Option<MetricFamily> {
+fn cluster_backup(snapshot: &Snapshot, now: ClusterTime) -> Option<MetricFamily> {
     let backup = crate::leader::cluster_backup::schedule::view(snapshot, now)?;
     let seconds = number(backup.taken_at_ns.unsigned_abs() / 1_000_000_000);
     Some(gauge(

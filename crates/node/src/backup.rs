@@ -17,7 +17,7 @@ use swarm_state::{RestoreError, Snapshot, State};
 use swarm_types::object::job::JobStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::text::with_causes;
-use swarm_types::{Change, Cluster, Entry, Group, IdSource, LEVEL, Timestamp};
+use swarm_types::{Change, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
@@ -184,7 +184,7 @@ pub(crate) fn restored_cluster(
     let group = Arc::new(Group { request: ids.draw(), expect: Vec::new(), changes });
     let entry = Entry {
         level: LEVEL,
-        at: now,
+        at: ClusterTime::from_wall(now),
         groups: vec![group],
         check: None,
         clock_ahead: Default::default(),
@@ -234,7 +234,7 @@ mod tests {
         let mut state = State::new();
         let entry = Entry {
             level: LEVEL,
-            at: Timestamp::now(),
+            at: ClusterTime::from_wall(Timestamp::now()),
             clock_ahead: Default::default(),
             groups: vec![Arc::new(first.clone())],
             check: None,

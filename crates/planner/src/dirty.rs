@@ -9,8 +9,8 @@ use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{
-    Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId, TaskState,
-    Timestamp, VolumeId,
+    ClusterTime, Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId,
+    TaskState, VolumeId,
 };
 
 use crate::comparison::Comparison;
@@ -61,15 +61,15 @@ pub struct Dirty {
     // Services whose first tasks wait for another service. The key is the name of that service in
     // lower case.
     awaited: BTreeMap<String, BTreeSet<ServiceId>>,
-    wakes: BTreeMap<ServiceId, Timestamp>,
+    wakes: BTreeMap<ServiceId, ClusterTime>,
     // Volumes whose operation may go on or start.
     volumes: BTreeSet<VolumeId>,
     all_volumes: bool,
-    volume_wakes: BTreeMap<VolumeId, Timestamp>,
+    volume_wakes: BTreeMap<VolumeId, ClusterTime>,
     // A deployment may go on or end.
     deployments: bool,
     // When to plan the deployments without an event; `None` if none is active.
-    deployment_wake: Option<Timestamp>,
+    deployment_wake: Option<ClusterTime>,
     // Stacks with a new deployment, which may release their cancelled jobs.
     stacks: BTreeSet<String>,
     pub(crate) comparison: Comparison,
@@ -263,7 +263,7 @@ impl Dirty {
 
     /// True if there is work for a round: marked objects, or a delay that has ended.
     #[must_use]
-    pub fn is_due(&self, now: Timestamp) -> bool {
+    pub fn is_due(&self, now: ClusterTime) -> bool {
         self.all
             || self.capacity_changed
             || !self.services.is_empty()
@@ -363,7 +363,7 @@ impl Dirty {
     }
 
     /// Removes the marked objects and the services whose delay has ended, and returns them.
-    pub(crate) fn take(&mut self, view: &Snapshot, now: Timestamp) -> Work {
+    pub(crate) fn take(&mut self, view: &Snapshot, now: ClusterTime) -> Work {
         let mut work = Work {
             services: std::mem::take(&mut self.services),
             loose: std::mem::take(&mut self.loose),
@@ -443,7 +443,7 @@ impl Dirty {
 
     /// Stores the objects that did not fit into a plan, and the times at which services must be
     /// planned again.
-    pub(crate) fn keep(&mut self, rest: Work, wakes: BTreeMap<ServiceId, Timestamp>) {
+    pub(crate) fn keep(&mut self, rest: Work, wakes: BTreeMap<ServiceId, ClusterTime>) {
         self.services.extend(rest.services);
         self.loose = rest.loose;
         self.tasks.extend(rest.postponed);
@@ -464,17 +464,17 @@ impl Dirty {
     }
 
     /// Stores the times at which volumes must be planned again.
-    pub(crate) fn wake_volumes(&mut self, wakes: Vec<(VolumeId, Timestamp)>) {
+    pub(crate) fn wake_volumes(&mut self, wakes: Vec<(VolumeId, ClusterTime)>) {
         self.volume_wakes.extend(wakes);
     }
 
     /// Stores the time at which the deployments must be planned again; `None` if none is active.
-    pub(crate) fn wake_deployments(&mut self, at: Option<Timestamp>) {
+    pub(crate) fn wake_deployments(&mut self, at: Option<ClusterTime>) {
         self.deployment_wake = at;
     }
 
     /// The earliest time at which something must be planned again.
-    pub(crate) fn wake_at(&self) -> Option<Timestamp> {
+    pub(crate) fn wake_at(&self) -> Option<ClusterTime> {
         let wakes = self.wakes.values().chain(self.volume_wakes.values());
         wakes.copied().chain(self.comparison.due_at()).chain(self.deployment_wake).min()
     }

@@ -1,6 +1,6 @@
 //! Result of a round of planning.
 
-use swarm_types::{Group, ObjectId, Reason, Timestamp};
+use swarm_types::{ClusterTime, Group, ObjectId, Reason};
 
 /// Maximum number of changes in one plan, unless a single group has more. The limit keeps log
 /// entries short, so that requests of users need not wait long. The remaining changes are planned
@@ -14,7 +14,7 @@ pub struct Plan {
     /// only the outdated ones, which are then planned again.
     pub groups: Vec<Group>,
     /// When to plan again without any event; `None` if no delay is running.
-    pub wake_at: Option<Timestamp>,
+    pub wake_at: Option<ClusterTime>,
     /// The reason of each group, in the same order.
     pub why: Vec<Why>,
     /// Number of examined objects, as a measure of the plan's cost.

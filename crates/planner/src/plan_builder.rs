@@ -15,8 +15,8 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, Expect, Expected, FreshId, Group, IdSource, NewTemplate, Node, NodeId,
-    ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
+    AssignTask, Change, ClusterTime, Expect, Expected, FreshId, Group, IdSource, NewTemplate, Node,
+    NodeId, ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
     Template, Timestamp, VolumeId,
 };
 
@@ -49,7 +49,7 @@ pub(crate) struct PendingTask {
     /// The node of its predecessor, if that task is about to end.
     pub(crate) leaves: Option<NodeId>,
     /// When it started to wait.
-    pub(crate) since: Timestamp,
+    pub(crate) since: ClusterTime,
     /// The last explanation stored with the task.
     pub(crate) explanation: String,
     /// The group to which the scheduler adds its decision.
@@ -91,7 +91,7 @@ pub(crate) struct PlanBuilder<'a> {
     /// Snapshot that the plan is based on.
     pub(crate) view: &'a Snapshot,
     /// The time of the decisions.
-    pub(crate) now: Timestamp,
+    pub(crate) now: ClusterTime,
     /// How far `now` is ahead of the wall clock.
     pub(crate) clock_ahead: Duration,
     /// Number of objects that were examined.
@@ -102,7 +102,7 @@ pub(crate) struct PlanBuilder<'a> {
     waiting: Vec<PendingTask>,
     touched: BTreeSet<TaskId>,
     started: BTreeSet<TaskId>,
-    wakes: BTreeMap<ServiceId, Timestamp>,
+    wakes: BTreeMap<ServiceId, ClusterTime>,
     left: BTreeSet<TaskId>,
     evicted: BTreeSet<TaskId>,
     fills: BTreeMap<ServiceId, ScaleUpCursor>,
@@ -121,7 +121,7 @@ pub(crate) struct PlanBuilder<'a> {
 
 impl<'a> PlanBuilder<'a> {
     /// An empty plan.
-    pub(crate) fn new(view: &'a Snapshot, ids: &'a mut IdSource, now: Timestamp) -> Self {
+    pub(crate) fn new(view: &'a Snapshot, ids: &'a mut IdSource, now: ClusterTime) -> Self {
         Self {
             view,
             now,
@@ -268,12 +268,12 @@ impl<'a> PlanBuilder<'a> {
 
     /// The time of the wall clock, which schedules follow.
     pub(crate) fn wall(&self) -> Timestamp {
-        self.now.before(self.clock_ahead)
+        self.now.wall(self.clock_ahead)
     }
 
     /// The time of the cluster's clock when the wall clock shows `at`, or `now` if that has passed. The
     /// cluster's clock runs 10 % slower while it is ahead.
-    pub(crate) fn cluster_time(&self, at: Timestamp) -> Timestamp {
+    pub(crate) fn cluster_time(&self, at: Timestamp) -> ClusterTime {
         let rest = at.since(self.wall());
         self.now.after(rest - (rest / 10).min(self.clock_ahead))
     }
@@ -442,13 +442,13 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Requests that the service is planned again at `at`.
-    pub(crate) fn wake(&mut self, service: ServiceId, at: Timestamp) {
+    pub(crate) fn wake(&mut self, service: ServiceId, at: ClusterTime) {
         let wake = self.wakes.entry(service).or_insert(at);
         *wake = at.min(*wake);
     }
 
     /// The finished plan, and when each service must be planned again.
-    pub(crate) fn finish(self) -> (Plan, BTreeMap<ServiceId, Timestamp>) {
+    pub(crate) fn finish(self) -> (Plan, BTreeMap<ServiceId, ClusterTime>) {
         let wake_at = if self.cut { Some(self.now) } else { self.wakes.values().min().copied() };
         let Self { groups, why, examined, .. } = self;
         (Plan { groups, wake_at, why, examined }, self.wakes)
@@ -515,7 +515,7 @@ mod tests {
     fn requests_of_a_plan_differ_but_share_a_prefix() {
         let (view, mut ids) = (State::new().snapshot(), IdSource::seeded(1));
         let about = ObjectId::Task(ids.draw());
-        let mut builder = PlanBuilder::new(&view, &mut ids, Timestamp::default());
+        let mut builder = PlanBuilder::new(&view, &mut ids, ClusterTime::default());
         for _ in 0..100 {
             builder.decide(Reason::ScaledDown, about, Vec::new(), Vec::new());
         }
@@ -529,7 +529,7 @@ mod tests {
     fn oversized_group_gets_its_own_plan() {
         let (view, mut ids) = (State::new().snapshot(), IdSource::seeded(1));
         let task: TaskId = ids.draw();
-        let mut builder = PlanBuilder::new(&view, &mut ids, Timestamp::default());
+        let mut builder = PlanBuilder::new(&view, &mut ids, ClusterTime::default());
         let mut decide = |count| {
             let changes = vec![Change::RemoveTask(task); count];
             builder.decide(Reason::ScaledDown, ObjectId::Task(task), Vec::new(), changes)

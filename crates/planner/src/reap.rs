@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_types::object::node::NodeState;
-use swarm_types::{Change, NodeId, Reason, Task, TaskId, TaskState, Timestamp, defaults};
+use swarm_types::{Change, ClusterTime, NodeId, Reason, Task, TaskId, TaskState, defaults};
 
 use crate::ended::{drop_changes, end, is_over};
 use crate::orchestrate::{fenced_at, retained_by_update};
@@ -63,7 +63,7 @@ fn wake_to_orphan(builder: &mut PlanBuilder<'_>, task: &Task) {
 
 /// Ends a task whose node has been down for too long. Otherwise returns the time when that will be
 /// so. Every change of the node by a manager or user restarts this time.
-fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<Timestamp> {
+fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
     let node = task.node.filter(|_| task.may_run()).and_then(|node| builder.view.node(&node))?;
     if node.status.state != NodeState::Down {
         return None;

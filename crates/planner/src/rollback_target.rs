@@ -10,7 +10,7 @@ use std::sync::Arc;
 use swarm_state::Snapshot;
 use swarm_types::object::service::{PreviousSpec, UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Service, Task, Timestamp};
+use swarm_types::{Change, ClusterTime, Service, Task};
 
 /// The changes that set a new spec.
 #[must_use]
@@ -53,7 +53,7 @@ fn keeps_rollback_target(
         }
         // The update has not started, or it had no task to replace.
         None => {
-            let has_run = |task: &&Arc<Task>| task.ran_at != Timestamp::default();
+            let has_run = |task: &&Arc<Task>| task.ran_at != ClusterTime::default();
             let ran = view.tasks_of_service(&stored.id).filter(has_run);
             // Only the newest one counts, because an earlier release may have had the same spec.
             let newest = ran.max_by_key(|task| task.meta.spec_version);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::{IdSource, NodeId, ObjectId, ServiceId, Task, TaskId, Timestamp};
+use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, ServiceId, Task, TaskId};
 
 use crate::allocate::Allocated;
 use crate::dirty::Work;
@@ -20,7 +20,7 @@ use crate::{
 /// If a task needs a node, the cost grows with the whole cluster. A driver that follows the events
 /// should call [`round`] instead.
 #[must_use]
-pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: Timestamp) -> Plan {
+pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: ClusterTime) -> Plan {
     let mut dirty = Dirty::default();
     dirty.mark(scope);
     round(view, &mut dirty, ids, now)
@@ -33,7 +33,7 @@ pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: Timestamp) -
 /// batches to `dirty`, calls [`Dirty::retry`] for rejected groups, and repeats this until the plan
 /// is empty.
 #[must_use]
-pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Timestamp) -> Plan {
+pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: ClusterTime) -> Plan {
     let mut work = dirty.take(view, now);
     let mut builder = PlanBuilder::new(view, ids, now);
     builder.clock_ahead = dirty.clock_ahead;

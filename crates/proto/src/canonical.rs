@@ -8,7 +8,7 @@ use prost::Message;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::{
-    Object, PageSession, PastChange, Refusal, RememberedRequest, Task, Template, Timestamp,
+    ClusterTime, Object, PageSession, PastChange, Refusal, RememberedRequest, Task, Template,
 };
 use zeroize::Zeroizing;
 
@@ -81,7 +81,7 @@ pub fn backup_status(status: &ClusterBackupStatus) -> Bytes {
 
 /// The time of the state.
 #[must_use]
-pub fn clock(at: Timestamp) -> Bytes {
+pub fn clock(at: ClusterTime) -> Bytes {
     write(Wire::Header(v1::SnapshotHeader { at_ns: time::enc(&at), ..Default::default() }))
 }
 

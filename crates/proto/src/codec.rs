@@ -3,6 +3,8 @@
 //! [`mirror!`] builds the conversions of a message from its fields, in both directions. It does not
 //! compile if a field is missing on either side. Messages with a oneof are converted by hand.
 
+use swarm_types::{ClusterTime, Timestamp};
+
 use crate::error::{DecodeError, Why};
 
 type Decoded<T> = Result<T, DecodeError>;
@@ -68,6 +70,30 @@ pub trait Word: Copy {
     fn number(self) -> i32;
     /// The case of that number, `None` for 0 and for one this version does not know.
     fn from_number(number: i32) -> Option<Self>;
+}
+
+/// A point in time of either clock.
+pub(crate) trait Time {
+    fn nanos(&self) -> i64;
+    fn from_nanos(nanos: i64) -> Self;
+}
+
+impl Time for Timestamp {
+    fn nanos(&self) -> i64 {
+        self.0
+    }
+    fn from_nanos(nanos: i64) -> Self {
+        Self(nanos)
+    }
+}
+
+impl Time for ClusterTime {
+    fn nanos(&self) -> i64 {
+        self.0
+    }
+    fn from_nanos(nanos: i64) -> Self {
+        Self(nanos)
+    }
 }
 
 /// The same on both sides.
@@ -286,16 +312,14 @@ pub(crate) mod span {
 
 /// A point in time.
 pub(crate) mod time {
-    use swarm_types::Timestamp;
+    use super::{Decoded, Time};
 
-    use super::Decoded;
-
-    pub(crate) fn enc(it: &Timestamp) -> i64 {
-        it.0
+    pub(crate) fn enc(it: &impl Time) -> i64 {
+        it.nanos()
     }
 
-    pub(crate) fn dec(it: i64, _: &str) -> Decoded<Timestamp> {
-        Ok(Timestamp(it))
+    pub(crate) fn dec<T: Time>(it: i64, _: &str) -> Decoded<T> {
+        Ok(T::from_nanos(it))
     }
 }
 
@@ -319,31 +343,27 @@ pub(crate) mod gaps {
 
 /// Points in time.
 pub(crate) mod times {
-    use swarm_types::Timestamp;
+    use super::{Decoded, Time};
 
-    use super::Decoded;
-
-    pub(crate) fn enc(it: &[Timestamp]) -> Vec<i64> {
-        it.iter().map(|time| time.0).collect()
+    pub(crate) fn enc(it: &[impl Time]) -> Vec<i64> {
+        it.iter().map(Time::nanos).collect()
     }
 
-    pub(crate) fn dec(it: Vec<i64>, _: &str) -> Decoded<Vec<Timestamp>> {
-        Ok(it.into_iter().map(Timestamp).collect())
+    pub(crate) fn dec<T: Time>(it: Vec<i64>, _: &str) -> Decoded<Vec<T>> {
+        Ok(it.into_iter().map(T::from_nanos).collect())
     }
 }
 
 /// A point in time that may be absent.
 pub(crate) mod maybe_time {
-    use swarm_types::Timestamp;
+    use super::{Decoded, Time};
 
-    use super::Decoded;
-
-    pub(crate) fn enc(it: &Option<Timestamp>) -> Option<i64> {
-        it.map(|it| it.0)
+    pub(crate) fn enc(it: &Option<impl Time>) -> Option<i64> {
+        it.as_ref().map(Time::nanos)
     }
 
-    pub(crate) fn dec(it: Option<i64>, _: &str) -> Decoded<Option<Timestamp>> {
-        Ok(it.map(Timestamp))
+    pub(crate) fn dec<T: Time>(it: Option<i64>, _: &str) -> Decoded<Option<T>> {
+        Ok(it.map(T::from_nanos))
     }
 }
 

@@ -17,8 +17,8 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::secret::ConfigSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
-    Change, Config, CreateTask, Group, IdSource, NewTemplate, NodeId, Service, ServiceId,
-    TaskState, Timestamp,
+    Change, ClusterTime, Config, CreateTask, Group, IdSource, NewTemplate, NodeId, Service,
+    ServiceId, TaskState,
 };
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -174,7 +174,7 @@ async fn fill(raft: &Raft, ids: &mut IdSource, tasks: u64) -> Result<(), Failure
                 node: None,
                 desired: TaskState::Running,
                 replaces: None,
-                start_after: Timestamp::default(),
+                start_after: ClusterTime::default(),
                 job_iteration: None,
                 earlier_attempts: 0,
                 is_move: false,

@@ -51,7 +51,7 @@ impl fmt::Debug for EncodedEntry {
 mod tests {
     use std::time::Duration;
 
-    use swarm_types::{LEVEL, Timestamp};
+    use swarm_types::{ClusterTime, LEVEL, Timestamp};
 
     use super::*;
     use crate::tests::create;
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn take_frees_the_decoded_entry_and_can_decode_it_again() {
         let group = create("web", b"data");
-        let (at, groups) = (Timestamp::now(), vec![group.clone()]);
+        let (at, groups) = (ClusterTime::from_wall(Timestamp::now()), vec![group.clone()]);
         let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead: Duration::ZERO };
         let encoded = EncodedEntry::new(entry);
 

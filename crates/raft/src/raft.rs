@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::raft::VoteResponse;
 use swarm_disk::FreeSpace;
 use swarm_state::Snapshot;
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::{ClusterTime, NodeId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -119,14 +119,14 @@ impl Raft {
     /// The present time by the clock that stamps the entries. It is never before a time in the
     /// state, so delays since a time in the state are measured with it.
     #[must_use]
-    pub fn now(&self) -> Timestamp {
+    pub fn now(&self) -> ClusterTime {
         self.now_and_ahead().0
     }
 
     /// As [`Self::now`], and how far that time is ahead of this host's wall clock. It is ahead after
     /// a leader's clock was.
     #[must_use]
-    pub fn now_and_ahead(&self) -> (Timestamp, std::time::Duration) {
+    pub fn now_and_ahead(&self) -> (ClusterTime, std::time::Duration) {
         self.0.publisher.now_and_ahead()
     }
 

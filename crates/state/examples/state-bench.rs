@@ -16,8 +16,8 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::{
-    Change, CreateTask, Entry, Group, IdSource, LEVEL, NewTemplate, Service, ServiceId, TaskState,
-    Timestamp,
+    Change, ClusterTime, CreateTask, Entry, Group, IdSource, LEVEL, NewTemplate, Service,
+    ServiceId, TaskState,
 };
 
 /// As in the daemon.
@@ -111,7 +111,7 @@ impl Bench {
         let groups = groups.into_iter().map(group).collect();
         Entry {
             level: LEVEL,
-            at: Timestamp(1),
+            at: ClusterTime(1),
             groups,
             check: None,
             clock_ahead: Default::default(),
@@ -140,7 +140,7 @@ impl Bench {
             node: None,
             desired: TaskState::Running,
             replaces: None,
-            start_after: Timestamp(0),
+            start_after: ClusterTime(0),
             job_iteration: None,
             earlier_attempts: 0,
             is_move: false,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_proto::canonical;
-use swarm_types::{Refusal, RememberedRequest, RequestId, Timestamp};
+use swarm_types::{ClusterTime, Refusal, RememberedRequest, RequestId};
 
 use crate::hash::Sum;
 use crate::map::Map;
@@ -56,7 +56,12 @@ impl Requests {
         self.sum
     }
 
-    pub(crate) fn remember(&mut self, id: RequestId, at: Timestamp, outcome: Result<u64, Refusal>) {
+    pub(crate) fn remember(
+        &mut self,
+        id: RequestId,
+        at: ClusterTime,
+        outcome: Result<u64, Refusal>,
+    ) {
         self.insert(RememberedRequest { request: id, at, outcome });
     }
 
@@ -70,7 +75,7 @@ impl Requests {
     }
 
     /// Removes requests that are too old at `now`, or too many.
-    pub(crate) fn forget(&mut self, now: Timestamp) {
+    pub(crate) fn forget(&mut self, now: ClusterTime) {
         let surplus = self.len().saturating_sub(REQUEST_LIMIT);
         let aging = self.len().saturating_sub(REQUEST_MIN_ENTRIES);
         let old = |it: &RememberedRequest| now.since(it.at) >= REQUEST_MEMORY;

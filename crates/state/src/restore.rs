@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use swarm_types::{
-    Object, ObjectId, Record, Refusal, RememberedRequest, RequestId, SnapshotHeader, Task, TaskId,
-    Template, Timestamp, known_level,
+    ClusterTime, Object, ObjectId, Record, Refusal, RememberedRequest, RequestId, SnapshotHeader,
+    Task, TaskId, Template, known_level,
 };
 
 use crate::apply::{Txn, exists};
@@ -78,7 +78,7 @@ impl State {
             return Err(RestoreError::NoHeader);
         };
         let mut state = Self { applied: header.applied, at: header.at, ..Self::default() };
-        let (mut newest, mut last) = (Timestamp::default(), 0);
+        let (mut newest, mut last) = (ClusterTime::default(), 0);
         let mut side = SideTables::default();
         for record in records {
             match record {

@@ -12,10 +12,10 @@ use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
-    Certificate, CertificateId, Change, Cluster, Config, ConfigId, Deployment, DeploymentId,
-    Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession, PastChange, Record,
-    Refusal, RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader,
-    Task, TaskId, Template, Timestamp, User, UserId, Volume, VolumeId, known_level,
+    Certificate, CertificateId, Change, Cluster, ClusterTime, Config, ConfigId, Deployment,
+    DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession,
+    PastChange, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId, Service,
+    ServiceId, SnapshotHeader, Task, TaskId, Template, User, UserId, Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -35,11 +35,11 @@ pub(crate) struct View {
     pub(crate) tables: Tables,
     pub(crate) requests: Requests,
     pub(crate) applied: u64,
-    pub(crate) at: Timestamp,
+    pub(crate) at: ClusterTime,
 }
 
 /// The hash of the whole state: objects, templates, history, requests and clock.
-pub(crate) fn state_hash(tables: &Tables, requests: &Requests, at: Timestamp) -> [u8; 32] {
+pub(crate) fn state_hash(tables: &Tables, requests: &Requests, at: ClusterTime) -> [u8; 32] {
     let mut sum = Sum::of(&canonical::clock(at));
     sum.add(tables.sum);
     sum.add(tables.history.sum());
@@ -92,7 +92,7 @@ impl Snapshot {
 
     /// The state's clock: the largest `Entry.at` seen.
     #[must_use]
-    pub fn at(&self) -> Timestamp {
+    pub fn at(&self) -> ClusterTime {
         self.0.at
     }
 

@@ -8,7 +8,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use swarm_types::{Entry, Group, HashCheck, Refusal, Timestamp, known_level};
+use swarm_types::{ClusterTime, Entry, Group, HashCheck, Refusal, known_level};
 
 use crate::apply::{self, Txn};
 use crate::event::Batch;
@@ -29,7 +29,7 @@ pub struct State {
     pub(crate) tables: Tables,
     pub(crate) requests: Requests,
     pub(crate) applied: u64,
-    pub(crate) at: Timestamp,
+    pub(crate) at: ClusterTime,
     /// Newest last.
     pub(crate) checks: Vec<HashCheck>,
 }
@@ -172,14 +172,14 @@ impl State {
     }
 
     /// Applies the groups of an entry to a copy of the state.
-    fn pass(&self, index: u64, at: Timestamp, entry: &Entry, savepoints: Savepoints) -> Pass {
+    fn pass(&self, index: u64, at: ClusterTime, entry: &Entry, savepoints: Savepoints) -> Pass {
         let mut pass = Pass {
             txn: Txn::new(self.tables.clone(), index, at, entry.level),
             requests: self.requests.clone(),
             results: Vec::with_capacity(entry.groups.len()),
             spoiled: false,
         };
-        pass.txn.wall = at.before(entry.clock_ahead);
+        pass.txn.wall = at.wall(entry.clock_ahead);
         for group in &entry.groups {
             pass.group(group, savepoints, apply::group);
             if pass.spoiled {
@@ -282,17 +282,17 @@ mod tests {
         let group = group("config", ConfigId::MIN);
         let entry = Entry {
             level: 1,
-            at: Timestamp(1),
+            at: ClusterTime(1),
             groups: Vec::new(),
             check: None,
             clock_ahead: Default::default(),
         };
 
-        let mut fast = state.pass(1, Timestamp(1), &entry, Savepoints::None);
+        let mut fast = state.pass(1, ClusterTime(1), &entry, Savepoints::None);
         fast.group(&group, Savepoints::None, half);
         assert!(fast.spoiled && fast.results.is_empty());
 
-        let mut careful = state.pass(1, Timestamp(1), &entry, Savepoints::EveryGroup);
+        let mut careful = state.pass(1, ClusterTime(1), &entry, Savepoints::EveryGroup);
         careful.group(&group, Savepoints::EveryGroup, half);
         assert!(!careful.spoiled);
         assert_eq!(careful.results, [Err(Refusal::Panicked("half way".to_owned()))]);

@@ -34,9 +34,9 @@ use crate::spec::secret::{ConfigSpec, SecretSpec};
 use crate::spec::service::ServiceSpec;
 use crate::spec::task::{GenericResource, TaskSpec};
 use crate::{
-    CertificateId, ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId, Origin,
-    Reason, RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp, UserId,
-    VolumeId,
+    CertificateId, ClusterTime, ConfigId, DeploymentId, NetworkId, NodeId, ObjectId, OperationId,
+    Origin, Reason, RequestId, SecretId, ServiceId, SessionId, TaskId, TaskState, Timestamp,
+    UserId, VolumeId,
 };
 
 /// One entry of the log.
@@ -45,7 +45,7 @@ pub struct Entry {
     /// Level the changes are written at. A replica that does not know it stops.
     pub level: u32,
     /// The cluster's clock on the proposer. It never goes back, so it orders changes.
-    pub at: Timestamp,
+    pub at: ClusterTime,
     /// How far `at` is ahead of the proposer's wall clock, which users see and schedules follow.
     pub clock_ahead: Duration,
     /// Applied in order, each on the result of those before it.
@@ -395,13 +395,13 @@ pub struct CreateTask {
     /// The newest task of the slot the planner saw. A slot that has a newer one refuses.
     pub replaces: Option<TaskId>,
     /// When desired READY may be raised at the earliest.
-    pub start_after: Timestamp,
+    pub start_after: ClusterTime,
     /// Iteration of the job.
     pub job_iteration: Option<u64>,
     /// As in [`Task::earlier_attempts`](crate::Task::earlier_attempts).
     pub earlier_attempts: u64,
     /// As in [`Task::earlier_starts`](crate::Task::earlier_starts).
-    pub earlier_starts: Vec<Timestamp>,
+    pub earlier_starts: Vec<ClusterTime>,
     /// As in [`Task::is_move`](crate::Task::is_move).
     pub is_move: bool,
 }

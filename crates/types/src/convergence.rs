@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::object::service::UpdateStatus;
-use crate::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
+use crate::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
 /// Begins the reason of a task that starts again after a failure.
 pub const LAST_TRY: &str = "last try: ";
@@ -22,14 +22,14 @@ pub struct WaitCursor {
     /// Index of the log entry that wrote the change. Later changes of the spec can supersede it.
     pub index: u64,
     /// When the change was written, on the cluster's clock.
-    pub changed_at: Timestamp,
+    pub changed_at: ClusterTime,
     /// The status of the update before the change. While it stays the same, the change has neither started
     /// nor paused an update. With `None`, a paused update is a failure of the change.
     pub initial_update: Option<UpdateStatus>,
     /// The tasks that have failed during the wait.
     pub failed_tasks: FailedTasks,
     /// End of the last of these tasks, on the cluster's clock; 0 before the first answer.
-    pub counted_until: Timestamp,
+    pub counted_until: ClusterTime,
     /// Upper bound of how far the answering manager's clock is ahead of the leader's.
     pub max_clock_skew: Duration,
     /// The message of the last rollback. The status of a completed rollback does not name the cause.

@@ -21,7 +21,7 @@ pub struct Origin {
 pub struct PastChange {
     /// Index of the log entry that made it.
     pub index: u64,
-    /// When, on the state's clock.
+    /// When, by the wall clock.
     pub at: Timestamp,
     /// Where it came from.
     pub origin: Origin,

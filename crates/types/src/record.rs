@@ -2,7 +2,7 @@
 
 use crate::object::alert::Alert;
 use crate::object::cluster::ClusterBackupStatus;
-use crate::{Object, PageSession, PastChange, Refusal, RequestId, Timestamp};
+use crate::{ClusterTime, Object, PageSession, PastChange, Refusal, RequestId};
 
 /// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
 /// and sessions, requests and past changes in the order they were applied in.
@@ -30,7 +30,7 @@ pub struct SnapshotHeader {
     /// Index of the last entry applied; 0 before the first.
     pub applied: u64,
     /// The clamped clock of the state: the largest `Entry.at` seen.
-    pub at: Timestamp,
+    pub at: ClusterTime,
     /// The state hash there.
     pub hash: [u8; 32],
 }
@@ -41,7 +41,7 @@ pub struct RememberedRequest {
     /// The request.
     pub request: RequestId,
     /// When it was first applied, on the state's clock.
-    pub at: Timestamp,
+    pub at: ClusterTime,
     /// Index of the entry that applied it, or why it was refused.
     pub outcome: Result<u64, Refusal>,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_client::{Client, ClientError, VolumeSnapshot};
 use swarm_http::stream::Sender;
-use swarm_types::{NodeId, Role, TaskId, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Role, TaskId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -136,7 +136,7 @@ async fn read_usage(
 /// Without the tasks of nodes that are down, whose silence would delay the graphs.
 fn started_tasks(cluster: &Cluster) -> Vec<TaskId> {
     let is_up = |id: NodeId| cluster.node(id).is_some_and(|node| node.is_up());
-    let started = cluster.tasks.iter().filter(|task| task.ran_at != Timestamp::default());
+    let started = cluster.tasks.iter().filter(|task| task.ran_at != ClusterTime::default());
     started.filter(|task| task.node.is_some_and(is_up)).map(|task| task.id).collect()
 }
 

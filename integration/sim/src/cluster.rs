@@ -23,9 +23,9 @@ use swarm_types::spec::task::{
 };
 use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Entry, Expect, Expected, Group, IdSource, LEVEL, Meta, Network, Node, NodeId, ObjectId,
-    ObserveTask, OpenSession, Sensitive, Service, ServiceId, SessionId, Task, TaskId, TaskState,
-    TaskStatus, Timestamp, defaults,
+    Change, ClusterTime, Entry, Expect, Expected, Group, IdSource, LEVEL, Meta, Network, Node,
+    NodeId, ObjectId, ObserveTask, OpenSession, Sensitive, Service, ServiceId, SessionId, Task,
+    TaskId, TaskState, TaskStatus, defaults,
 };
 
 /// Number of tasks that may move at the same time, in clusters that move tasks.
@@ -50,7 +50,7 @@ pub(crate) const ROLLS_BACK: u64 = 8;
 pub struct Cluster {
     state: State,
     /// Its clock.
-    pub now: Timestamp,
+    pub now: ClusterTime,
     pub(crate) ids: IdSource,
     /// Whether users update services by way of the control API, which keeps the spec to return to.
     pub(crate) has_api: bool,
@@ -71,7 +71,7 @@ impl Cluster {
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         let (state, ids) = (State::new(), IdSource::seeded(1));
-        let now = Timestamp(1_000_000_000_000_000_000);
+        let now = ClusterTime(1_000_000_000_000_000_000);
         let mut cluster =
             Self { state, now, ids, has_api: false, has_volumes: false, log: Vec::new() };
         for number in 0..nodes {
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     /// Applies groups as one entry that was written at that time.
-    pub(crate) fn apply_at(&mut self, at: Timestamp, groups: Vec<Group>) -> Applied {
+    pub(crate) fn apply_at(&mut self, at: ClusterTime, groups: Vec<Group>) -> Applied {
         let groups = groups.into_iter().map(Arc::new).collect();
         let entry =
             Entry { level: LEVEL, at, groups, check: None, clock_ahead: Default::default() };
@@ -253,7 +253,8 @@ impl Cluster {
     pub(crate) fn removal(&mut self, id: NodeId) -> Option<Group> {
         let view = self.view();
         let node = view.node(&id)?;
-        let mut group = self.group(Change::RemoveNode { node: id, refuse_until: self.now });
+        let mut group =
+            self.group(Change::RemoveNode { node: id, refuse_until: self.now.latest_wall() });
         if node.status.state == NodeState::Down {
             let what = Expected::Version(node.meta.version);
             group.expect.push(Expect { object: ObjectId::Node(id), what });
@@ -313,7 +314,7 @@ impl Cluster {
         let view = self.view();
         let node = view.node(&view.task(&task)?.node?)?;
         let session = node.session.as_ref()?.id;
-        let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
+        let status = TaskStatus { state, at: self.now.latest_wall(), ..TaskStatus::default() };
         let observe = ObserveTask { task, node: node.id, session, status };
         (node.status.state == NodeState::Ready).then(|| Change::ObserveTask(Box::new(observe)))
     }

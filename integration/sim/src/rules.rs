@@ -10,7 +10,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationPhase;
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::{RestartCondition, TaskSpec};
-use swarm_types::{NodeId, Object, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Object, Service, ServiceId, Task, TaskId, TaskState};
 
 use crate::{cluster, feasibility};
 
@@ -33,9 +33,9 @@ pub(crate) struct Step<'a> {
     pub(crate) before: &'a Snapshot,
     pub(crate) after: &'a Snapshot,
     pub(crate) batch: &'a Batch,
-    pub(crate) now: Timestamp,
+    pub(crate) now: ClusterTime,
     /// The writer's clock.
-    pub(crate) clock: Timestamp,
+    pub(crate) clock: ClusterTime,
 }
 
 impl Rules {
@@ -96,8 +96,9 @@ impl Rules {
     fn rolls_back_to_what_completed(&mut self, before: &Snapshot, old: &Service, new: &Service) {
         use UpdateState::{Completed, RollbackCompleted, RollbackStarted};
         let state = |service: &Service| service.update_status.as_ref().map(|it| it.state);
-        let has_run =
-            |task: &Arc<Task>| task.ran_at != Timestamp::default() && task.spec() == &old.spec.task;
+        let has_run = |task: &Arc<Task>| {
+            task.ran_at != ClusterTime::default() && task.spec() == &old.spec.task
+        };
         let completes = matches!(state(new), Some(Completed | RollbackCompleted));
         let is_updated = old.meta.spec_version != new.meta.spec_version;
         if completes {
@@ -131,7 +132,7 @@ impl Rules {
                 // A task that only makes the cluster more even costs no serving one.
                 let serves = new.status.state == TaskState::Running;
                 assert!(!stays || !new.is_move || serves, "{old:?} leaves before {new:?} serves");
-                if keeps_slot(step.before, old) && new.ran_at == Timestamp::default() {
+                if keeps_slot(step.before, old) && new.ran_at == ClusterTime::default() {
                     let exchanged = self.exchanged.entry(service).or_default();
                     let updates = old.spec() != new.spec();
                     if updates {
@@ -194,7 +195,7 @@ fn parallelism(config: &UpdateConfig) -> u64 {
 }
 
 fn flies(task: &Task) -> bool {
-    task.wanted() && task.ran_at == Timestamp::default() && !task.status.state.is_terminal()
+    task.wanted() && task.ran_at == ClusterTime::default() && !task.status.state.is_terminal()
 }
 
 /// An update goes on when what it exchanged last has run for its delay. Who writes by a clock that
@@ -208,7 +209,7 @@ fn rests_between_exchanges(step: &Step<'_>, id: ServiceId, exchanged: &BTreeMap<
     let Some(config) = config else { return };
     let rests = |task: &Arc<Task>| {
         let of_spec = task.spec_version() == service.meta.spec_version;
-        let ran = task.ran_at != Timestamp::default();
+        let ran = task.ran_at != ClusterTime::default();
         // One that is not wanted may run late, on a node that was away.
         of_spec && ran && task.wanted() && step.now.since(task.ran_at) < config.delay
     };
@@ -234,8 +235,9 @@ fn restarts_as_often_as_it_may(view: &Snapshot, task: &Task) {
     let policy = &task.spec().restart;
     let alike = same_place(view, task).filter(|it| it.spec_version() == task.spec_version());
     // One that was told to end before it ran was no attempt.
-    let tried =
-        |it: &&Arc<Task>| it.wanted() || it.ended_by_itself() || it.ran_at != Timestamp::default();
+    let tried = |it: &&Arc<Task>| {
+        it.wanted() || it.ended_by_itself() || it.ran_at != ClusterTime::default()
+    };
     let restarts = alike.filter(tried).count().saturating_sub(1) as u64;
     let most = match policy.condition {
         RestartCondition::None => 0,

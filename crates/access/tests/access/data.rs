@@ -8,7 +8,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
-use swarm_types::{Change, Timestamp};
+use swarm_types::{Change, ClusterTime};
 
 use crate::world::*;
 
@@ -127,7 +127,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
             new_volume: String::new(),
             is_scheduled: false,
             force: false,
-            started_at: Timestamp::default(),
+            started_at: ClusterTime::default(),
             stopping_since: None,
             progress: Default::default(),
         };

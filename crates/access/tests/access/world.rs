@@ -16,8 +16,8 @@ use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::{
-    Change, Config, CreateTask, FreshId, IdSource, Meta, Network, NewTemplate, Node, Principal,
-    Rights, Role, Service, Stacks, Task, TaskState, Timestamp, Volume,
+    Change, ClusterTime, Config, CreateTask, FreshId, IdSource, Meta, Network, NewTemplate, Node,
+    Principal, Rights, Role, Service, Stacks, Task, TaskState, Volume,
 };
 use testkit::objects;
 
@@ -179,7 +179,7 @@ impl World {
             node: None,
             desired: TaskState::Running,
             replaces: None,
-            start_after: Timestamp::default(),
+            start_after: ClusterTime::default(),
             job_iteration: None,
             earlier_attempts: 0,
             earlier_starts: Vec::new(),

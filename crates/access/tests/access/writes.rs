@@ -12,8 +12,8 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::service::{PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::{
-    Change, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service, TaskState,
-    Timestamp,
+    Change, ClusterTime, ContainerPrincipal, Deployment, Meta, Principal, Reason, Role, Service,
+    TaskState,
 };
 
 use crate::world::*;
@@ -201,7 +201,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
         let status = ServiceStatus {
             state: RolloutState::InProgress,
             failed_tasks: Default::default(),
-            counted_until: Timestamp::default(),
+            counted_until: ClusterTime::default(),
             is_irreversible: false,
         };
         Change::CreateDeployment(Box::new(Deployment {
@@ -221,7 +221,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
                 state: DeploymentState::Running,
                 services: vec![status],
                 progress: 0,
-                progressed_at: Timestamp::default(),
+                progressed_at: ClusterTime::default(),
                 failures: Vec::new(),
             },
         }))

@@ -9,7 +9,7 @@ use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, ContainerRecord, LocalContainer};
 use swarm_runtime::Signal;
 use swarm_types::spec::service::PortConfig;
-use swarm_types::{Task, TaskId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Task, TaskId, TaskState, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
@@ -363,7 +363,7 @@ impl Owner {
         task.status.at = Timestamp(at.into_iter().max().unwrap_or_default());
         task.status.err.clone_from(&self.record.error);
         task.status.ports.clone_from(&self.live.ports);
-        task.ran_at = Timestamp(started);
+        task.ran_at = ClusterTime(started);
         if let Some(container) = &mut task.status.container {
             container.pid = self.live.pid;
             container.out_of_memory = self.record.out_of_memory;

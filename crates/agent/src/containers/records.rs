@@ -10,7 +10,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{EndpointSpec, PortConfig, PublishMode};
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::text::grammar::port_key;
-use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus};
 
 use crate::record_files::RecordFiles;
 
@@ -44,7 +44,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         spec,
     };
     let id: TaskId = field::id(&record.id, "id")?;
-    let created_at = Timestamp(record.created_at_ns);
+    let created_at = ClusterTime(record.created_at_ns);
     Ok(Task {
         id,
         meta: Meta { created_at, updated_at: created_at, ..Meta::default() },
@@ -58,8 +58,8 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
             ..TaskStatus::default()
         },
         replaces: None,
-        start_after: Timestamp(0),
-        ran_at: Timestamp(0),
+        start_after: ClusterTime(0),
+        ran_at: ClusterTime(0),
         earlier_attempts: 0,
         is_move: false,
         primary: None,

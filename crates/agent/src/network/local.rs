@@ -17,7 +17,7 @@ use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::network::{
     FIXED_BRIDGE_OPTIONS, HOST_BINDING, IpamConfig, MTU, NetworkSpec,
 };
-use swarm_types::{IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
+use swarm_types::{ClusterTime, IdSource, Meta, Network, NetworkId, TaskId, Timestamp};
 
 use super::addresses::{
     check_ipv6, check_subnet, choose_subnet, free_address, free_ipv6_address, ipv4, is_mac_taken,
@@ -161,7 +161,7 @@ impl LocalNetworks {
         }
         let taken = |vni: &u32| all.values().any(|it| it.network.vnis.contains(vni));
         let vni = (FIRST_LOCAL..).find(|vni| !taken(vni)).unwrap_or(FIRST_LOCAL);
-        let now = Timestamp::now();
+        let now = ClusterTime::from_wall(Timestamp::now());
         let network = Network {
             id,
             meta: Meta { created_at: now, updated_at: now, ..Meta::default() },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_proto::{field, v1};
 use swarm_runtime::Events;
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
-use swarm_types::{Sensitive, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Sensitive, Task, TaskId, TaskState, Timestamp};
 use tokio::sync::watch;
 
 use super::stage::Stage;
@@ -209,7 +209,7 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
         Change::Status(id, status) => {
             let Some(LocalTask { task, .. }) = tasks.get_mut(id) else { return false };
             if status.state == TaskState::Running {
-                task.ran_at = status.at;
+                task.ran_at = ClusterTime::from_wall(status.at);
             }
             task.status = status.clone();
             true

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_types::object::task::ContainerStatus;
-use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -499,7 +499,7 @@ impl<E: Executor> Runner<E> {
             at: Timestamp::now(),
             message: step::message(state).unwrap_or(&self.status.message).to_owned(),
             err: String::new(),
-            applied_at: Timestamp::default(),
+            applied_at: ClusterTime::default(),
             unready: false,
             unhealthy: false,
             ..self.status.clone()

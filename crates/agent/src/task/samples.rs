@@ -7,7 +7,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::EndpointSpec;
 use swarm_types::spec::task::{NetworkAttachmentConfig, TaskRuntime, TaskSpec};
-use swarm_types::{IdSource, Task, TaskState, TaskStatus, Template, Timestamp};
+use swarm_types::{ClusterTime, IdSource, Task, TaskState, TaskStatus, Template};
 
 /// Task `slot` of service `web` on the host's network. It is assigned and should run.
 pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
@@ -37,8 +37,8 @@ pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
         desired_reason: None,
         status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         replaces: None,
-        start_after: Timestamp::default(),
-        ran_at: Timestamp::default(),
+        start_after: ClusterTime::default(),
+        ran_at: ClusterTime::default(),
         networks: Vec::new(),
         generic: Vec::new(),
         job_iteration: None,

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use swarm_types::Timestamp;
+use swarm_types::ClusterTime;
 
 use super::*;
 use crate::fixture::{service, task};
@@ -10,7 +10,7 @@ fn meant(states: &[TaskState], prefer: Prefer) -> usize {
     let service = service(1);
     let made = |(age, state): (usize, &TaskState)| {
         let mut task = task(&service, 1, *state);
-        task.meta.created_at = Timestamp(i64::try_from(age).unwrap());
+        task.meta.created_at = ClusterTime(i64::try_from(age).unwrap());
         Arc::make_mut(&mut task.template).service_annotations.name = "web".to_owned();
         task
     };
@@ -74,7 +74,7 @@ fn container_name_selects_the_running_task_and_is_ambiguous_between_services() {
     let service = service(1);
     let named = |(age, (name, state)): (i64, (&str, TaskState))| {
         let mut task = task(&service, 1, state);
-        task.meta.created_at = Timestamp(age);
+        task.meta.created_at = ClusterTime(age);
         let template = Arc::make_mut(&mut task.template);
         template.service_annotations.name = name.to_owned();
         let container = swarm_types::spec::container::ContainerSpec {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{IdSource, Meta, Service, Task, TaskState, TaskStatus, Template, Timestamp};
+use swarm_types::{ClusterTime, IdSource, Meta, Service, Task, TaskState, TaskStatus, Template};
 
 /// A service with image `web:1`.
 pub fn service(name: &str, seed: u64) -> Service {
@@ -45,8 +45,8 @@ pub fn task(state: TaskState) -> Task {
         desired_reason: None,
         status: TaskStatus { state, container, ..TaskStatus::default() },
         replaces: None,
-        start_after: Timestamp::default(),
-        ran_at: Timestamp(1),
+        start_after: ClusterTime::default(),
+        ran_at: ClusterTime(1),
         networks: Vec::new(),
         generic: Vec::new(),
         job_iteration: None,

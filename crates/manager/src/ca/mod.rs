@@ -181,7 +181,7 @@ fn chain(
 fn signing_time(node: &Node) -> Timestamp {
     let now = Timestamp::now();
     // Certificates have a resolution of one second.
-    let changed = node.meta.updated_at.after(Duration::from_secs(1));
+    let changed = node.meta.updated_at.latest_wall().after(Duration::from_secs(1));
     now.max(changed.min(now.after(Cluster::CERT_BACKDATE / 2)))
 }
 

@@ -9,7 +9,8 @@ use swarm_state::Snapshot;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec};
 use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Cluster, Expect, Expected, IdSource, ObjectId, RequestId, Sensitive, Timestamp,
+    Change, Cluster, ClusterTime, Expect, Expected, IdSource, ObjectId, RequestId, Sensitive,
+    Timestamp,
 };
 use tonic::Status;
 
@@ -126,7 +127,7 @@ impl Control {
 /// The cluster without its secrets.
 fn cluster_view(
     snapshot: &Snapshot,
-    (now, ahead): (Timestamp, std::time::Duration),
+    (now, ahead): (ClusterTime, std::time::Duration),
 ) -> Result<v1::ClusterView, Status> {
     let cluster = cluster(snapshot)?;
     let tls = wanted_tls_info(&cluster.root_ca).ok().as_ref().map(Into::into);

@@ -100,7 +100,7 @@ mod tests {
     use swarm_types::spec::Annotations;
     use swarm_types::spec::network::NetworkSpec;
     use swarm_types::{
-        AssignTask, CreateTask, NewTemplate, ServiceId, TaskId, TaskState, Timestamp,
+        AssignTask, ClusterTime, CreateTask, NewTemplate, ServiceId, TaskId, TaskState,
     };
 
     use super::*;
@@ -132,7 +132,7 @@ mod tests {
             node: None,
             desired: TaskState::Running,
             replaces: None,
-            start_after: Timestamp::default(),
+            start_after: ClusterTime::default(),
             job_iteration: None,
             earlier_attempts: 0,
             is_move: false,

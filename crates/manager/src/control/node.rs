@@ -154,7 +154,7 @@ impl Control {
                 expect.push(Expect { object: ObjectId::Node(id), what });
             }
         }
-        let refuse_until = refused_until(&snapshot, id, self.core.raft.now());
+        let refuse_until = refused_until(&snapshot, id, self.core.raft.now().latest_wall());
         self.change(request, expect, Change::RemoveNode { node: id, refuse_until }).await?;
         Ok(v1::RemoveNodeResponse { warnings })
     }

@@ -3,8 +3,8 @@ mod rollback_target;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{
-    AssignTask, CreateTask, IdSource, NewTemplate, ObserveTask, Reason, ServiceId, TaskId,
-    TaskState, TaskStatus, Timestamp,
+    AssignTask, ClusterTime, CreateTask, IdSource, NewTemplate, ObserveTask, Reason, ServiceId,
+    TaskId, TaskState, TaskStatus,
 };
 use tonic::Code;
 
@@ -293,7 +293,7 @@ pub(super) async fn report(
         node: (slot == 0).then_some(node),
         desired: TaskState::Running,
         replaces: None,
-        start_after: Timestamp::default(),
+        start_after: ClusterTime::default(),
         job_iteration: stored.job.map(|job| job.iteration),
         earlier_attempts: 0,
         is_move: false,

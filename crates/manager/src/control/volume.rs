@@ -11,7 +11,7 @@ use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{VolumeScope, is_volume_option};
 use swarm_types::{
-    Change, Node, NodeId, Reason, RequestId, Task, TaskState, Timestamp, Volume, VolumeId,
+    Change, ClusterTime, Node, NodeId, Reason, RequestId, Task, TaskState, Volume, VolumeId,
 };
 use tonic::Status;
 
@@ -143,7 +143,7 @@ fn status(snapshot: &Snapshot, id: VolumeId) -> Option<VolumeStatus> {
 fn listed(
     snapshot: &Snapshot,
     status: VolumeStatus,
-    clock: (Timestamp, Duration),
+    clock: (ClusterTime, Duration),
 ) -> v1::ListedVolume {
     use v1::listed_volume::State;
     let mut faults = status.faults(clock);
@@ -200,7 +200,7 @@ fn stop_writers(
     snapshot: &Snapshot,
     volume: &Volume,
     force: bool,
-    now: Timestamp,
+    now: ClusterTime,
     stays: impl Fn(&Task) -> bool,
 ) -> Result<Vec<Change>, String> {
     let name = volume.name();

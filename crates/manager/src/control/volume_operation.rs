@@ -7,7 +7,7 @@ use swarm_proto::{field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::{IdSource, Refusal, RequestId, Timestamp, Volume, VolumeId};
+use swarm_types::{ClusterTime, IdSource, Refusal, RequestId, Volume, VolumeId};
 use tonic::Status;
 
 use super::{Control, invalid};
@@ -98,7 +98,7 @@ impl Control {
     async fn decide(
         &self,
         mut request: RequestId,
-        decide: impl Fn(&Snapshot, Timestamp) -> Result<VolumeDecision, String>,
+        decide: impl Fn(&Snapshot, ClusterTime) -> Result<VolumeDecision, String>,
     ) -> Result<Vec<String>, Status> {
         for _ in 0..ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;

@@ -42,8 +42,11 @@ impl Control {
     ) -> Result<Events, Status> {
         let kinds = kinds(request)?;
         let (view, watch) = self.core.raft.watch();
-        let first =
-            v1::WatchResponse { applied_index: view.applied(), at_ns: view.at().0, events: vec![] };
+        let first = v1::WatchResponse {
+            applied_index: view.applied(),
+            at_ns: Timestamp::now().0,
+            events: vec![],
+        };
         let past = request.since_ns.map(|since| {
             let (view, kinds) = (view.clone(), kinds.clone());
             // A long history takes a while to decode.

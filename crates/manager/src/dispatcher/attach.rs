@@ -14,8 +14,8 @@ use swarm_types::spec::task::{
     ContainerRef, NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec,
 };
 use swarm_types::{
-    Change, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task, TaskId,
-    TaskState, Timestamp,
+    Change, ClusterTime, CreateTask, Group, IdSource, Network, NewTemplate, NodeId, Reason, Task,
+    TaskId, TaskState,
 };
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -148,7 +148,7 @@ fn new_task(id: TaskId, node: NodeId, spec: TaskSpec) -> CreateTask {
         node: Some(node),
         desired: TaskState::Running,
         replaces: None,
-        start_after: Timestamp::default(),
+        start_after: ClusterTime::default(),
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,

@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use swarm_planner::{Dirty, Plan, Scope};
 use swarm_raft::{Lane, Leadership, ProposeError, Watch, WatchError};
 use swarm_state::{Batch, Snapshot};
-use swarm_types::{Group, IdSource, Refusal, Timestamp};
+use swarm_types::{ClusterTime, Group, IdSource, Refusal, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::outcome::Outcome;
@@ -69,13 +69,13 @@ impl Driver {
 
     /// Whether there are objects to plan.
     #[must_use]
-    pub fn is_due(&self, now: Timestamp) -> bool {
+    pub fn is_due(&self, now: ClusterTime) -> bool {
         self.dirty.is_due(now)
     }
 
     /// Plans the changed objects. `view` must be the state after the last added batch.
     #[must_use]
-    pub fn round(&mut self, view: &Snapshot, now: Timestamp) -> Plan {
+    pub fn round(&mut self, view: &Snapshot, now: ClusterTime) -> Plan {
         swarm_planner::round(view, &mut self.dirty, &mut self.ids, now)
     }
 
@@ -121,7 +121,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Runs the control loop. Returns only when the store has stopped.
 async fn lead(core: &Core, led: Leadership) {
     tracing::info!("leading");
-    let ahead = core.raft.snapshot().at().since(Timestamp::now());
+    let ahead = core.raft.snapshot().at().since(ClusterTime::from_wall(Timestamp::now()));
     if ahead > CLOCK_SKEW_WARNING {
         tracing::warn!(
             ahead_s = ahead.as_secs(),

@@ -186,7 +186,7 @@ pub(crate) mod tests {
                 id: ids.draw(),
                 manager: id,
                 boot_id: String::new(),
-                opened_at: swarm_types::Timestamp(0),
+                opened_at: swarm_types::ClusterTime(0),
             }),
             ..objects::node(id, swarm_types::spec::node::NodeRole::Worker)
         }

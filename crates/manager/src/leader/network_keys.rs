@@ -13,7 +13,7 @@ use swarm_raft::{Lane, Leadership, WatchError};
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::{
-    Change, Cluster, Expect, Expected, Group, IdSource, ObjectId, Sensitive, Timestamp,
+    Change, Cluster, ClusterTime, Expect, Expected, Group, IdSource, ObjectId, Sensitive,
 };
 use tokio::time::{sleep, timeout};
 
@@ -86,7 +86,7 @@ enum Next {
     Wait(Duration),
 }
 
-fn renewed(snapshot: &Snapshot, now: Timestamp) -> Next {
+fn renewed(snapshot: &Snapshot, now: ClusterTime) -> Next {
     let Some(cluster) = snapshot.cluster() else { return Next::Wait(LONGEST_WAIT) };
     let keys = &cluster.data_path_keys;
     let write = |data_path_keys: Vec<DataPathKey>| {
@@ -120,7 +120,7 @@ fn renewed(snapshot: &Snapshot, now: Timestamp) -> Next {
     }
 }
 
-fn key(generation: u64, created_at: Timestamp) -> DataPathKey {
+fn key(generation: u64, created_at: ClusterTime) -> DataPathKey {
     let key = Sensitive::new(Key::generate().expose().to_vec());
     DataPathKey { key, generation, created_at }
 }
@@ -128,6 +128,7 @@ fn key(generation: u64, created_at: Timestamp) -> DataPathKey {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use swarm_types::Timestamp;
 
     use swarm_types::spec::network::{ENCRYPTED, NetworkSpec};
     use swarm_types::{Meta, Network, NetworkId};
@@ -150,7 +151,7 @@ mod tests {
 
     /// Commits the next keys and returns their generations; `None` if the present keys are still
     /// valid.
-    async fn renew(world: &mut World, now: Timestamp) -> Option<Vec<u64>> {
+    async fn renew(world: &mut World, now: ClusterTime) -> Option<Vec<u64>> {
         match renewed(&world.core.raft.snapshot(), now) {
             Next::Wait(_) => None,
             Next::Write(cluster) => {
@@ -164,7 +165,7 @@ mod tests {
     #[tokio::test]
     async fn keys_exist_while_a_network_is_encrypted_and_one_is_renewed_each_period() {
         let mut world = World::new().await;
-        let start = Timestamp::now();
+        let start = ClusterTime::from_wall(Timestamp::now());
         add_network(&mut world, false).await;
         assert_eq!(renew(&mut world, start).await, None);
 
@@ -189,7 +190,7 @@ mod tests {
     #[tokio::test]
     async fn a_key_that_is_worn_out_is_replaced_before_its_time() {
         let mut world = World::new().await;
-        let start = Timestamp::now();
+        let start = ClusterTime::from_wall(Timestamp::now());
         add_network(&mut world, true).await;
         renew(&mut world, start).await;
 

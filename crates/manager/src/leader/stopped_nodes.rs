@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
-use swarm_types::{Change, Node, NodeId, StopNotice, Timestamp};
+use swarm_types::{Change, ClusterTime, Node, NodeId, StopNotice};
 
 use super::heartbeat_timeout::Silent;
 
@@ -17,7 +17,7 @@ use super::heartbeat_timeout::Silent;
 pub(crate) fn overdue<'a>(
     nodes: impl Iterator<Item = &'a Node>,
     grace: Duration,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> impl Iterator<Item = (NodeId, Change)> {
     nodes.filter_map(move |node| {
         let stopped_at = node.status.stopped_at?;
@@ -66,12 +66,12 @@ mod tests {
     fn stopped() -> Node {
         let mut node = node(&mut IdSource::seeded(1));
         node.status.state = NodeState::Disconnected;
-        node.status.stopped_at = Some(Timestamp(0).after(Duration::from_secs(100)));
+        node.status.stopped_at = Some(ClusterTime(0).after(Duration::from_secs(100)));
         node
     }
 
     fn is_given_up(node: &Node, second: u64) -> bool {
-        let now = Timestamp(0).after(Duration::from_secs(second));
+        let now = ClusterTime(0).after(Duration::from_secs(second));
         overdue(std::iter::once(node), GRACE, now).count() == 1
     }
 

@@ -73,7 +73,7 @@ const fn place(association: &Association) -> (std::net::Ipv4Addr, u32) {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use swarm_types::Timestamp;
+    use swarm_types::ClusterTime;
     use swarm_types::object::cluster::DataPathKey;
 
     use super::super::desired::Keys;
@@ -85,7 +85,7 @@ mod tests {
 
     fn key(generation: u64) -> DataPathKey {
         let key = Sensitive::new(vec![generation.to_le_bytes()[0]; 32]);
-        DataPathKey { key, generation, created_at: Timestamp(0) }
+        DataPathKey { key, generation, created_at: ClusterTime(0) }
     }
 
     fn desired(own: Ipv4Addr, peers: &[Ipv4Addr], generations: [u64; 3]) -> Desired {

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, unshare};
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::spec::service::Protocol;
-use swarm_types::{Sensitive, Timestamp, defaults};
+use swarm_types::{ClusterTime, Sensitive, defaults};
 
 use self::desired::{Desired, Keys, tag};
 use self::diff::{Found, Op, diff};
@@ -168,7 +168,7 @@ fn try_out() -> io::Result<()> {
     let tried = thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
         let (port, key) = (defaults::ENCRYPTED_DATA_PATH_PORT, Sensitive::new(vec![0; 32]));
-        let key = DataPathKey { key, generation: 0, created_at: Timestamp(0) };
+        let key = DataPathKey { key, generation: 0, created_at: ClusterTime(0) };
         let peers = [(Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2))].into();
         bring(Some(&Desired { port, keys: Some(Keys::derive(&[key], &peers)) }))?;
         table(port).sync(&mut Socket::open()?).map(drop)

@@ -15,7 +15,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::spec::service::Protocol::{Tcp, Udp};
-use swarm_types::{Sensitive, Timestamp, defaults};
+use swarm_types::{ClusterTime, Sensitive, defaults};
 
 use super::cluster::{Lan, Node, endpoint, network};
 use super::data_port::inject;
@@ -40,7 +40,7 @@ fn secure(one: &Node, two: &Node) -> ClusterNetwork {
 fn set_keys(node: &Node, newest: u64) {
     let key = |generation: u64| {
         let key = Sensitive::new(vec![generation.to_le_bytes()[0]; 32]);
-        DataPathKey { key, generation, created_at: Timestamp(0) }
+        DataPathKey { key, generation, created_at: ClusterTime(0) }
     };
     let keys: Vec<DataPathKey> = (newest - 2..=newest).map(key).collect();
     node.run(|net| async move { net.set_keys(Some(&keys)) });

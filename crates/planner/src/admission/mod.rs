@@ -31,8 +31,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::update::may_update;
 use swarm_types::{
-    Change, ClusterTime, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Refusal,
-    Service, ServiceId,
+    Change, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Refusal, Service, ServiceId,
+    ClusterTime,
 };
 
 pub use conflicts::{HostPorts, check_heartbeat};
@@ -73,7 +73,7 @@ pub struct AdmissionContext<'a> {
     /// The ports of the hosts that services must leave alone.
     pub ports: &'a HostPorts,
     /// The time of the cluster's clock.
-    pub now: Timestamp,
+    pub now: ClusterTime,
 }
 
 /// Why a submission is not admitted. Nothing is written then.

@@ -13,7 +13,7 @@ use swarm_types::convergence::{
 use swarm_types::object::deployment::FailureReason;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::{Service, Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::health::{Health, Verdict, no_suitable_node};
 use super::later_changes::LaterChanges;
@@ -26,7 +26,7 @@ pub fn service_progress(
     service: &Service,
     cursor: &mut WaitCursor,
     networks_applied: bool,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> ServiceProgress {
     let now = leader_time(view, cursor, now);
     let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
@@ -54,7 +54,7 @@ pub fn service_progress(
     cursor.was_ready |= stable_at.is_some();
     let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
     let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
-    let since = if state == ConvergenceState::Failed { Timestamp(0) } else { cursor.changed_at };
+    let since = if state == ConvergenceState::Failed { ClusterTime(0) } else { cursor.changed_at };
     let failed =
         last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
     ServiceProgress {
@@ -100,9 +100,9 @@ fn outcome(
 
 /// A time that the leader's clock has reached. The leader stamps the start of each task, so a manager
 /// whose clock is ahead would shorten the monitor period.
-fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: Timestamp) -> Timestamp {
+fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: ClusterTime) -> ClusterTime {
     let skew = now.since(view.at());
-    if cursor.counted_until == Timestamp::default() {
+    if cursor.counted_until == ClusterTime::default() {
         (cursor.counted_until, cursor.max_clock_skew) = (view.at(), skew);
     }
     cursor.max_clock_skew = cursor.max_clock_skew.min(skew);
@@ -130,7 +130,7 @@ fn last_failed<'v>(
     view: &'v Snapshot,
     service: &'v Service,
     health: &Health<'v>,
-    since: Timestamp,
+    since: ClusterTime,
 ) -> Option<&'v Task> {
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
     if health.has_timed_out() {

@@ -12,7 +12,7 @@ use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
-use swarm_types::{Change, IdSource, Service, Timestamp};
+use swarm_types::{Change, ClusterTime, IdSource, Service};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
@@ -38,7 +38,7 @@ pub(crate) struct DeployDraft<'v> {
     release: Release<'v>,
     stack: &'v StackSpec,
     progress_deadline: Duration,
-    now: Timestamp,
+    now: ClusterTime,
 }
 
 impl<'v> DeployDraft<'v> {
@@ -47,7 +47,7 @@ impl<'v> DeployDraft<'v> {
         view: &'v Snapshot,
         (stack, options): (&'v StackSpec, &DeployOptions),
         ids: &mut IdSource,
-        now: Timestamp,
+        now: ClusterTime,
     ) -> Result<Self, DeployError> {
         let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
         let bound = view.after(&release.objects.changes)?;
@@ -119,7 +119,7 @@ fn check_left_over(
 }
 
 /// The warning for a service that is short of healthy tasks. In a crash loop, a task runs for moments.
-fn shortage(view: &Snapshot, service: &Service, now: Timestamp) -> Option<String> {
+fn shortage(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<String> {
     if service.spec.mode.is_job() || jobs::must_complete(view, service) {
         return None;
     }
@@ -175,7 +175,7 @@ impl<'a> Candidate<'a> {
         release: &mut Release<'_>,
         options: &DeployOptions,
         ids: &mut IdSource,
-        now: Timestamp,
+        now: ClusterTime,
     ) {
         let view = release.view;
         if self.present.is_some_and(|present| self.runs_again(view, present, options)) {
@@ -219,7 +219,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// Writes the spec, and resumes a paused update.
-    fn update(&self, view: &Snapshot, present: &Service, now: Timestamp) -> Vec<Change> {
+    fn update(&self, view: &Snapshot, present: &Service, now: ClusterTime) -> Vec<Change> {
         // New credentials alone are no reason to run a job.
         let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
         let mut changes = match self.action == DeployAction::Update || has_new_login {

@@ -20,8 +20,8 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::text::format_duration;
 use swarm_types::{
-    Change, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, Task, TaskState,
-    Timestamp,
+    Change, ClusterTime, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, Task,
+    TaskState,
 };
 
 use super::health::{Health, Verdict};
@@ -33,7 +33,7 @@ use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::sidecars::has_yet_to_follow;
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
-pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<ClusterTime> {
     let (view, now) = (builder.view, builder.now);
     let mut wakes = Vec::new();
     for deployment in view.deployments().filter(|it| it.status.state.is_active()) {
@@ -66,11 +66,11 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Timestamp> {
 struct Step<'v> {
     view: &'v Snapshot,
     deployment: &'v Deployment,
-    now: Timestamp,
+    now: ClusterTime,
     status: DeploymentStatus,
     expect: Vec<Expect>,
     changes: Vec<Change>,
-    wake: Timestamp,
+    wake: ClusterTime,
     examined: usize,
     /// Number of ready tasks and healthy services.
     progress: u64,
@@ -81,7 +81,7 @@ struct Step<'v> {
 }
 
 impl<'v> Step<'v> {
-    fn new(view: &'v Snapshot, deployment: &'v Deployment, now: Timestamp) -> Self {
+    fn new(view: &'v Snapshot, deployment: &'v Deployment, now: ClusterTime) -> Self {
         Self {
             view,
             deployment,
@@ -89,7 +89,7 @@ impl<'v> Step<'v> {
             status: deployment.status.clone(),
             expect: Vec::new(),
             changes: Vec::new(),
-            wake: Timestamp(i64::MAX),
+            wake: ClusterTime(i64::MAX),
             examined: 0,
             progress: 0,
             pending: Vec::new(),

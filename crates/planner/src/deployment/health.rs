@@ -17,7 +17,7 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::text::format_duration;
-use swarm_types::{NodeId, Service, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
 use super::jobs;
 use super::rollback_rules::progress_deadline;
@@ -61,7 +61,7 @@ pub(super) struct Slot<'v> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     /// Not healthy yet. With a time, it is healthy then unless a task fails.
-    Pending(Option<Timestamp>),
+    Pending(Option<ClusterTime>),
     /// Healthy.
     Healthy,
     /// It will not become healthy, with the details for people.
@@ -156,7 +156,7 @@ impl<'v> Health<'v> {
     }
 
     /// Adds the tasks that have failed after `counted_until` to `counts`, and advances that time.
-    pub(super) fn count_failures(&self, counts: &mut FailedTasks, counted_until: &mut Timestamp) {
+    pub(super) fn count_failures(&self, counts: &mut FailedTasks, counted_until: &mut ClusterTime) {
         let counted = *counted_until;
         for task in self.failed_tasks().filter(|task| task.status.applied_at > counted) {
             let count = counts.entry(slot_key(task)).or_default();
@@ -188,8 +188,8 @@ impl<'v> Health<'v> {
     pub(super) fn verdict(
         &self,
         counts: &FailedTasks,
-        since: Timestamp,
-        now: Timestamp,
+        since: ClusterTime,
+        now: ClusterTime,
     ) -> Verdict {
         if self.service.waits_for_schedule() && !self.must_complete {
             return Verdict::Healthy;
@@ -238,7 +238,7 @@ impl<'v> Health<'v> {
 
     /// The failure of a service with a task that has been unhealthy for the progress deadline, counted from
     /// `since` at the earliest. A deployment has a deadline of its own.
-    pub(super) fn overdue(&self, since: Timestamp, now: Timestamp) -> Option<Verdict> {
+    pub(super) fn overdue(&self, since: ClusterTime, now: ClusterTime) -> Option<Verdict> {
         let mut tasks = self.slots.iter().flat_map(|slot| &slot.fresh);
         let task = tasks.find(|task| {
             let is_late = || {
@@ -278,7 +278,7 @@ impl<'v> Health<'v> {
     }
 
     /// The warning of a task that was created since `since`, with its node; empty without one.
-    pub(super) fn warning(&self, since: Timestamp) -> String {
+    pub(super) fn warning(&self, since: ClusterTime) -> String {
         let mut tasks = self.slots.iter().flat_map(|slot| &slot.fresh);
         let task = tasks.find(|it| it.meta.created_at >= since && !it.status.warning.is_empty());
         let text = task.and_then(|task| {
@@ -289,7 +289,7 @@ impl<'v> Health<'v> {
     }
 
     /// When all slots are stable; `None` while one is not ready.
-    pub(super) fn stable_at_all(&self) -> Option<Timestamp> {
+    pub(super) fn stable_at_all(&self) -> Option<ClusterTime> {
         let is_used = |slot: &&Slot<'_>| {
             let is_wanted = !slot.outdated.is_empty() || slot.fresh.iter().any(|it| it.wanted());
             is_wanted || self.stable_at(slot).is_some()
@@ -297,23 +297,23 @@ impl<'v> Health<'v> {
         let times = self.slots.iter().filter(is_used);
         let is_updated = |slot: &Slot<'_>| slot.outdated.is_empty() || self.stays_paused;
         let times = times.map(|slot| self.stable_at(slot).filter(|_| is_updated(slot)));
-        let times: Vec<Timestamp> = times.collect::<Option<_>>()?;
+        let times: Vec<ClusterTime> = times.collect::<Option<_>>()?;
         let is_all = times.len() as u64 == self.desired && (!self.is_unplaced || self.stays_paused);
         is_all.then(|| times.into_iter().max().unwrap_or_default())
     }
 
     /// When the slot's task has run for the monitor period; `None` if the slot is not ready.
-    fn stable_at(&self, slot: &Slot<'_>) -> Option<Timestamp> {
+    fn stable_at(&self, slot: &Slot<'_>) -> Option<ClusterTime> {
         let has_completed = slot.fresh.iter().any(|it| it.status.state == TaskState::Complete);
         if has_completed && self.may_complete() {
-            return Some(Timestamp::default());
+            return Some(ClusterTime::default());
         }
         let outdated = slot.outdated.iter().filter(|_| self.stays_paused);
         let mut tasks = slot.fresh.iter().chain(outdated);
         let running = tasks.find(|task| runs(task) && !self.must_complete);
         let is_broken = self.stays_paused && slot.fresh.iter().any(|task| task.has_failed());
         let stable_at = running.map(|task| task.ran_at.after(self.monitor()));
-        stable_at.or(is_broken.then(Timestamp::default))
+        stable_at.or(is_broken.then(ClusterTime::default))
     }
 
     /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically.

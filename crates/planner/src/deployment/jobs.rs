@@ -10,7 +10,7 @@ use swarm_types::object::deployment::{RolloutState, Workload};
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{
-    Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, Timestamp, defaults,
+    ClusterTime, Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, defaults,
 };
 
 use super::{is_same_release, newest, services_of};
@@ -33,7 +33,7 @@ pub(super) fn observed_workload(view: &Snapshot, service: &Service) -> Workload 
     }
     let has_run = |task: &&Task| {
         task.status.state == TaskState::Complete
-            || task.ran_at != Timestamp::default() && !task.has_failed()
+            || task.ran_at != ClusterTime::default() && !task.has_failed()
     };
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref).filter(has_run);
     let last = tasks.max_by_key(|task| task.meta.spec_version);

@@ -12,7 +12,7 @@ use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, Deployment, Expect, Expected, Meta, ObjectId, Service, Timestamp};
+use swarm_types::{Change, ClusterTime, Deployment, Expect, Expected, Meta, ObjectId, Service};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_versions};
@@ -277,7 +277,7 @@ impl<'v> Release<'v> {
                 state: DeploymentState::Running,
                 services: statuses,
                 progress: 0,
-                progressed_at: Timestamp::default(),
+                progressed_at: ClusterTime::default(),
                 failures: Vec::new(),
             },
         }
@@ -285,7 +285,7 @@ impl<'v> Release<'v> {
 }
 
 /// The status of an update or a rollback that enters `state` at `now`.
-pub(crate) fn update_status(state: UpdateState, message: String, now: Timestamp) -> UpdateStatus {
+pub(crate) fn update_status(state: UpdateState, message: String, now: ClusterTime) -> UpdateStatus {
     UpdateStatus { state, started_at: Some(now), completed_at: None, unplaced_tasks: 0, message }
 }
 

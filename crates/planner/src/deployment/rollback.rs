@@ -15,7 +15,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{FailureAction, LoginScope, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
-use swarm_types::{Change, Deployment, IdSource, Sensitive, Service, Task, Timestamp};
+use swarm_types::{Change, ClusterTime, Deployment, IdSource, Sensitive, Service, Task};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
@@ -60,7 +60,7 @@ pub(crate) fn plan_rollback(
     origin: DeploymentOrigin,
     ports: &HostPorts,
     ids: &mut IdSource,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<DeployPlan, DeployError> {
     let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
         .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
@@ -116,7 +116,7 @@ pub(super) fn after_failure(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
     ids: &mut IdSource,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<DeployPlan, DeployError> {
     let stack = deployment.stack();
     let objects = ObjectChanges::undoing(view, deployment.versions.iter());
@@ -361,7 +361,7 @@ fn write(
     present: Option<&Service>,
     reason: &str,
     ids: &mut IdSource,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Vec<Change> {
     let Some(spec) = spec else {
         return present.map(|service| Change::RemoveService(service.id)).into_iter().collect();

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_types::{Change, ObjectId, Reason, Task, TaskState, Timestamp};
+use swarm_types::{Change, ClusterTime, ObjectId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
 use crate::plan_builder::{PlanBuilder, decided_service};
@@ -39,7 +39,7 @@ pub(super) fn remove_left(
 
 /// When the job can be removed. `None` while a node has its task, because only that node knows whether a
 /// client is attached.
-fn left_at(created: Timestamp, tasks: &[Arc<Task>]) -> Option<Timestamp> {
+fn left_at(created: ClusterTime, tasks: &[Arc<Task>]) -> Option<ClusterTime> {
     match tasks.iter().max_by_key(|task| task.meta.created_at) {
         Some(newest) if newest.status.state.is_terminal() => {
             Some(newest.status.applied_at.max(newest.meta.created_at).after(RETENTION))

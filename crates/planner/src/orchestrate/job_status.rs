@@ -3,7 +3,7 @@
 //! The result is stored because the tasks of a run are soon deleted as history.
 
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
-use swarm_types::{Change, ObjectId, Reason, Service, Timestamp};
+use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Timestamp};
 
 use super::scheduled_runs;
 use crate::plan_builder::{PlanBuilder, decided_service};
@@ -16,7 +16,7 @@ pub(super) struct Run {
     /// The result; `None` while tasks may still complete.
     pub(super) outcome: Option<RunOutcome>,
     /// Creation of the oldest task in the slots that are still running.
-    pub(super) running_since: Option<Timestamp>,
+    pub(super) running_since: Option<ClusterTime>,
 }
 
 /// What to do with the tasks of a job.

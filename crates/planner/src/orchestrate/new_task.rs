@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use swarm_types::{
-    Change, CreateTask, Expect, NewTemplate, NodeId, ObjectId, Reason, Task, TaskId, TaskState,
-    Template, Timestamp,
+    Change, ClusterTime, CreateTask, Expect, NewTemplate, NodeId, ObjectId, Reason, Task, TaskId,
+    TaskState, Template,
 };
 
 use super::desired::DesiredService;
@@ -35,7 +35,7 @@ impl NewTask<'_> {
         self,
         builder: &mut PlanBuilder<'_>,
         reason: Reason,
-        start_after: Timestamp,
+        start_after: ClusterTime,
         (mut expect, mut changes): (Vec<Expect>, Vec<Change>),
     ) {
         let (now, service) = (builder.now, self.desired.service);
@@ -97,7 +97,7 @@ impl NewTask<'_> {
         &self,
         task: TaskId,
         desired: TaskState,
-        since: Timestamp,
+        since: ClusterTime,
         group: usize,
     ) -> PendingTask {
         PendingTask {

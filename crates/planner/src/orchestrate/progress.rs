@@ -9,7 +9,7 @@ use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::UpdateConfig;
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Service, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};
 
 use super::desired::DesiredService;
 use super::occupants::{Occupants, Outgoing, Tenure};
@@ -49,7 +49,7 @@ pub(super) enum Due {
 /// The first new task in a slot.
 pub(super) struct First {
     pub(super) task: TaskId,
-    pub(super) arrived: Option<Timestamp>,
+    pub(super) arrived: Option<ClusterTime>,
     pub(super) failed: bool,
     /// It missed its deadline, but may still start.
     pub(super) waits: bool,
@@ -238,7 +238,7 @@ pub(super) fn is_busy(
 /// by itself, `new` is a restart.
 fn last_served<'t>(builder: &PlanBuilder<'_>, slot: &Slot<'t>, new: &Task) -> Option<&'t Task> {
     let earlier = slot.tasks.iter().copied().take_while(|task| task.id != new.id);
-    let served = earlier.filter(|task| task.ran_at != Timestamp::default());
+    let served = earlier.filter(|task| task.ran_at != ClusterTime::default());
     let is_there =
         |task: &Task| task.may_run() && task.node.is_some_and(|node| !builder.is_down(node));
     // Prefer the task that was stopped for `new`: a failed successor may have started later than it.
@@ -261,7 +261,7 @@ fn first<'t>(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     slot: &Slot<'t>,
-    since: Timestamp,
+    since: ClusterTime,
 ) -> Option<&'t Task> {
     let old = slot.tasks.iter().rposition(|task| desired.is_dirty(builder, task))?;
     let new = slot.tasks[old + 1..].iter().filter(|task| task.meta.created_at >= since);
@@ -274,7 +274,7 @@ pub(crate) fn retained_tasks(service: &Service, slot: &[&Task]) -> [Option<TaskI
     if !service.is_updating() {
         return [None; 3];
     }
-    let served = slot.iter().filter(|task| task.ran_at != Timestamp::default());
+    let served = slot.iter().filter(|task| task.ran_at != ClusterTime::default());
     let served = served.max_by_key(|task| task.status.applied_at).map(|task| task.id);
     let dirty = |task: &&Task| task.template.difference(service) != SpecDiff::Nothing;
     let Some(old) = slot.iter().rposition(dirty) else { return [None, None, served] };
@@ -289,7 +289,7 @@ fn not_cancelled<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> 
     let mut tasks = tasks.peekable();
     while let Some(task) = tasks.next() {
         let next = tasks.peek().map(|next| next.meta.created_at);
-        let in_time = |at: Timestamp| next.is_none_or(|next| at <= next);
+        let in_time = |at: ClusterTime| next.is_none_or(|next| at <= next);
         if task.wanted() || arrived(task).is_some_and(in_time) {
             return Some(task);
         }
@@ -298,9 +298,9 @@ fn not_cancelled<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> 
 }
 
 /// When the task first ran. If it never ran, when it ended by itself.
-fn arrived(task: &Task) -> Option<Timestamp> {
+fn arrived(task: &Task) -> Option<ClusterTime> {
     match task.ran_at {
-        at if at != Timestamp::default() => Some(at),
+        at if at != ClusterTime::default() => Some(at),
         _ => task.ended_by_itself().then_some(task.status.applied_at),
     }
 }
@@ -314,10 +314,10 @@ fn has_failed(
     task: &Task,
     monitor: Duration,
 ) -> bool {
-    let soon = |at: Timestamp| task.status.applied_at.since(at) <= monitor;
+    let soon = |at: ClusterTime| task.status.applied_at.since(at) <= monitor;
     let succeeded = |it: &Task| it.status.state == TaskState::Complete;
     // Skip a task that was waiting for its next run.
-    let has_tried = |it: &Task| it.ran_at != Timestamp::default() || it.ended_by_itself();
+    let has_tried = |it: &Task| it.ran_at != ClusterTime::default() || it.ended_by_itself();
     let other_spec = |it: &&&Task| it.spec_version() != task.spec_version() && has_tried(it);
     let runs_at_times = slot.tasks.iter().rfind(other_spec).is_some_and(|it| succeeded(it));
     let is_restarted = desired.service.spec.task.restart.condition == RestartCondition::Any;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use swarm_types::spec::service::UpdateOrder;
-use swarm_types::{Change, Expect, Expected, ObjectId, Reason, Task, TaskState, Timestamp};
+use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Reason, Task, TaskState};
 
 use super::dependencies::is_meant_to_end;
 use super::desired::DesiredService;
@@ -79,7 +79,7 @@ pub(super) fn reconcile(
         }
         (None, None) if ended.is_empty() && turn == Turn::Begin => {
             let new_task = NewTask { desired, slot, again: None, beside: None, moves_to: None };
-            new_task.plan(builder, Reason::Updated, Timestamp::default(), Default::default());
+            new_task.plan(builder, Reason::Updated, ClusterTime::default(), Default::default());
         }
         _ => {}
     }
@@ -88,7 +88,7 @@ pub(super) fn reconcile(
 /// Until when the node of a running task may still report that the task has ended, because the node has just
 /// opened another session. A successor that is only prepared is kept until then. `None` if the task counts
 /// as running.
-fn report_due(builder: &PlanBuilder<'_>, task: &Task) -> Option<Timestamp> {
+fn report_due(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
     let node = task.node.and_then(|node| builder.view.node(&node))?;
     let opened = node.session.as_ref()?.opened_at;
     let is_old = task.status.state == TaskState::Running && task.status.applied_at < opened;
@@ -198,7 +198,7 @@ fn exchange(
     }
     // If the task is only moved, the remaining part of its restart delay applies to the successor.
     let start_after = match is_dirty {
-        true => Timestamp::default(),
+        true => ClusterTime::default(),
         false => restart_delay::delay_ends(old.task, &slot.tasks, builder.now),
     };
     // The old task may have started to serve since.
@@ -260,7 +260,7 @@ fn shut_down(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     task: &Task,
-    replacement: Option<(NewTask<'_>, Timestamp)>,
+    replacement: Option<(NewTask<'_>, ClusterTime)>,
 ) {
     let lost = Tenure::of(builder, desired, task).reason();
     let cause = lost.unwrap_or(Reason::TaskEnded);

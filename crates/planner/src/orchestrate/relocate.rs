@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_types::{Reason, Task, Timestamp};
+use swarm_types::{ClusterTime, Reason, Task};
 
 use super::desired::DesiredService;
 use super::new_task::NewTask;
@@ -27,5 +27,5 @@ pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {
         moves_to: Some(it.to),
     };
     let expect = vec![decided_task(old), builder.unchanged(it.to)];
-    new_task.plan(builder, Reason::Uneven, Timestamp::default(), (expect, Vec::new()));
+    new_task.plan(builder, Reason::Uneven, ClusterTime::default(), (expect, Vec::new()));
 }

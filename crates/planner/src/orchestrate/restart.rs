@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_types::schedule::DEFAULT_ATTEMPTS;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{Reason, Task, TaskState, Template, Timestamp};
+use swarm_types::{ClusterTime, Reason, Task, TaskState, Template};
 
 use super::restart_delay::MAX_CLOCK_SKEW;
 
@@ -50,7 +50,7 @@ pub(super) struct Attempts {
     /// Number of attempts.
     pub(super) count: u64,
     /// Start times of the latest attempts, oldest first.
-    pub(super) starts: Vec<Timestamp>,
+    pub(super) starts: Vec<ClusterTime>,
 }
 
 impl Attempts {
@@ -62,7 +62,7 @@ impl Attempts {
         for task in slot.iter().filter(|task| run_of(task) == run) {
             let (count, starts) = (task.earlier_attempts, task.earlier_starts.clone());
             all = all.max(Self { count, starts });
-            let has_tried = task.ran_at != Timestamp::default() || task.ended_by_itself();
+            let has_tried = task.ran_at != ClusterTime::default() || task.ended_by_itself();
             if has_tried && !is_restarted(task) {
                 all.count += 1;
                 all.starts.push(started_at(task));
@@ -76,7 +76,7 @@ impl Attempts {
         slot: &[&Task],
         run: Run,
         template: &Template,
-        now: Timestamp,
+        now: ClusterTime,
     ) -> Self {
         let policy = policy(template);
         if policy.max_attempts == 0 {
@@ -92,7 +92,7 @@ impl Attempts {
     }
 
     /// Start times of the restarts, which are all attempts except the first.
-    fn restarts(mut self) -> Vec<Timestamp> {
+    fn restarts(mut self) -> Vec<ClusterTime> {
         if self.starts.len() as u64 == self.count && !self.starts.is_empty() {
             self.starts.remove(0);
         }
@@ -110,7 +110,7 @@ impl Attempts {
 ///
 /// The leader's clock can be behind the times in the state. So with a window, a restart more than
 /// [`MAX_CLOCK_SKEW`] after `now` is ignored, and restarts with equal times count as one.
-pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool) -> bool {
+pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bool) -> bool {
     if is_restarted(task) {
         return true;
     }
@@ -143,7 +143,7 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: Timestamp, is_lost: bool
 
 /// True for a task that the planner stopped before it ran.
 pub(super) fn was_cancelled(task: &Task) -> bool {
-    let is_unused = !task.ended_by_itself() && task.ran_at == Timestamp::default();
+    let is_unused = !task.ended_by_itself() && task.ran_at == ClusterTime::default();
     !task.wanted() && is_unused && !is_restarted(task)
 }
 
@@ -163,9 +163,9 @@ pub(super) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
 
 /// When a task started, or could have started. The window does not include the restart delay and
 /// the time to pull the image.
-fn started_at(task: &Task) -> Timestamp {
+fn started_at(task: &Task) -> ClusterTime {
     match task.ran_at {
-        at if at != Timestamp::default() => at,
+        at if at != ClusterTime::default() => at,
         _ => task.meta.created_at.max(task.start_after),
     }
 }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use swarm_types::{Expect, Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Expect, Task, TaskState};
 
 use crate::plan_builder::PlanBuilder;
 
@@ -27,7 +27,7 @@ pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 ///
 /// If the end is further ahead than the longest delay in the slot, the clock was set back after the
 /// end was stored. The remaining delay is then unknown, and counts as over.
-pub(super) fn delay_ends(task: &Task, slot: &[&Task], now: Timestamp) -> Timestamp {
+pub(super) fn delay_ends(task: &Task, slot: &[&Task], now: ClusterTime) -> ClusterTime {
     let longest = slot.iter().map(|task| task.spec().restart.delay).max().unwrap_or_default();
     if task.start_after > now.after(longest.saturating_add(MAX_CLOCK_SKEW)) {
         now
@@ -41,8 +41,8 @@ pub(super) fn delay_ends(task: &Task, slot: &[&Task], now: Timestamp) -> Timesta
 pub(super) fn start_time<'t>(
     builder: &PlanBuilder<'_>,
     predecessors: impl IntoIterator<Item = &'t Task>,
-    start_after: Timestamp,
-) -> Timestamp {
+    start_after: ClusterTime,
+) -> ClusterTime {
     let stop_requested_at =
         |task: &Task| if task.wanted() { builder.now } else { task.meta.updated_at };
     let is_reachable = |task: &Task| task.node.is_some_and(|node| !builder.is_down(node));
@@ -53,12 +53,12 @@ pub(super) fn start_time<'t>(
     predecessors
         .into_iter()
         .filter_map(|task| fenced_at(builder, task).or_else(|| given_up_at(task)))
-        .fold(start_after, Timestamp::max)
+        .fold(start_after, ClusterTime::max)
 }
 
 /// When the node of a task with `stop_after_disconnect` has certainly stopped it. `None` for other
 /// tasks, and if the node has reported the end. If the time is unknown, the result lies ahead.
-pub(crate) fn fenced_at(builder: &PlanBuilder<'_>, task: &Task) -> Option<Timestamp> {
+pub(crate) fn fenced_at(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
     let limit = task.spec().container().map(|it| it.stop_after_disconnect)?;
     let is_orphaned = task.status.state == TaskState::Orphaned;
     if limit.is_zero() || !(task.may_run() || is_orphaned) {

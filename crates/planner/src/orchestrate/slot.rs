@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_types::{NodeId, Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Task, TaskState};
 
 use super::restart;
 
@@ -41,11 +41,11 @@ impl<'t> Slot<'t> {
 
     /// True if the slot needs no new task, either because it has one, or because its restart policy
     /// allows no further attempt.
-    pub(super) fn is_held(&self, now: Timestamp) -> bool {
+    pub(super) fn is_held(&self, now: ClusterTime) -> bool {
         self.wanted().next().is_some() || self.is_exhausted(now)
     }
 
-    fn is_exhausted(&self, now: Timestamp) -> bool {
+    fn is_exhausted(&self, now: ClusterTime) -> bool {
         // Skip tasks that were stopped before they ran, because they say nothing about the
         // attempts.
         let tried = self.tasks.iter().rfind(|task| !restart::was_cancelled(task));

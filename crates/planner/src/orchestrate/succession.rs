@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::service::UpdateOrder;
-use swarm_types::{Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Task, TaskState};
 
 use crate::deployment::rollback_rules::progress_deadline;
 
@@ -69,7 +69,7 @@ pub(super) const fn next(order: UpdateOrder, new: New) -> Step {
 }
 
 /// State of the task at `now`. Without a health check, it is good after it has run for `monitor`.
-pub(super) fn progress(task: &Task, monitor: Duration, now: Timestamp) -> New {
+pub(super) fn progress(task: &Task, monitor: Duration, now: ClusterTime) -> New {
     match task.status.state {
         // The task of a job can end before a manager sees it in state RUNNING.
         TaskState::Complete => New::Good,
@@ -82,8 +82,8 @@ pub(super) fn progress(task: &Task, monitor: Duration, now: Timestamp) -> New {
 }
 
 /// When a running task is good; `None` while it is unhealthy.
-pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<Timestamp> {
-    let runs = task.status.state == TaskState::Running && task.ran_at != Timestamp::default();
+pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<ClusterTime> {
+    let runs = task.status.state == TaskState::Running && task.ran_at != ClusterTime::default();
     let runs = runs && !task.status.unhealthy;
     // With a health check, RUNNING is only reported after the first success.
     let watch = if has_health_check(task) { Duration::ZERO } else { monitor };
@@ -92,12 +92,12 @@ pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<Timestamp> {
 
 /// True if the time `at` has passed. `span` is the longest possible distance to it. If `at` is
 /// further ahead, the clock was set back after `at` was computed, and it counts as passed.
-pub(crate) fn is_over(at: Timestamp, span: Duration, now: Timestamp) -> bool {
+pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool {
     at <= now || at > now.after(span)
 }
 
 /// When a task that is unhealthy, or not READY yet, counts as failed; `None` for any other task.
-pub(super) fn deadline(view: &Snapshot, task: &Task, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn deadline(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
     let limit = match task.status.state {
         _ if task.status.unhealthy => progress_deadline(view, task),
         state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
@@ -108,13 +108,13 @@ pub(super) fn deadline(view: &Snapshot, task: &Task, now: Timestamp) -> Option<T
 }
 
 /// When a task has been in its state for `limit`.
-fn ends(task: &Task, limit: Duration, now: Timestamp) -> Timestamp {
+fn ends(task: &Task, limit: Duration, now: ClusterTime) -> ClusterTime {
     let at = task.status.applied_at.after(limit);
     if is_over(at, limit, now) { at.min(now) } else { at }
 }
 
 /// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it is unhealthy.
-pub(super) fn departure(view: &Snapshot, new: &Task, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn departure(view: &Snapshot, new: &Task, now: ClusterTime) -> Option<ClusterTime> {
     match new.status.state {
         state if state < TaskState::Assigned => Some(ends(new, DEPARTURE_TIMEOUT, now)),
         _ => deadline(view, new, now),

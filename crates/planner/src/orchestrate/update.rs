@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
-use swarm_types::{Change, ObjectId, Reason, TaskId, TaskState, Timestamp};
+use swarm_types::{Change, ClusterTime, ObjectId, Reason, TaskId, TaskState};
 
 use super::dependencies;
 use super::desired::DesiredService;
@@ -275,7 +275,7 @@ fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool 
 /// The start time of an update: `now`, but not before the time of the spec. The clock of this
 /// leader can be behind that of an earlier one. Without this correction, tasks of the previous
 /// update would count for this one.
-fn start(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> Timestamp {
+fn start(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> ClusterTime {
     builder.now.max(desired.service.meta.updated_at)
 }
 

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::format_duration;
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::{ClusterTime, NodeId};
 
 use super::{Observations, fault, in_words, nodes, split_advice};
 use crate::volumes::node_name;
@@ -84,7 +84,7 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
 
 /// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
 #[must_use]
-pub fn cluster_backup_faults(view: &Snapshot, now: Timestamp) -> Vec<String> {
+pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<String> {
     if view.cluster().is_none_or(|it| it.spec.backup.is_none()) {
         return Vec::new();
     }
@@ -93,7 +93,11 @@ pub fn cluster_backup_faults(view: &Snapshot, now: Timestamp) -> Vec<String> {
     backup_faults(&view.backup_status(), &unreported, now)
 }
 
-fn backup_faults(status: &ClusterBackupStatus, unreported: &[&str], now: Timestamp) -> Vec<String> {
+fn backup_faults(
+    status: &ClusterBackupStatus,
+    unreported: &[&str],
+    now: ClusterTime,
+) -> Vec<String> {
     if !unreported.is_empty() {
         return vec![format!(
             "backups of the cluster are paused: nodes have not connected since the restore or \
@@ -122,7 +126,7 @@ mod tests {
 
     #[test]
     fn faults_name_failed_overdue_and_paused_backups() {
-        let (start, day) = (Timestamp(1 << 60), Duration::from_secs(24 * 3600));
+        let (start, day) = (ClusterTime(1 << 60), Duration::from_secs(24 * 3600));
         let last = SavedBackup {
             snapshot: "a".into(),
             taken_at: start,

@@ -17,7 +17,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::human_duration;
-use swarm_types::{NodeId, Service, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Service, Timestamp};
 
 use crate::volume_statuses;
 pub use cluster::cluster_backup_faults;
@@ -31,7 +31,7 @@ const DIGEST_DIGITS: (usize, usize) = (64, 12);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Observations {
     /// The cluster's time.
-    pub now: Timestamp,
+    pub now: ClusterTime,
     /// How far that time is ahead of the wall clock.
     pub clock_ahead: Duration,
     /// The node of this manager, if the manager hears no leader with a quorum.
@@ -48,8 +48,8 @@ pub struct Observations {
 
 impl Observations {
     /// Converts a time of the cluster's clock.
-    fn wall(&self, at: Timestamp) -> Timestamp {
-        at.before(self.clock_ahead)
+    fn wall(&self, at: ClusterTime) -> Timestamp {
+        at.wall(self.clock_ahead)
     }
 
     fn wall_now(&self) -> Timestamp {

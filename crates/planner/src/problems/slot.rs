@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::{LAST_TRY, ending};
-use swarm_types::{NodeId, Reason, Task, TaskState, Timestamp};
+use swarm_types::{ClusterTime, NodeId, Reason, Task, TaskState};
 
 /// Number of crashes in a row that are a loop. The default task history keeps four ended tasks.
 const MIN_CRASHES: usize = 3;
@@ -25,7 +25,7 @@ pub(super) struct Slot<'v> {
 /// Why a slot has no running task.
 pub(super) struct Gap {
     /// Since when, by the cluster's clock.
-    pub(super) since: Timestamp,
+    pub(super) since: ClusterTime,
     /// The reason, for people.
     pub(super) why: String,
     /// Nothing has gone wrong: the next task is on its way.
@@ -56,7 +56,7 @@ impl<'v> Slot<'v> {
     fn attempts(&self) -> impl Iterator<Item = &'v Task> {
         let current = self.current;
         let has_tried = move |task: &&Task| {
-            task.ended_by_itself() || task.id != current.id && task.ran_at != Timestamp::default()
+            task.ended_by_itself() || task.id != current.id && task.ran_at != ClusterTime::default()
         };
         self.tasks.iter().rev().copied().filter(has_tried).take_while(move |task| {
             task.spec_version() == current.spec_version() || task.spec() == current.spec()
@@ -68,7 +68,7 @@ impl<'v> Slot<'v> {
     }
 
     /// The crashes of a loop, newest first; `None` without a loop. The loop lasts while its next task runs.
-    pub(super) fn crashes(&self, now: Timestamp) -> Option<Vec<&'v Task>> {
+    pub(super) fn crashes(&self, now: ClusterTime) -> Option<Vec<&'v Task>> {
         let is_crash = |task: &&Task| {
             let has_started = task.status.state != TaskState::Rejected;
             has_started && self.is_failure(task) && run_time(task, now) < MAX_CRASH_RUN
@@ -128,11 +128,11 @@ impl<'v> Slot<'v> {
 }
 
 fn has_run(task: &Task) -> bool {
-    task.ran_at != Timestamp::default()
+    task.ran_at != ClusterTime::default()
 }
 
 /// How long the task was in the state RUNNING.
-fn run_time(task: &Task, now: Timestamp) -> Duration {
+fn run_time(task: &Task, now: ClusterTime) -> Duration {
     let until = if task.status.state.is_terminal() { task.status.applied_at } else { now };
     if has_run(task) { until.since(task.ran_at) } else { Duration::ZERO }
 }

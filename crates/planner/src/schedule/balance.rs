@@ -15,7 +15,9 @@ use swarm_state::Snapshot;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::{PublishMode, ServiceMode};
 use swarm_types::spec::task::{NetworkTarget, RestartCondition};
-use swarm_types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Template, Timestamp};
+use swarm_types::{
+    ClusterTime, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Template,
+};
 
 use super::NodeSet;
 use super::decision_tree::Level;
@@ -79,12 +81,12 @@ pub(crate) struct Balance<'v> {
     view: &'v Snapshot,
     node_set: NodeSet,
     /// The time; `None` for a forecast, in which all running tasks may move.
-    now: Option<Timestamp>,
+    now: Option<ClusterTime>,
     /// Services with tasks that may move.
     services: BTreeMap<ServiceId, Placed<'v>>,
     totals: BTreeMap<NodeId, u64>,
     moving: usize,
-    steady_at: Option<Timestamp>,
+    steady_at: Option<ClusterTime>,
 }
 
 /// Where the tasks of one service are.
@@ -99,7 +101,7 @@ struct Placed<'v> {
 
 impl<'v> Balance<'v> {
     /// Counts the tasks of the snapshot, to which the node set belongs.
-    pub(crate) fn of(view: &'v Snapshot, node_set: NodeSet, now: Option<Timestamp>) -> Self {
+    pub(crate) fn of(view: &'v Snapshot, node_set: NodeSet, now: Option<ClusterTime>) -> Self {
         let (services, totals) = (BTreeMap::new(), BTreeMap::new());
         let mut balance =
             Self { view, node_set, now, services, totals, moving: 0, steady_at: None };
@@ -182,7 +184,7 @@ impl<'v> Balance<'v> {
     }
 
     /// When the next task has run for long enough to move.
-    pub(crate) const fn steady_at(&self) -> Option<Timestamp> {
+    pub(crate) const fn steady_at(&self) -> Option<ClusterTime> {
         self.steady_at
     }
 
@@ -335,7 +337,7 @@ impl<'v> Spread<'v> {
 fn failed_after_move(service: &Service, task: &Task) -> bool {
     let is_present = task.spec_version() == service.meta.spec_version;
     let ran = match task.ran_at {
-        never if never == Timestamp::default() => Duration::ZERO,
+        never if never == ClusterTime::default() => Duration::ZERO,
         at => task.status.applied_at.since(at),
     };
     is_present && task.is_move && task.ended_by_itself() && ran < MOVE_MONITOR

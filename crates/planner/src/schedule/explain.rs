@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::host_facts::ENCRYPTION_REMEDY;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::task::{GenericResource, Platform, Reservations};
-use swarm_types::{Node, NodeId, Task, Timestamp};
+use swarm_types::{ClusterTime, Node, NodeId, Task};
 
 use super::filter::{Filter, first_refusal, has_plugin, is_free, volume_refusal};
 use super::generic;
@@ -44,7 +44,7 @@ pub enum Verdict {
 /// If the task's node is fixed, only that node is checked. `now` is the leader's clock. The cost
 /// grows with the number of tasks in the cluster. The result is ordered by node id.
 #[must_use]
-pub fn explain(view: &Snapshot, task: &Task, now: Timestamp) -> Vec<NodeVerdict> {
+pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdict> {
     let mut node_set = NodeSet::of(view);
     node_set.remove(task);
     let mut failures = Failures::default();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swarm_types::{NodeId, ServiceId, Task, TaskId, Timestamp};
+use swarm_types::{ClusterTime, NodeId, ServiceId, Task, TaskId};
 
 /// Period in which a failure counts.
 const FAILURE_WINDOW: Duration = Duration::from_secs(300);
@@ -20,7 +20,7 @@ type Of = (ServiceId, u64);
 
 /// Recent failures by service, spec version and node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Failures(BTreeMap<Of, BTreeMap<NodeId, VecDeque<(TaskId, Timestamp)>>>);
+pub(crate) struct Failures(BTreeMap<Of, BTreeMap<NodeId, VecDeque<(TaskId, ClusterTime)>>>);
 
 impl Failures {
     /// Counts the task if it has failed. Repeated calls for the same task count once. Tasks of
@@ -50,7 +50,7 @@ impl Failures {
     }
 
     /// Removes other spec versions of a service if none of their failures still counts.
-    fn forget_before(&mut self, service: ServiceId, now: Timestamp) {
+    fn forget_before(&mut self, service: ServiceId, now: ClusterTime) {
         self.0.retain(|(of, _), nodes| {
             let recent =
                 |failures: &VecDeque<_>| failures.iter().any(|(_, at)| is_recent(*at, now));
@@ -59,9 +59,9 @@ impl Failures {
     }
 
     /// The nodes to avoid, each with its number of failures. Nodes with few failures are left out.
-    pub(super) fn many(&self, service: Option<ServiceId>, version: u64, now: Timestamp) -> Many {
+    pub(super) fn many(&self, service: Option<ServiceId>, version: u64, now: ClusterTime) -> Many {
         let nodes = service.and_then(|service| self.0.get(&(service, version)));
-        let count = |failures: &VecDeque<(TaskId, Timestamp)>| {
+        let count = |failures: &VecDeque<(TaskId, ClusterTime)>| {
             failures.iter().filter(|(_, at)| is_recent(*at, now)).count()
         };
         let counts = nodes.into_iter().flatten().map(|(node, failures)| (*node, count(failures)));
@@ -80,6 +80,6 @@ impl Many {
     }
 }
 
-fn is_recent(at: Timestamp, now: Timestamp) -> bool {
+fn is_recent(at: ClusterTime, now: ClusterTime) -> bool {
     now.since(at) < FAILURE_WINDOW
 }

@@ -14,7 +14,7 @@ use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
-    Change, IdSource, Meta, Node, NodeId, Service, Task, Template, Timestamp, Volume, VolumeId,
+    Change, ClusterTime, IdSource, Meta, Node, NodeId, Service, Task, Template, Volume, VolumeId,
 };
 
 use super::locate::{discover, locate, unavailable};
@@ -102,7 +102,7 @@ impl TaskVolumes {
         slot: u64,
     ) -> Option<NodeId> {
         let service = template.service.filter(|_| !self.mounts.is_empty())?;
-        let has_run = |task: &&std::sync::Arc<Task>| task.ran_at != Timestamp::default();
+        let has_run = |task: &&std::sync::Arc<Task>| task.ran_at != ClusterTime::default();
         view.tasks_in_slot(&service, slot).filter(has_run).last()?.node
     }
 }

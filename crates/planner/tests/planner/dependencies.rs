@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{ServiceId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, ServiceId, TaskState};
 
 use crate::world::World;
 
@@ -78,7 +78,7 @@ fn tasks_that_wait_take_a_corrected_spec_before_they_start() {
 
         assert_eq!(world.of(api, "right").len(), 4);
         let tasks = world.tasks(api);
-        let has_run = tasks.iter().filter(|it| it.ran_at != Timestamp::default());
+        let has_run = tasks.iter().filter(|it| it.ran_at != ClusterTime::default());
         assert_eq!(has_run.count(), 4, "{tasks:#?}");
     }
 }

@@ -39,8 +39,9 @@ fn replaced_after(world: &mut World, service: ServiceId, old: NodeId) -> Option<
 fn replacement_waits_until_the_lost_node_has_stopped_the_task() {
     type Loss = fn(&mut World, NodeId);
     let down: Loss = World::down;
-    let removed: Loss =
-        |world, node| world.change(Change::RemoveNode { node, refuse_until: world.now });
+    let removed: Loss = |world, node| {
+        world.change(Change::RemoveNode { node, refuse_until: world.now.latest_wall() })
+    };
     let daemon_stopped: Loss = |world, node| {
         world.stop(node, StopNotice::Daemon);
         world.down(node);

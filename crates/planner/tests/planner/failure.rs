@@ -7,7 +7,7 @@ use swarm_planner::Scope;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{EndpointSpec, FailureAction, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::ResourceReference;
-use swarm_types::{Change, Task, TaskState, Timestamp};
+use swarm_types::{Change, ClusterTime, Task, TaskState};
 
 use crate::networks::publish;
 use crate::update::{SECOND, image, running};
@@ -184,7 +184,7 @@ fn a_rollback_that_fails_is_paused_and_never_rolled_back() {
 
 /// A rollback by a user. It started at that time, according to the clock of the manager that
 /// accepted it.
-fn asked_for(at: Timestamp) -> Box<UpdateStatus> {
+fn asked_for(at: ClusterTime) -> Box<UpdateStatus> {
     Box::new(UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: Some(at),

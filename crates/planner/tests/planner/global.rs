@@ -105,7 +105,7 @@ fn a_node_that_is_removed_takes_its_tasks_along() {
     world.down(node);
     world.run();
 
-    world.change(Change::RemoveNode { node, refuse_until: world.now });
+    world.change(Change::RemoveNode { node, refuse_until: world.now.latest_wall() });
     world.run();
 
     assert!(world.tasks(web).iter().all(|task| task.node != Some(node)));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_types::object::job::{JobStatus, RunOutcome};
 use swarm_types::schedule::{OVERLAP_LABEL, SCHEDULE_LABEL, TIMEOUT_LABEL};
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::{Reason, ServiceId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Reason, ServiceId, TaskState, Timestamp};
 
 use crate::world::World;
 
@@ -21,7 +21,7 @@ const MODES: [ServiceMode; 2] = [
 /// Two nodes at noon.
 fn cluster() -> World {
     let mut world = World::new(2);
-    world.now = NOON;
+    world.now = ClusterTime::from_wall(NOON);
     world
 }
 
@@ -61,7 +61,7 @@ fn wait(world: &mut World, time: Duration) {
 }
 
 fn wall(world: &World) -> Timestamp {
-    world.now.before(world.clock_ahead)
+    world.now.wall(world.clock_ahead)
 }
 
 /// Sets the wall clock ahead for 10 s, and then corrects it.
@@ -104,7 +104,7 @@ fn failing_scheduled_run_ends_after_its_attempts_and_the_schedule_goes_on() {
             assert_eq!(end(&mut world, job, TaskState::Complete), 2);
 
             assert_eq!(last_run(&world, job), Some((3, RunOutcome::Succeeded, 0)));
-            assert_eq!(status(&world, job).last_run.map(|it| it.succeeded_at), Some(world.now));
+            assert_eq!(status(&world, job).last_run.map(|it| it.succeeded_at), Some(wall(&world)));
         }
     }
 }

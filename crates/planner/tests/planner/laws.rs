@@ -11,7 +11,9 @@ use swarm_types::spec::node::{Availability, NodeSpec};
 use swarm_types::spec::service::{
     FailureAction, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use swarm_types::{Change, IdSource, Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp};
+use swarm_types::{
+    Change, ClusterTime, IdSource, Node, NodeId, Service, ServiceId, Task, TaskState,
+};
 
 use crate::world::{World, host_port};
 
@@ -215,7 +217,7 @@ fn ports(world: &World) {
     let view = world.view();
     for node in view.nodes() {
         let waits =
-            |it: &Task| it.desired != TaskState::Running && it.ran_at == Timestamp::default();
+            |it: &Task| it.desired != TaskState::Running && it.ran_at == ClusterTime::default();
         let holders = view.tasks_on_node(&node.id).filter(|it| it.may_run() && !waits(it));
         let holders = holders.filter(|task| !task.template.endpoint.ports.is_empty());
         assert!(holders.count() <= 1, "two tasks have port 80 of {}", node.id);

@@ -13,8 +13,8 @@ use swarm_types::spec::task::{
     ContainerRef, NetworkAttachmentConfig, NetworkTarget, TaskRuntime, TaskSpec,
 };
 use swarm_types::{
-    Change, CreateTask, IdSource, NetworkId, NewTemplate, NodeId, Reason, ServiceId, TaskId,
-    TaskState, Timestamp,
+    Change, ClusterTime, CreateTask, IdSource, NetworkId, NewTemplate, NodeId, Reason, ServiceId,
+    TaskId, TaskState, Timestamp,
 };
 
 use crate::world::World;
@@ -421,7 +421,7 @@ fn attach(world: &mut World, node: NodeId, network: NetworkId, address: &str) ->
         node: Some(node),
         desired: TaskState::Running,
         replaces: None,
-        start_after: Timestamp::default(),
+        start_after: ClusterTime::default(),
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,

@@ -8,7 +8,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{ServiceMode, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Change, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
+use swarm_types::{Change, ClusterTime, NodeId, ServiceId, Task, TaskId, TaskState};
 
 use crate::update::{SECOND, running};
 use crate::world::World;
@@ -48,7 +48,7 @@ fn a_drain_follows_the_order_and_the_parallelism_of_the_service() {
         let on_second = |it: &Arc<Task>| it.node == Some(second) && it.replaces.is_some();
         let new: Vec<_> = world.wanted(web).into_iter().filter(on_second).collect();
         assert_eq!(new.len() as u64, parallelism);
-        assert!(new.iter().all(|task| task.start_after == Timestamp::default()), "no delay");
+        assert!(new.iter().all(|task| task.start_after == ClusterTime::default()), "no delay");
         assert_eq!(world.count_on(web, first), 2, "they serve until the others are ready");
         while world.settle() + world.run_agents() > 0 {
             let runs = |it: &&Arc<Task>| it.status.state == TaskState::Running;
@@ -194,7 +194,7 @@ fn tasks_of_a_node_that_is_gone_are_replaced() {
     let (mut world, web, first, second) = two_by_two();
     world.down(first);
 
-    world.change(Change::RemoveNode { node: first, refuse_until: world.now });
+    world.change(Change::RemoveNode { node: first, refuse_until: world.now.latest_wall() });
     world.run();
 
     assert_eq!(world.count_on(web, second), 4);
@@ -320,7 +320,7 @@ fn a_new_task_on_a_drained_node_still_counts_for_the_parallelism() {
 #[test]
 fn an_exchange_on_a_node_that_is_removed_holds_up_the_next() {
     let (mut world, web, _, node) = on_its_way(UpdateOrder::StopFirst);
-    world.change(Change::RemoveNode { node, refuse_until: world.now });
+    world.change(Change::RemoveNode { node, refuse_until: world.now.latest_wall() });
     let mut old = world.of(web, "web");
     old.retain(|task| task.status.state == TaskState::Running);
 

@@ -308,12 +308,14 @@ fn nodes_and_the_cluster_have_problems() {
         (
             |world, node, observed| {
                 let end = observed.now.after(72 * HOUR);
-                describe(world, node, |it| it.host.unrenewed_certificate = Some(end));
+                describe(world, node, |it| it.host.unrenewed_certificate = Some(end.latest_wall()));
             },
             (NodeCertificate, Warning, "expires in 3 days"),
         ),
         (
-            |_, _, observed| observed.root_expires_at = Some(observed.now.after(72 * HOUR)),
+            |_, _, observed| {
+                observed.root_expires_at = Some(observed.now.latest_wall().after(72 * HOUR))
+            },
             (RootCertificate, Warning, "expires in 3 days"),
         ),
         (|_, _, observed| observed.clock_ahead = 5 * HOUR, (Clock, Warning, "clock is 5h")),
@@ -350,14 +352,14 @@ fn failed_and_hanging_runs_are_problems() {
     let at = |hours: u32| World::new(0).now.before(hours * HOUR);
     let running = JobStatus { iteration: 1, last_execution: at(4), ..JobStatus::default() };
     let ended = |outcome, failures| {
-        let (ended_at, succeeded_at) = (at(2), at(4));
+        let (ended_at, succeeded_at) = (at(2).latest_wall(), at(4).latest_wall());
         let run = RunResult { iteration: 1, outcome, ended_at, failures, succeeded_at };
         JobStatus { last_run: Some(run), ..running }
     };
     let failed = "the last run of job backup failed 2 hours ago (3 in a row); the last success was \
                   4 hours ago";
     let hangs = "job backup skips runs: the run that started 4 hours ago has not ended";
-    let hanging = JobStatus { skipped: 1, last_missed: at(3), ..running };
+    let hanging = JobStatus { skipped: 1, last_missed: at(3).latest_wall(), ..running };
     for (status, is_scheduled, expected) in [
         (running, true, None),
         (ended(RunOutcome::Succeeded, 0), true, None),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use swarm_planner::{Dirty, MAX_CHANGES, Scope, round};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{
-    Change, CreateTask, Group, IdSource, NewTemplate, Reason, ServiceId, TaskId, TaskState,
-    Timestamp,
+    Change, ClusterTime, CreateTask, Group, IdSource, NewTemplate, Reason, ServiceId, TaskId,
+    TaskState,
 };
 
 use crate::world::World;
@@ -140,7 +140,7 @@ fn come_and_go(world: &mut World, service: ServiceId, count: usize) {
             node: None,
             desired: TaskState::Running,
             replaces,
-            start_after: Timestamp::default(),
+            start_after: ClusterTime::default(),
             job_iteration: None,
             earlier_attempts: 0,
             is_move: false,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::Scope;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{Change, Reason, ServiceId, TaskState, Timestamp, defaults};
+use swarm_types::{Change, ClusterTime, Reason, ServiceId, TaskState, defaults};
 
 use crate::world::World;
 
@@ -151,7 +151,7 @@ fn a_clock_that_is_put_back_costs_no_more_than_the_delay() {
         ends(&mut world, web, TaskState::Failed);
         assert_eq!(world.wanted_in(web, 1).desired, TaskState::Ready);
 
-        world.now = Timestamp(world.now.0 - back * 1_000_000_000);
+        world.now = ClusterTime(world.now.0 - back * 1_000_000_000);
         world.dirty.mark(Scope::All);
         world.run();
 
@@ -162,7 +162,7 @@ fn a_clock_that_is_put_back_costs_no_more_than_the_delay() {
 #[test]
 fn clock_set_back_keeps_delay_of_later_exits() {
     let (mut world, web) = running(RestartPolicy::default());
-    world.now = Timestamp(world.now.0 - 3_600_000_000_000);
+    world.now = ClusterTime(world.now.0 - 3_600_000_000_000);
 
     ends(&mut world, web, TaskState::Failed);
 

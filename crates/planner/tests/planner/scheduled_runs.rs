@@ -6,7 +6,7 @@ use swarm_planner::{Dirty, Scope};
 use swarm_types::object::job::JobStatus;
 use swarm_types::schedule::{OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::{ServiceId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, ServiceId, TaskState, Timestamp};
 
 use crate::world::World;
 
@@ -22,7 +22,7 @@ fn label(spec: &mut ServiceSpec, label: &str, value: &str) {
 /// A job on two nodes that is due every night at 2:30, Berlin time.
 fn nightly(mode: ServiceMode, overlap: &str) -> (World, ServiceId) {
     let mut world = World::new(2);
-    world.now = SPRING;
+    world.now = ClusterTime::from_wall(SPRING);
     let job = world.service_of(0, |spec| {
         spec.mode = mode;
         label(spec, SCHEDULE_LABEL, "30 2 * * *");

@@ -18,9 +18,9 @@ use swarm_types::spec::service::{
 };
 use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{
-    Change, Cluster, Entry, Group, IdSource, LEVEL, Network, NetworkId, NodeId, ObserveTask,
-    OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task, TaskId, TaskState,
-    TaskStatus, Timestamp, defaults,
+    Change, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Network, NetworkId, NodeId,
+    ObserveTask, OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task, TaskId,
+    TaskState, TaskStatus, defaults,
 };
 use testkit::objects;
 
@@ -32,7 +32,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) dirty: Dirty,
-    pub(crate) now: Timestamp,
+    pub(crate) now: ClusterTime,
     /// How far `now` is ahead of the wall clock.
     pub(crate) clock_ahead: Duration,
     ids: IdSource,
@@ -45,7 +45,7 @@ impl World {
         let mut world = Self {
             state: State::new(),
             dirty: Dirty::default(),
-            now: Timestamp(1_000_000_000_000_000_000),
+            now: ClusterTime(1_000_000_000_000_000_000),
             clock_ahead: Duration::ZERO,
             ids: IdSource::seeded(1),
             planner_ids: IdSource::seeded(2),
@@ -61,7 +61,7 @@ impl World {
     }
 
     /// The cluster's time, and how far that is ahead of the wall clock.
-    pub(crate) fn clock(&self) -> (Timestamp, Duration) {
+    pub(crate) fn clock(&self) -> (ClusterTime, Duration) {
         (self.now, self.clock_ahead)
     }
 
@@ -446,7 +446,10 @@ impl World {
     }
 
     pub(crate) fn try_report(&mut self, task: TaskId, state: TaskState) -> Result<(), Refusal> {
-        self.observe(task, TaskStatus { state, at: self.now, ..TaskStatus::default() })
+        self.observe(
+            task,
+            TaskStatus { state, at: self.now.wall(self.clock_ahead), ..TaskStatus::default() },
+        )
     }
 
     pub(crate) fn observe(&mut self, task: TaskId, status: TaskStatus) -> Result<(), Refusal> {

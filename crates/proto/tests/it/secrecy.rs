@@ -31,7 +31,7 @@ fn cluster() -> Cluster {
     cluster.root_ca.manager_token = secret();
     cluster.root_ca.rotation = Some(RootRotation { key: secret(), ..RootRotation::default() });
     cluster.data_path_keys =
-        vec![DataPathKey { key: secret(), generation: 1, created_at: Timestamp(0) }];
+        vec![DataPathKey { key: secret(), generation: 1, created_at: ClusterTime(0) }];
     cluster.spec.ca.signing_key = secret();
     cluster
 }

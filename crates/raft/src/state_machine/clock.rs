@@ -7,7 +7,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use swarm_types::Timestamp;
+use swarm_types::{ClusterTime, Timestamp};
 
 /// A longer jump of the wall clock is logged, in seconds.
 const JUMP: u64 = 60;
@@ -18,13 +18,13 @@ pub(crate) struct Clock(Mutex<Reading>);
 
 impl Default for Clock {
     fn default() -> Self {
-        Self(Mutex::new(Reading::now(Timestamp::default())))
+        Self(Mutex::new(Reading::now(ClusterTime::default())))
     }
 }
 
 impl Clock {
     /// The present time, and how far it is ahead of the wall clock; `state` is the time of the state.
-    pub(crate) fn now(&self, state: Timestamp) -> (Timestamp, Duration) {
+    pub(crate) fn now(&self, state: ClusterTime) -> (ClusterTime, Duration) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let reading = Reading::now(state).following(&last);
         let jump_s = reading.jump(&last);
@@ -36,7 +36,7 @@ impl Clock {
             );
         }
         *last = reading;
-        (reading.cluster_time(), reading.state.since(reading.wall))
+        (reading.cluster_time(), reading.state.latest_wall().since(reading.wall))
     }
 }
 
@@ -48,11 +48,11 @@ struct Reading {
     wall: Timestamp,
     /// The time of the state, continued. Uncommitted entries do not count: the clock that stamped
     /// them may have been corrected since.
-    state: Timestamp,
+    state: ClusterTime,
 }
 
 impl Reading {
-    fn now(state: Timestamp) -> Self {
+    fn now(state: ClusterTime) -> Self {
         Self { at: Instant::now(), wall: Timestamp::now(), state }
     }
 
@@ -68,8 +68,8 @@ impl Reading {
         self.wall.0.saturating_sub(due.0) / 1_000_000_000
     }
 
-    fn cluster_time(&self) -> Timestamp {
-        self.wall.max(self.state)
+    fn cluster_time(&self) -> ClusterTime {
+        ClusterTime::from_wall(self.wall).max(self.state)
     }
 }
 
@@ -82,11 +82,15 @@ mod tests {
     use crate::tests::{found, options, put};
 
     const HOUR: Duration = Duration::from_secs(3600);
-    const RIGHT: Timestamp = Timestamp(1_790_000_000_000_000_000);
+    const RIGHT: ClusterTime = ClusterTime(1_790_000_000_000_000_000);
 
     /// A reading `hours` after `start`, of a wall clock that is `ahead` hours fast.
-    fn reading(start: Instant, hours: u32, ahead: u32, state: Timestamp) -> Reading {
-        Reading { at: start + hours * HOUR, wall: RIGHT.after((hours + ahead) * HOUR), state }
+    fn reading(start: Instant, hours: u32, ahead: u32, state: ClusterTime) -> Reading {
+        Reading {
+            at: start + hours * HOUR,
+            wall: RIGHT.latest_wall().after((hours + ahead) * HOUR),
+            state,
+        }
     }
 
     #[test]
@@ -134,7 +138,7 @@ mod tests {
     async fn timestamps_grow_after_an_entry_of_a_fast_clock() {
         let dir = tempfile::tempdir().unwrap();
         let raft = found(options(dir.path())).await;
-        let ahead = Timestamp::now().after(2 * HOUR);
+        let ahead = ClusterTime::from_wall(Timestamp::now()).after(2 * HOUR);
         let entry = Entry {
             level: LEVEL,
             at: ahead,

@@ -6,7 +6,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use swarm_state::{Batch, Snapshot};
-use swarm_types::{HashCheck, Timestamp};
+use swarm_types::{ClusterTime, HashCheck};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::clock::Clock;
@@ -41,7 +41,7 @@ impl Publisher {
     }
 
     /// The timestamp of an entry that is written now, and how far it is ahead of the wall clock.
-    pub(crate) fn now_and_ahead(&self) -> (Timestamp, std::time::Duration) {
+    pub(crate) fn now_and_ahead(&self) -> (ClusterTime, std::time::Duration) {
         self.clock.now(self.snapshot().at())
     }
 

@@ -27,11 +27,12 @@ mod volume_operation;
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{
-    Certificate, Change, Cluster, Config, Deployment, Expect, Expected, Group, Meta, Network, Node,
-    ObjectId, Refusal, Secret, Service, Task, Timestamp, User, Volume,
+    Certificate, Change, Cluster, ClusterTime, Config, Deployment, Expect, Expected, Group, Meta,
+    Network, Node, ObjectId, Refusal, Secret, Service, Task, Timestamp, User, Volume,
 };
 
 use crate::event::Event;
@@ -45,7 +46,7 @@ pub(crate) struct Txn {
     pub(crate) events: Vec<Event>,
     pub(crate) index: u64,
     /// The cluster's clock, for ordering and delays.
-    pub(crate) at: Timestamp,
+    pub(crate) at: ClusterTime,
     /// The wall clock, for schedules and for times that users see.
     pub(crate) wall: Timestamp,
     /// Level of the entry.
@@ -147,13 +148,13 @@ pub(crate) fn exists(tables: &Tables, object: &ObjectId) -> bool {
 }
 
 impl Txn {
-    pub(crate) fn new(tables: Tables, index: u64, at: Timestamp, level: u32) -> Self {
+    pub(crate) fn new(tables: Tables, index: u64, at: ClusterTime, level: u32) -> Self {
         Self {
             tables,
             events: Vec::new(),
             index,
             at,
-            wall: at,
+            wall: at.latest_wall(),
             level,
             open: None,
             defers_ports: false,
@@ -267,8 +268,12 @@ impl Txn {
     }
 
     /// How far the cluster's clock is ahead of the wall clock.
+    fn clock_ahead(&self) -> Duration {
+        self.at.latest_wall().since(self.wall)
+    }
+
     fn ahead_secs(&self) -> u32 {
-        u32::try_from(self.at.since(self.wall).as_secs()).unwrap_or(u32::MAX)
+        u32::try_from(self.clock_ahead().as_secs()).unwrap_or(u32::MAX)
     }
 
     fn stamp(&self, meta: &mut Meta, writer: Writer) {

@@ -94,7 +94,8 @@ impl Txn {
     fn refuse_certificate(&mut self, node: NodeId, until: Timestamp) -> Result<(), Refusal> {
         let Some(cluster) = &self.tables.cluster else { return Ok(()) };
         let mut cluster = Cluster::clone(cluster);
-        let now = self.at;
+        // Certificates expire by the wall clock.
+        let now = self.wall;
         cluster.removed_nodes.retain(|removed| removed.until > now);
         cluster.removed_nodes.push(RemovedNode { node, until });
         self.update(cluster, Writer::Report)

@@ -127,7 +127,7 @@ impl Txn {
     }
 
     fn new_run(&self, iteration: u64, job: JobStatus) -> JobStatus {
-        let clock_ahead = self.at.since(self.wall);
+        let clock_ahead = self.clock_ahead();
         JobStatus { iteration, last_execution: self.at, clock_ahead, completions: 0, ..job }
     }
 

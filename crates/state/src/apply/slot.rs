@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 use swarm_types::{
-    CreateTask, Meta, NewTemplate, Node, ObjectId, Refusal, Service, ServiceId, Task, TaskId,
-    TaskState, TaskStatus, Template, Timestamp,
+    ClusterTime, CreateTask, Meta, NewTemplate, Node, ObjectId, Refusal, Service, ServiceId, Task,
+    TaskId, TaskState, TaskStatus, Template, Timestamp,
 };
 
 use super::{Txn, invalid};
@@ -108,7 +108,7 @@ fn served(new: &CreateTask, service: ServiceId, by: TaskId) -> Result<(), Refusa
 fn task(
     new: &CreateTask,
     template: Arc<Template>,
-    (at, applied_at): (Timestamp, Timestamp),
+    (at, applied_at): (Timestamp, ClusterTime),
 ) -> Task {
     let status = TaskStatus {
         state: TaskState::New,
@@ -128,7 +128,7 @@ fn task(
         status,
         replaces: new.replaces,
         start_after: new.start_after,
-        ran_at: Timestamp::default(),
+        ran_at: ClusterTime::default(),
         networks: Vec::new(),
         generic: Vec::new(),
         volumes: Vec::new(),

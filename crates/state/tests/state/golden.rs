@@ -26,7 +26,7 @@ fn history() -> Vec<Vec<Change>> {
     mesh.spec.ingress = true;
     let create = |task, slot| {
         let template = NewTemplate::Service { service: id(5), spec_version: 5 };
-        let (replaces, start_after, job_iteration) = (None, Timestamp(7), Some(3));
+        let (replaces, start_after, job_iteration) = (None, ClusterTime(7), Some(3));
         let (id, node, desired) = (id(task), None, TaskState::Running);
         let new = CreateTask {
             id,

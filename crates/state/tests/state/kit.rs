@@ -36,7 +36,7 @@ impl World {
 
     pub(crate) fn entry(&mut self, groups: Vec<Arc<Group>>) -> Applied {
         self.index += 1;
-        let at = Timestamp(self.at);
+        let at = ClusterTime(self.at);
         let entry =
             Entry { level: self.level, at, groups, check: None, clock_ahead: Default::default() };
         self.state.apply(self.index, &entry).unwrap()
@@ -104,7 +104,7 @@ impl World {
             node: None,
             desired: TaskState::Running,
             replaces,
-            start_after: Timestamp(0),
+            start_after: ClusterTime(0),
             job_iteration: None,
             earlier_attempts: 0,
             is_move: false,

@@ -82,14 +82,14 @@ fn a_manager_loses_its_key_with_its_role_and_older_certificates_are_revoked() {
 
     world.at = 501;
     world.must(Change::SetManagerKey(a, vec![1]));
-    assert_eq!(key(&world), (vec![1], Some(Timestamp(501))));
+    assert_eq!(key(&world), (vec![1], Some(ClusterTime(501))));
     world.at = 502;
     world.must(Change::SetNodeRole(a, NodeRole::Worker));
-    assert_eq!(key(&world), (vec![], Some(Timestamp(502))));
+    assert_eq!(key(&world), (vec![], Some(ClusterTime(502))));
     refuse(&mut world, Change::SetManagerKey(a, vec![1]), "no manager");
     world.at = 503;
     world.must(Change::SetNodeRole(a, NodeRole::Manager));
-    assert_eq!(key(&world), (vec![], Some(Timestamp(502))));
+    assert_eq!(key(&world), (vec![], Some(ClusterTime(502))));
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn a_new_job_runs_at_once_and_a_scheduled_one_when_due() {
         let job = world.view().service_by_name(name).unwrap().job.unwrap();
         (job.last_execution, job.scheduled_until)
     };
-    let (never, now) = (Timestamp::default(), Timestamp(1));
+    let (never, now) = (ClusterTime::default(), ClusterTime(1));
 
-    assert_eq!(run("now", &[]), (now, never));
-    assert_eq!(run("nightly", &[("swarm.schedule", "0 3 * * *")]), (never, now));
+    assert_eq!(run("now", &[]), (now, never.latest_wall()));
+    assert_eq!(run("nightly", &[("swarm.schedule", "0 3 * * *")]), (never, now.latest_wall()));
 }
 
 /// The number may have been chosen by the planner, for a port without one in the spec.
@@ -260,4 +260,20 @@ fn a_task_stays_on_its_node_and_reports_only_once_assigned() {
     world.must(assign(id, a));
     world.must(observe(id, a, session, TaskState::Running));
     refuse(&mut world, assign(id, b), "is running already");
+}
+
+#[test]
+fn removed_node_stays_refused_while_only_the_clusters_clock_has_passed_its_certificate() {
+    let mut world = World::new();
+    world.must(Change::CreateCluster(Box::new(cluster(ClusterId::MIN))));
+    let [first, second] = [(); 2].map(|()| world.node(NodeRole::Worker));
+    let remove = |node| Change::RemoveNode { node, refuse_until: Timestamp(500) };
+    world.must(remove(first));
+
+    let groups = vec![world.group(Vec::new(), vec![remove(second)])];
+    let (at, clock_ahead) = (ClusterTime(600), std::time::Duration::from_nanos(400));
+    let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead };
+    world.state.apply(world.view().applied() + 1, &entry).unwrap();
+
+    assert_eq!(world.view().cluster().unwrap().removed_nodes.len(), 2);
 }

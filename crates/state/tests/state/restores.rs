@@ -97,7 +97,7 @@ fn oldest_requests_are_dropped_first_while_clock_is_stopped() {
     assert_eq!(requests(&world), wanted);
     let entry = Entry {
         level: LEVEL,
-        at: Timestamp(1),
+        at: ClusterTime(1),
         groups: vec![smallest],
         check: None,
         clock_ahead: Default::default(),

@@ -191,8 +191,8 @@ fn the_clock_never_goes_back() {
     world.service("web");
     world.at = 50;
     let id = world.service("db");
-    assert_eq!(world.view().service(&id).unwrap().meta.created_at, Timestamp(100));
-    assert_eq!(world.view().at(), Timestamp(100));
+    assert_eq!(world.view().service(&id).unwrap().meta.created_at, ClusterTime(100));
+    assert_eq!(world.view().at(), ClusterTime(100));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn unknown_levels_old_entries_and_other_hashes_halt() {
     assert_eq!(hash, world.view().hash());
     let entry = |level, hash| Entry {
         level,
-        at: Timestamp(1),
+        at: ClusterTime(1),
         clock_ahead: Default::default(),
         groups: vec![],
         check: Some(HashCheck { index: CHECK_EVERY, hash }),
@@ -272,7 +272,7 @@ fn task_records_whether_and_when_it_ran() {
     ] {
         let mut world = World::new();
         let (task, node, session) = world.assigned();
-        let mut at = Timestamp::default();
+        let mut at = ClusterTime::default();
         for state in reports {
             world.at += 1_000;
             world.must(observe(task, node, session, *state));
@@ -281,7 +281,7 @@ fn task_records_whether_and_when_it_ran() {
             }
         }
         assert_eq!(world.view().task(&task).unwrap().ran_at, at);
-        assert_eq!(at != Timestamp::default(), ran);
+        assert_eq!(at != ClusterTime::default(), ran);
     }
 }
 

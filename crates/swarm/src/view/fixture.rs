@@ -7,12 +7,19 @@ use swarm_types::object::task::{TaskStatus, Template};
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{FreshId, IdSource, Meta, Node, Service, Task, TaskState, Timestamp};
+use swarm_types::{
+    ClusterTime, FreshId, IdSource, Meta, Node, Service, Task, TaskState, Timestamp,
+};
 use testkit::objects;
 
 /// A time, in seconds since the epoch.
 pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp(seconds * 1_000_000_000)
+}
+
+/// As [`at`], on the cluster's clock.
+pub(crate) fn cluster_time(seconds: i64) -> ClusterTime {
+    ClusterTime::from_wall(at(seconds))
 }
 
 /// The id that the fixture of that seed has, as tables cut it.
@@ -59,7 +66,7 @@ pub(crate) fn task(service: &Service, slot: u64, seed: u64) -> Task {
         desired_reason: None,
         status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
         replaces: None,
-        start_after: Timestamp::default(),
+        start_after: ClusterTime::default(),
         networks: Vec::new(),
         generic: Vec::new(),
         job_iteration: None,
@@ -67,7 +74,7 @@ pub(crate) fn task(service: &Service, slot: u64, seed: u64) -> Task {
         is_move: false,
         primary: None,
         earlier_starts: Vec::new(),
-        ran_at: Timestamp::default(),
+        ran_at: ClusterTime::default(),
         volumes: Vec::new(),
     }
 }

@@ -68,7 +68,7 @@ mod tests {
         swarm_types::labels::derive(&mut service.spec);
         service.job = Some(JobStatus {
             iteration: 1,
-            last_execution: fixture::at(3600),
+            last_execution: fixture::cluster_time(3600),
             scheduled_until: fixture::at(3600),
             skipped: 2,
             last_run: Some(RunResult {

@@ -200,7 +200,7 @@ mod tests {
         old.status.err = "task: non-zero exit (1)".into();
         let mut new = fixture::task(&service, 1, 2);
         new.node = Some(node.id);
-        new.meta.created_at = fixture::at(60);
+        new.meta.created_at = fixture::cluster_time(60);
         new.status.at = now.after(Duration::ZERO);
         new.status.ports = fixture::host_ports();
         let list = list(vec![old, new], &[node], SHORT, now);

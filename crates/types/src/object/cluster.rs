@@ -7,7 +7,7 @@ use ipnetwork::{IpNetwork, Ipv4Network};
 use super::Meta;
 use super::certificate::{AcmeAccount, KeyPair};
 use crate::spec::cluster::ClusterSpec;
-use crate::{ClusterId, NodeId, Sensitive, Timestamp, defaults};
+use crate::{ClusterId, ClusterTime, NodeId, Sensitive, Timestamp, defaults};
 
 /// The whole cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ pub struct DataPathKey {
     /// One more than that of the key before.
     pub generation: u64,
     /// When it was made.
-    pub created_at: Timestamp,
+    pub created_at: ClusterTime,
 }
 
 /// Results of the leader's jobs on the repository with the cluster's backups.
@@ -131,7 +131,7 @@ pub struct SavedBackup {
     /// Id of restic's snapshot.
     pub snapshot: String,
     /// The moment that it shows.
-    pub taken_at: Timestamp,
+    pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
     pub clock_ahead: Duration,
     /// Hash of its services, networks, secrets, configs, nodes and volumes.
@@ -144,7 +144,7 @@ pub struct SavedBackup {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Attempt {
     /// When it ended.
-    pub ended_at: Timestamp,
+    pub ended_at: ClusterTime,
     /// Why it failed; empty after a success.
     pub error: String,
     /// As [`SavedBackup::keys_hash`], when it began.

@@ -9,7 +9,7 @@ use super::Meta;
 use crate::convergence::FailedTasks;
 use crate::spec::Annotations;
 use crate::spec::service::{FailureAction, ServiceSpec};
-use crate::{DeploymentId, ObjectId, Principal, TaskId, Timestamp};
+use crate::{ClusterTime, DeploymentId, ObjectId, Principal, TaskId, Timestamp};
 
 /// One release of a stack.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -172,7 +172,7 @@ pub struct DeploymentStatus {
     /// Highest number of ready tasks and services so far. A rollback counts again from 0.
     pub progress: u64,
     /// When that number last grew, on the cluster's clock; 0 before the planner's first look.
-    pub progressed_at: Timestamp,
+    pub progressed_at: ClusterTime,
     /// Why it did not complete. A second entry says why the rollback failed too.
     pub failures: Vec<DeploymentFailure>,
 }
@@ -233,7 +233,7 @@ pub struct ServiceStatus {
     /// Its tasks that have failed.
     pub failed_tasks: FailedTasks,
     /// End of the last of these tasks, on the cluster's clock.
-    pub counted_until: Timestamp,
+    pub counted_until: ClusterTime,
     /// A rollback cannot undo what the service did: a job has started, or a new image has started on a
     /// volume with the scope `single`.
     pub is_irreversible: bool,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Timestamp;
+use crate::{ClusterTime, Timestamp};
 
 /// Where a job stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -10,7 +10,7 @@ pub struct JobStatus {
     /// Grows with every run: an update of the service, or a time of its schedule.
     pub iteration: u64,
     /// When the run began, by the cluster's clock; 0 while a job with a schedule has not run.
-    pub last_execution: Timestamp,
+    pub last_execution: ClusterTime,
     /// All runs that were due up to this time are decided on; 0 if the job had no schedule since its last run.
     pub scheduled_until: Timestamp,
     /// A run is due, and starts when the one before has ended.
@@ -36,8 +36,8 @@ impl JobStatus {
     /// When the present run began, by the wall clock; `None` before the first run.
     #[must_use]
     pub fn started_at(&self) -> Option<Timestamp> {
-        let has_run = self.last_execution != Timestamp::default();
-        has_run.then(|| self.last_execution.before(self.clock_ahead))
+        let has_run = self.last_execution != ClusterTime::default();
+        has_run.then(|| self.last_execution.wall(self.clock_ahead))
     }
 
     /// How the present run ended; `None` until it has.

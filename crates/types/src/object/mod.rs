@@ -20,7 +20,7 @@ pub mod volume_operation;
 
 use std::time::Duration;
 
-use crate::Timestamp;
+use crate::{ClusterTime, Timestamp};
 
 /// Versions and times of an object. A version is the index of the log entry that wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -32,9 +32,9 @@ pub struct Meta {
     /// Last write by a decision of a manager; what a plan is checked against.
     pub decided_version: u64,
     /// When the object was created, by the cluster's clock.
-    pub created_at: Timestamp,
+    pub created_at: ClusterTime,
     /// When it was last written, by the cluster's clock.
-    pub updated_at: Timestamp,
+    pub updated_at: ClusterTime,
     /// Whole seconds that the cluster's clock was ahead of the wall clock at `created_at`.
     pub created_ahead_secs: u32,
     /// The same at `updated_at`.
@@ -45,7 +45,7 @@ impl Meta {
     /// When the object was created, by the wall clock. Users see this time.
     #[must_use]
     pub fn wall_created_at(&self) -> Timestamp {
-        self.created_at.before(Duration::from_secs(self.created_ahead_secs.into()))
+        self.created_at.wall(Duration::from_secs(self.created_ahead_secs.into()))
     }
 
     /// When the object was last written, by the wall clock.
@@ -57,7 +57,7 @@ impl Meta {
     /// Converts a time of the cluster's clock that the object has recorded. The result is exact for a time
     /// of the last write. For an earlier time it assumes the same difference between the clocks.
     #[must_use]
-    pub fn wall_time(&self, at: Timestamp) -> Timestamp {
-        at.before(Duration::from_secs(self.updated_ahead_secs.into()))
+    pub fn wall_time(&self, at: ClusterTime) -> Timestamp {
+        at.wall(Duration::from_secs(self.updated_ahead_secs.into()))
     }
 }

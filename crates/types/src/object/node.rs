@@ -11,7 +11,7 @@ use super::volume::ReportedVolume;
 use crate::cdi::CdiDevice;
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
-use crate::{NetworkId, NodeId, SessionId, Timestamp};
+use crate::{ClusterTime, NetworkId, NodeId, SessionId};
 
 /// A machine of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -92,7 +92,7 @@ pub struct Node {
     pub manager_key: Vec<u8>,
     /// When the node was last demoted, or its manager had a new key. Manager certificates of before
     /// are refused, except for that key.
-    pub revoked_at: Option<Timestamp>,
+    pub revoked_at: Option<ClusterTime>,
     /// Its present session; `None` before the first.
     pub session: Option<NodeSession>,
     /// Its address on each network it takes part in.
@@ -217,11 +217,11 @@ pub struct NodeStatus {
     /// do not select this node then.
     pub hostname_taken: bool,
     /// When the daemon announced its stop; `None` while it runs, and after it fell silent.
-    pub stopped_at: Option<Timestamp>,
+    pub stopped_at: Option<ClusterTime>,
     /// The node announced that its host shuts down.
     pub host_stops: bool,
     /// When the leader declared the node down; `None` in every other state.
-    pub down_at: Option<Timestamp>,
+    pub down_at: Option<ClusterTime>,
 }
 
 /// Announcement of a node before it stops. Managers never infer a planned stop from silence.
@@ -270,7 +270,7 @@ pub struct NodeSession {
     /// The machine's boot id.
     pub boot_id: String,
     /// When it was opened.
-    pub opened_at: Timestamp,
+    pub opened_at: ClusterTime,
 }
 
 /// A node's address on a network.

@@ -5,7 +5,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::job::JobStatus;
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
-use crate::{NetworkId, ServiceId, Timestamp};
+use crate::{ClusterTime, NetworkId, ServiceId, Timestamp};
 
 /// A service.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,9 +99,9 @@ pub struct UpdateStatus {
     /// Where it stands.
     pub state: UpdateState,
     /// When it began.
-    pub started_at: Option<Timestamp>,
+    pub started_at: Option<ClusterTime>,
     /// When it ended.
-    pub completed_at: Option<Timestamp>,
+    pub completed_at: Option<ClusterTime>,
     /// Number of new tasks that had no node when the update or rollback completed.
     pub unplaced_tasks: u64,
     /// Why, for people.

@@ -14,7 +14,9 @@ use crate::spec::Annotations;
 use crate::spec::mount::VolumeOptions;
 use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
 use crate::spec::task::{GenericResource, TaskRuntime, TaskSpec};
-use crate::{NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp};
+use crate::{
+    ClusterTime, NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp,
+};
 
 /// Part of [`TaskStatus::err`] after a failed health check, as in Docker. The output of the check
 /// follows it.
@@ -42,15 +44,15 @@ pub struct Task {
     /// The task whose place this one takes.
     pub replaces: Option<TaskId>,
     /// When the planner may raise desired READY to RUNNING at the earliest; 0 means at once.
-    pub start_after: Timestamp,
+    pub start_after: ClusterTime,
     /// When it was first reported RUNNING, on the proposer's clock; 0 while it never was. How
     /// long it ran tells an update whether its end speaks against the new spec.
-    pub ran_at: Timestamp,
+    pub ran_at: ClusterTime,
     /// Attempts at the same spec in the slot before this task, also those whose tasks are gone; 0 if
     /// the restart policy does not limit them.
     pub earlier_attempts: u64,
     /// When the latest of them started, oldest first; only if the policy has a window.
-    pub earlier_starts: Vec<Timestamp>,
+    pub earlier_starts: Vec<ClusterTime>,
     /// It takes over from a task that could stay, because its node has fewer tasks.
     pub is_move: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
@@ -236,7 +238,7 @@ impl Task {
             Starting | Running | Complete | Failed => true,
             Rejected => false,
             _ if self.may_run() => self.wanted() && self.desired > Ready,
-            _ => had_process || self.ran_at != Timestamp::default(),
+            _ => had_process || self.ran_at != ClusterTime::default(),
         }
     }
 
@@ -316,7 +318,7 @@ pub struct TaskStatus {
     /// Host-mode ports as they were bound.
     pub ports: Vec<PortConfig>,
     /// When it entered the replicated state, on the proposer's clock.
-    pub applied_at: Timestamp,
+    pub applied_at: ClusterTime,
     /// True while its node stops it after a failure. It must not be sent new connections.
     pub unready: bool,
     /// True while its health check fails and its node lets it run, see [`crate::health`]. `err` has the

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::{CopyId, NodeId, OperationId, Timestamp};
+use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,7 +31,7 @@ pub struct OrphanedWriter {
     /// Name of its service.
     pub service: String,
     /// When its `stop_after_disconnect` has run out at the latest; `None` if nothing stops the task.
-    pub lease_ends_at: Option<Timestamp>,
+    pub lease_ends_at: Option<ClusterTime>,
 }
 
 impl VolumeActivity {
@@ -137,9 +137,9 @@ pub struct Operation {
     /// The user accepts that a task on a node that is down may still write to the old copy.
     pub force: bool,
     /// When it began.
-    pub started_at: Timestamp,
+    pub started_at: ClusterTime,
     /// When the phase `Stopping` began; `None` before.
-    pub stopping_since: Option<Timestamp>,
+    pub stopping_since: Option<ClusterTime>,
     /// The last report of the node, for the whole group.
     pub progress: OperationProgress,
 }
@@ -165,7 +165,7 @@ pub struct OperationOutcome {
     /// What it did.
     pub kind: OperationKind,
     /// When it ended.
-    pub ended_at: Timestamp,
+    pub ended_at: ClusterTime,
     /// Why it failed; empty after a success.
     pub error: String,
     /// What went wrong despite a success; mostly empty.
@@ -195,7 +195,7 @@ pub struct StandbyCopy {
     /// Name of the copy before it, which the next round may overwrite; empty for none.
     pub spare: String,
     /// The moment that it shows, by the cluster's clock. Equal for all volumes of a group.
-    pub taken_at: Timestamp,
+    pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
     pub clock_ahead: Duration,
 }
@@ -204,7 +204,7 @@ impl StandbyCopy {
     /// The moment that it shows, by the wall clock.
     #[must_use]
     pub fn wall_taken_at(&self) -> Timestamp {
-        self.taken_at.before(self.clock_ahead)
+        self.taken_at.wall(self.clock_ahead)
     }
 }
 
@@ -216,7 +216,7 @@ pub struct MovedCopy {
     /// The id in its mark.
     pub copy: CopyId,
     /// When the move ended.
-    pub moved_at: Timestamp,
+    pub moved_at: ClusterTime,
 }
 
 /// The successful end of a phase, as the node reports it.

@@ -140,7 +140,7 @@ impl Fleet {
         task: TaskId,
         state: TaskState,
     ) -> Group {
-        let status = TaskStatus { state, at: self.wall, ..TaskStatus::default() };
+        let status = TaskStatus { state, at: self.wall.latest_wall(), ..TaskStatus::default() };
         let node = self.agents[agent].node;
         let observe = ObserveTask { task, node, session, status };
         self.cluster.group(Change::ObserveTask(Box::new(observe)))

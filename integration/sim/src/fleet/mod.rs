@@ -21,7 +21,7 @@ use swarm_manager::pure::{EvictionLimiter, MISSED_HEARTBEATS, lost};
 use swarm_manager::{Driver, Outcome};
 use swarm_raft::ProposeError;
 use swarm_types::spec::node::Availability;
-use swarm_types::{Change, Group, IdSource, NodeId, Timestamp};
+use swarm_types::{Change, ClusterTime, Group, IdSource, NodeId};
 
 use crate::Scenario;
 use crate::cluster::Cluster;
@@ -62,13 +62,13 @@ pub struct Fleet {
     seat: Option<Seat>,
     /// Proposed and not answered: it happens before another leader begins, or never. With the time
     /// it was written at, by the clock of who led.
-    late: Vec<(Timestamp, Group)>,
+    late: Vec<(ClusterTime, Group)>,
     /// Of users who were not answered, and ask again with the same words.
     unanswered: Vec<Group>,
     /// The clock of liveness.
     boot: Duration,
     /// True time, without clock errors.
-    wall: Timestamp,
+    wall: ClusterTime,
     ticks: u64,
     faults: bool,
     /// Whether nodes are removed, join and get other labels, and go in the midst of updates.
@@ -304,7 +304,7 @@ impl Fleet {
     }
 
     /// Applies groups as one entry, which the leader's driver sees.
-    fn commit_at(&mut self, at: Timestamp, groups: Vec<Group>) -> Vec<Result<(), ProposeError>> {
+    fn commit_at(&mut self, at: ClusterTime, groups: Vec<Group>) -> Vec<Result<(), ProposeError>> {
         let before = self.cluster.view();
         let requests: Vec<_> = groups.iter().map(|group| group.request).collect();
         let applied = self.cluster.apply_at(at, groups);

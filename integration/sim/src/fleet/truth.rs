@@ -8,7 +8,7 @@ use swarm_manager::pure::Silent;
 use swarm_state::{Applied, Batch, Event, Snapshot};
 use swarm_types::object::node::NodeState;
 use swarm_types::{
-    NodeId, Object, Reason, RequestId, SessionId, Task, TaskId, TaskState, Timestamp,
+    ClusterTime, NodeId, Object, Reason, RequestId, SessionId, Task, TaskId, TaskState,
 };
 
 use super::agent::Agent;
@@ -48,7 +48,7 @@ impl Truth {
         &self,
         view: &Snapshot,
         batch: &Batch,
-        clock: Timestamp,
+        clock: ClusterTime,
         agents: &[Agent],
     ) {
         let reason = Some(Reason::Superseded);

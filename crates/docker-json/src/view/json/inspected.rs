@@ -87,7 +87,10 @@ fn state(local: &LocalTask) -> State {
     let (started_at, finished_at) = match &local.container {
         Some(own) => (Timestamp(own.started_at_ns), Timestamp(own.finished_at_ns)),
         None if status == "running" => (task.status.at, Timestamp(0)),
-        None => (task.ran_at, if status == "exited" { task.status.at } else { Timestamp(0) }),
+        None => (
+            task.ran_at.latest_wall(),
+            if status == "exited" { task.status.at } else { Timestamp(0) },
+        ),
     };
     let or_never = |at: Timestamp| Time((at.0 != 0).then_some(at));
     let probe = |it: container_health::Probe| Probe {

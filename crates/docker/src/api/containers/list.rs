@@ -7,7 +7,7 @@ use serde_json::Value;
 use swarm_client::LocalTask;
 use swarm_types::spec::service::Protocol;
 use swarm_types::text::grammar::port_key;
-use swarm_types::{Task, TaskId, Timestamp};
+use swarm_types::{ClusterTime, Task, TaskId};
 
 use super::super::{Api, Shared, images};
 use crate::http::ApiError;
@@ -131,7 +131,7 @@ fn created(
     tasks: &[LocalTask],
     filters: &Filters,
     key: &str,
-) -> Result<Option<Timestamp>, ApiError> {
+) -> Result<Option<ClusterTime>, ApiError> {
     let Some(wanted) = filters.values(key).last() else { return Ok(None) };
     Ok(Some(super::pick(tasks, wanted)?.task.meta.created_at))
 }

@@ -26,13 +26,14 @@ pub(super) fn events(
     let tasks = snapshot.tasks().map(|task| Object::Task(task.clone()));
     let tasks = tasks.filter_map(|task| {
         let Object::Task(it) = &task else { return None };
-        let at = it.status.applied_at;
+        let at = it.meta.wall_time(it.status.applied_at);
         (at > Timestamp::default()).then(|| update(&task, at, facts(&task))).flatten()
     });
     let updates = snapshot.services().filter_map(|service| {
         let status = service.update_status.as_ref()?;
         let state = vec![("updatestate.new", status.state.as_str().to_owned())];
-        update(&Object::Service(service.clone()), status.completed_at.or(status.started_at)?, state)
+        let at = service.meta.wall_time(status.completed_at.or(status.started_at)?);
+        update(&Object::Service(service.clone()), at, state)
     });
     let mut events: Vec<_> = changes.chain(tasks).chain(updates).collect();
     events.retain(|(at, event)| *at >= since && (kinds.is_empty() || kinds.contains(&event.kind)));

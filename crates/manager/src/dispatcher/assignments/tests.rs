@@ -1,7 +1,7 @@
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{
-    AssignTask, Change, CreateTask, NewTemplate, ObserveTask, OpenSession, Reason, ServiceId,
-    TaskStatus, Timestamp,
+    AssignTask, Change, ClusterTime, CreateTask, NewTemplate, ObserveTask, OpenSession, Reason,
+    ServiceId, TaskStatus,
 };
 
 use super::*;
@@ -24,7 +24,7 @@ async fn task(world: &mut World, (service, spec_version): (ServiceId, u64), slot
         node: None,
         desired: TaskState::Running,
         replaces: None,
-        start_after: Timestamp(0),
+        start_after: ClusterTime(0),
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,

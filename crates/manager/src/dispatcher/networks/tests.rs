@@ -8,8 +8,8 @@ use swarm_types::spec::network::{IpamConfig, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, ServiceSpec};
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{
-    AssignTask, Change, CreateTask, NewTemplate, ObserveTask, OpenSession, Reason, Sensitive,
-    ServiceId, SessionId, StopNotice, TaskId, TaskState, TaskStatus, Timestamp,
+    AssignTask, Change, ClusterTime, CreateTask, NewTemplate, ObserveTask, OpenSession, Reason,
+    Sensitive, ServiceId, SessionId, StopNotice, TaskId, TaskState, TaskStatus,
 };
 
 use super::entries::known_ports;
@@ -72,7 +72,7 @@ impl Cluster {
             node: None,
             desired: TaskState::Running,
             replaces: None,
-            start_after: Timestamp(0),
+            start_after: ClusterTime(0),
             job_iteration: None,
             earlier_attempts: 0,
             is_move: false,
@@ -310,7 +310,7 @@ async fn only_nodes_on_an_encrypted_network_get_its_keys() {
     secure.ipam[0].gateway = Some(IpAddr::from([10, 0, 2, 1]));
     cluster.world.change(Change::CreateNetwork(Box::new(secure))).await;
     let mut state = cluster.world.core.raft.snapshot().cluster().unwrap().as_ref().clone();
-    state.data_path_keys = vec![DataPathKey { key, generation: 1, created_at: Timestamp(0) }];
+    state.data_path_keys = vec![DataPathKey { key, generation: 1, created_at: ClusterTime(0) }];
     cluster.world.change(Change::SetCluster(Box::new(state))).await;
     let mut sent = SentNetworks::default();
     let mut sends = |cluster: &Cluster| {

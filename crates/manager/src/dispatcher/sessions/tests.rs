@@ -1,7 +1,7 @@
 use futures::FutureExt;
 use swarm_types::object::node::{NodeSession, NodeStatus};
 use swarm_types::spec::node::NodeRole;
-use swarm_types::{Change, IdSource, Timestamp};
+use swarm_types::{Change, ClusterTime, IdSource};
 use testkit::objects;
 
 use swarm_types::object::node::NodeState;
@@ -110,7 +110,7 @@ fn node(id: NodeId, session: SessionId, state: NodeState) -> Node {
             id: session,
             manager: id,
             boot_id: String::new(),
-            opened_at: Timestamp(0),
+            opened_at: ClusterTime(0),
         }),
         ..objects::node(id, NodeRole::Worker)
     }

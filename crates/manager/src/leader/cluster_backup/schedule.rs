@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
-use swarm_types::{Sensitive, Timestamp};
+use swarm_types::{ClusterTime, Sensitive};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -72,15 +72,15 @@ fn content_hash(state: &Snapshot) -> u64 {
 }
 
 /// The next job and its time; `None` without a repository, and while backups are paused.
-pub(super) fn next_job(state: &Snapshot) -> Option<(Job, Timestamp)> {
+pub(super) fn next_job(state: &Snapshot) -> Option<(Job, ClusterTime)> {
     let status = status(state)?;
     (!has_unreported_nodes(state)).then(|| due(&status, Hashes::of(state)))
 }
 
-fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, Timestamp) {
+fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, ClusterTime) {
     let backup = match status.last.as_ref().filter(|last| last.keys_hash == hashes.keys) {
         Some(last) if last.content_hash == hashes.content => last.taken_at.after(DAY),
-        _ => Timestamp::default(),
+        _ => ClusterTime::default(),
     };
     let attempt = status.attempt.as_ref().filter(|attempt| attempt.keys_hash == hashes.keys);
     let backup = attempt.map_or(backup, |it| backup.max(it.ended_at.after(MIN_INTERVAL)));
@@ -109,12 +109,12 @@ fn has_unreported_nodes(state: &Snapshot) -> bool {
 }
 
 /// The state of the backups for users; `None` without a repository.
-pub(crate) fn view(state: &Snapshot, now: Timestamp) -> Option<v1::ClusterBackupView> {
+pub(crate) fn view(state: &Snapshot, now: ClusterTime) -> Option<v1::ClusterBackupView> {
     let status = status(state)?;
     let last = status.last.as_ref();
     Some(v1::ClusterBackupView {
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
-        taken_at_ns: last.map_or(0, |last| last.taken_at.before(last.clock_ahead).0),
+        taken_at_ns: last.map_or(0, |last| last.taken_at.wall(last.clock_ahead).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
         faults: swarm_planner::cluster_backup_faults(state, now),
     })
@@ -130,10 +130,10 @@ mod tests {
     use crate::testing::{World, manager};
 
     const HASHES: Hashes = Hashes { keys: 1, content: 1 };
-    const START: Timestamp = Timestamp(1 << 60);
-    const AT_ONCE: (Job, Timestamp) = (Job::Backup, Timestamp(0));
+    const START: ClusterTime = ClusterTime(1 << 60);
+    const AT_ONCE: (Job, ClusterTime) = (Job::Backup, ClusterTime(0));
 
-    fn attempt(ended_at: Timestamp, error: &str) -> Attempt {
+    fn attempt(ended_at: ClusterTime, error: &str) -> Attempt {
         Attempt { ended_at, error: error.to_owned(), keys_hash: 1 }
     }
 
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn check_is_due_weekly_and_daily_after_failure() {
-        let checked_at = Timestamp(0);
+        let checked_at = ClusterTime(0);
         let status =
             |error| ClusterBackupStatus { check: Some(attempt(checked_at, error)), ..saved() };
 

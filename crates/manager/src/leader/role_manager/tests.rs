@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use swarm_raft::{Member, MemberId};
 use swarm_state::State;
-use swarm_types::{Entry, LEVEL, Timestamp};
+use swarm_types::{ClusterTime, Entry, LEVEL, Timestamp};
 
 use super::*;
 use crate::testing::{empty_cluster, manager};
@@ -163,7 +163,7 @@ fn world(nodes: &[Node]) -> State {
 fn write(state: &mut State, index: u64, group: Group) {
     let entry = Entry {
         level: LEVEL,
-        at: Timestamp::now(),
+        at: ClusterTime::from_wall(Timestamp::now()),
         groups: vec![group.into()],
         check: None,
         clock_ahead: Default::default(),

@@ -31,7 +31,7 @@ use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
 };
 use swarm_types::{
-    Change, Expect, Expected, NodeId, ObjectId, OperationId, Reason, Timestamp, Volume, VolumeId,
+    Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Reason, Volume, VolumeId,
 };
 
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
@@ -104,7 +104,7 @@ impl<'v> Running<'v> {
         if self.operation.kind.is_transfer() { self.first.node } else { Some(self.operation.node) }
     }
 
-    fn enter(&self, phase: OperationPhase, now: Timestamp) -> VolumeDecision {
+    fn enter(&self, phase: OperationPhase, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
             let stopping_since = operation.stopping_since.or(Some(now));
@@ -114,14 +114,14 @@ impl<'v> Running<'v> {
         decision
     }
 
-    fn fail(&self, error: &str, now: Timestamp) -> VolumeDecision {
+    fn fail(&self, error: &str, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
         let outcome = OperationOutcome { error: error.to_owned(), ..self.success(now) };
         self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
         decision
     }
 
-    fn success(&self, now: Timestamp) -> OperationOutcome {
+    fn success(&self, now: ClusterTime) -> OperationOutcome {
         let Operation { id, kind, stopping_since, .. } = *self.operation;
         let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
         let (error, warning) = Default::default();
@@ -137,7 +137,7 @@ impl<'v> Running<'v> {
     }
 
     /// Makes the new copies current.
-    fn switch(&self, view: &Snapshot, now: Timestamp) -> VolumeDecision {
+    fn switch(&self, view: &Snapshot, now: ClusterTime) -> VolumeDecision {
         if let Some(error) = self.missing_copy(view) {
             return self.fail(&error, now);
         }
@@ -182,7 +182,7 @@ fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
 pub fn cancel_operation(
     view: &Snapshot,
     volume: &Volume,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
     let running = Running::of(view, volume);
     let idle = || format!("volume {} has no operation in progress", volume.name());
@@ -194,7 +194,7 @@ pub fn cancel_operation(
 pub(crate) fn plan(
     builder: &mut PlanBuilder<'_>,
     ids: &BTreeSet<VolumeId>,
-) -> Vec<(VolumeId, Timestamp)> {
+) -> Vec<(VolumeId, ClusterTime)> {
     let (view, now) = (builder.view, builder.now);
     let (mut planned, mut wakes) = (BTreeSet::new(), Vec::new());
     let mut ids = ids.clone();
@@ -230,5 +230,5 @@ pub(crate) fn plan(
 enum Step {
     Decide(VolumeDecision),
     /// Nothing to do before an event, or before that time.
-    Wait(Option<Timestamp>),
+    Wait(Option<ClusterTime>),
 }

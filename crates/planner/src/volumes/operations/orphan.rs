@@ -4,7 +4,7 @@
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::OrphanedWriter;
-use swarm_types::{Node, Timestamp, Volume};
+use swarm_types::{ClusterTime, Node, Volume};
 
 use crate::orchestrate::FENCE_MARGIN;
 use crate::volumes::hostname;
@@ -30,8 +30,8 @@ pub(super) fn orphaned_writer<'v>(
 /// # Errors
 ///
 /// A message that asks for `--force` if the orphaned task has no lease.
-pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<Timestamp, String> {
-    let Some(writer) = orphaned_writer(view, volume) else { return Ok(Timestamp::default()) };
+pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<ClusterTime, String> {
+    let Some(writer) = orphaned_writer(view, volume) else { return Ok(ClusterTime::default()) };
     let at = writer.lease_ends_at.ok_or_else(|| orphan_needs_force(view, volume, writer))?;
     Ok(at.after(FENCE_MARGIN))
 }
@@ -44,7 +44,7 @@ pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<Times
 pub fn check_orphaned_writer(
     view: &Snapshot,
     volume: &Volume,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<(), String> {
     match orphaned_writer(view, volume) {
         Some(writer) if orphan_fenced_at(view, volume)? > now => {

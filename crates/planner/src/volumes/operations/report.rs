@@ -9,7 +9,7 @@ use swarm_types::object::volume_operation::{
     StandbyCopy, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
-use swarm_types::{Change, IdSource, Meta, NodeId, OperationId, Timestamp, Volume};
+use swarm_types::{Change, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
 
 use super::advance::fault;
 use super::start::check_target;
@@ -35,7 +35,7 @@ pub fn report_job(
     (node, id): (NodeId, OperationId),
     report: &JobReport,
     ids: &mut IdSource,
-    (now, ahead): (Timestamp, Duration),
+    (now, ahead): (ClusterTime, Duration),
 ) -> VolumeDecision {
     let running = Running::find(view, node, id).filter(|running| running.worker() == Some(node));
     let Some(running) = running else { return VolumeDecision::default() };
@@ -61,7 +61,7 @@ fn done(
     running: &Running<'_>,
     result: &PhaseResult,
     ids: &mut IdSource,
-    (now, ahead): (Timestamp, Duration),
+    (now, ahead): (ClusterTime, Duration),
 ) -> Result<VolumeDecision, String> {
     fault(view, running).map_or(Ok(()), Err)?;
     let kind = running.operation.kind;
@@ -108,7 +108,7 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
 fn record(
     running: &Running<'_>,
     result: &PhaseResult,
-    (now, ahead): (Timestamp, Duration),
+    (now, ahead): (ClusterTime, Duration),
 ) -> VolumeDecision {
     let (pause, warning) = (result.pause, result.warning.clone());
     let outcome = OperationOutcome { pause, warning, ..running.success(now) };
@@ -121,7 +121,7 @@ fn record(
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
                 let is_partial = volume.policy().path.is_some();
-                let taken_at = taken_at.before(ahead);
+                let taken_at = taken_at.wall(ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
             }
             OperationKind::Standby => {

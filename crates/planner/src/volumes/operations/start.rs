@@ -9,7 +9,7 @@ use swarm_types::object::volume_operation::{
 use swarm_types::spec::Annotations;
 use swarm_types::text::human_duration;
 use swarm_types::volume_names::copy_name;
-use swarm_types::{Change, IdSource, Meta, Node, NodeId, OperationId, Timestamp, Volume};
+use swarm_types::{Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume};
 
 use super::advance::{is_unreachable, needs_force, tasks_of};
 use super::orphan::{orphan_needs_force, orphaned_writer};
@@ -62,7 +62,7 @@ impl OperationRequest {
         }
     }
 
-    pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: Timestamp) -> Operation {
+    pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: ClusterTime) -> Operation {
         use OperationKind::{Backup, Check, Cleanup, Failover, Import};
         let is_copied = self.kind == Import;
         let copy = match self.kind {
@@ -96,7 +96,7 @@ pub fn start_operation(
     view: &Snapshot,
     request: &OperationRequest,
     ids: &mut IdSource,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
     let Some(volume) = view.volume_by_name(&request.volume) else {
         return start_on_new_volume(view, request, ids, now);
@@ -126,7 +126,7 @@ fn start_on_new_volume(
     view: &Snapshot,
     request: &OperationRequest,
     ids: &mut IdSource,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
     use OperationKind::{Import, Restore, RestoreAs};
     let name = &request.volume;
@@ -167,7 +167,7 @@ pub(super) fn check<'v>(
     view: &'v Snapshot,
     volume: &'v Volume,
     request: &OperationRequest,
-    now: Timestamp,
+    now: ClusterTime,
 ) -> Result<Checked<'v>, String> {
     use OperationKind::{
         Backup, Check, Cleanup, Failover, Import, Move, Restore, RestoreAs, Standby,
@@ -331,7 +331,7 @@ pub(super) fn check_target(
 fn standby_node(
     view: &Snapshot,
     volume: &Volume,
-    now: Timestamp,
+    now: ClusterTime,
     warnings: &mut Vec<String>,
 ) -> Result<NodeId, String> {
     let name = volume.name();

@@ -14,7 +14,7 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::text::human_duration;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{Timestamp, Volume};
+use swarm_types::{ClusterTime, Timestamp, Volume};
 
 use super::start::{OperationRequest, check};
 use super::{Step, VolumeDecision, ended};
@@ -92,7 +92,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
 /// adopt a copy, or back-to-back standby rounds would starve an operation that is due.
 fn goes_first(builder: &PlanBuilder<'_>, volume: &Volume, kind: OperationKind) -> bool {
     let (view, now) = (builder.view, builder.now);
-    let is_due = |(other, at): &(OperationKind, Timestamp)| *other != kind && *at <= now;
+    let is_due = |(other, at): &(OperationKind, ClusterTime)| *other != kind && *at <= now;
     let is_adopted = matches!(volume.copy, CurrentCopy::Adopted(_));
     let is_starved =
         kind == OperationKind::Standby && due_times(builder, volume).iter().any(is_due);
@@ -110,13 +110,13 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
 }
 
 /// When each operation is due next. Frequent standby copies come last, so that they delay no other.
-fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, Timestamp)> {
+fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, ClusterTime)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let (activity, policy) = (&volume.activity, policy(volume));
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
     let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
         (Some(at), Some(schedule)) => {
-            let next = schedule.next(at.before(builder.clock_ahead));
+            let next = schedule.next(at.wall(builder.clock_ahead));
             next.map(|next| builder.cluster_time(next).min(at.after(HOUR)))
         }
         _ => backup_due_at(volume, (builder.now, builder.clock_ahead))
@@ -136,7 +136,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
         (None, Some(standby)) if !needs_early_round(builder.view, volume) => {
             standby.taken_at.after(interval)
         }
-        (None, _) => Timestamp::default(),
+        (None, _) => ClusterTime::default(),
     });
     let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
@@ -144,22 +144,22 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
 
 /// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
 /// schedule. The cluster's time `now` is that far `ahead` of the wall clock.
-fn backup_due_at(volume: &Volume, (now, ahead): (Timestamp, Duration)) -> Option<Timestamp> {
-    let (schedule, wall) = (policy(volume).schedule?.times()?, now.before(ahead));
-    let created_at = volume.meta.created_at;
+fn backup_due_at(volume: &Volume, (now, ahead): (ClusterTime, Duration)) -> Option<Timestamp> {
+    let (schedule, wall) = (policy(volume).schedule?.times()?, now.wall(ahead));
+    let created_at = volume.meta.wall_created_at();
     match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
         // The wall clock was ahead at the last backup. Without a new one, all backups would wait for that
         // time.
         Some(taken_at) if taken_at > wall.after(MAX_SKEW) => Some(wall),
         Some(taken_at) => schedule.next(taken_at),
-        None if created_at > wall => schedule.next(created_at.before(ahead)),
+        None if created_at > wall => schedule.next(volume.meta.created_at.wall(ahead)),
         None => schedule.next(created_at),
     }
 }
 
 /// How long ago the backup was due, if that is more than an hour.
-fn overdue_by(volume: &Volume, (now, ahead): (Timestamp, Duration)) -> Option<Duration> {
-    let late = now.before(ahead).since(backup_due_at(volume, (now, ahead))?);
+fn overdue_by(volume: &Volume, (now, ahead): (ClusterTime, Duration)) -> Option<Duration> {
+    let late = now.wall(ahead).since(backup_due_at(volume, (now, ahead))?);
     (late > HOUR).then_some(late)
 }
 
@@ -180,14 +180,14 @@ impl VolumeStatus {
 
     /// [`Self::backup_faults`] and [`Self::standby_faults`].
     #[must_use]
-    pub fn faults(&self, clock: (Timestamp, Duration)) -> Vec<String> {
+    pub fn faults(&self, clock: (ClusterTime, Duration)) -> Vec<String> {
         [self.backup_faults(clock), self.standby_faults(clock)].concat()
     }
 
     /// The failed and overdue backups of a volume in use, for the user. `clock` is the cluster's time,
     /// and how far that is ahead of the wall clock.
     #[must_use]
-    pub fn backup_faults(&self, clock: (Timestamp, Duration)) -> Vec<String> {
+    pub fn backup_faults(&self, clock: (ClusterTime, Duration)) -> Vec<String> {
         use OperationKind::{Backup, Check, Cleanup};
         if !self.is_used() {
             return Vec::new();
@@ -209,7 +209,7 @@ impl VolumeStatus {
 
     /// The same for its standby copy.
     #[must_use]
-    pub fn standby_faults(&self, (now, _): (Timestamp, Duration)) -> Vec<String> {
+    pub fn standby_faults(&self, (now, _): (ClusterTime, Duration)) -> Vec<String> {
         let (volume, name) = (&self.volume, self.volume.name());
         let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
             return Vec::new();
@@ -231,7 +231,7 @@ impl VolumeStatus {
     }
 }
 
-fn failure_text(volume: &Volume, kind: OperationKind, now: Timestamp) -> Option<String> {
+fn failure_text(volume: &Volume, kind: OperationKind, now: ClusterTime) -> Option<String> {
     let outcome = failure(volume, kind)?;
     let ago = human_duration(now.since(outcome.ended_at)).to_lowercase();
     let (kind, name) = (kind.as_str(), volume.name());

@@ -61,7 +61,7 @@ fn scheduled_backup_saves_the_group_once_at_its_time() {
 
     let saved = ["pg", "wal"].map(|name| rig.activity(name).last_backup.expect("it is saved"));
     assert_eq!(saved.clone().map(|it| it.snapshot), ["snapshot-0", "snapshot-1"]);
-    assert_eq!(saved.map(|it| it.taken_at), [rig.world.now; 2]);
+    assert_eq!(saved.map(|it| it.taken_at), [rig.world.now.latest_wall(); 2]);
     assert_eq!(rig.world.plan(Scope::All).groups, []);
     assert_eq!(rig.world.wanted_in(db, 1).id, task);
 }
@@ -105,7 +105,7 @@ fn backup_follows_the_wall_clock_after_it_was_ahead() {
         assert_eq!(rig.kind("pg"), Some(Backup));
         rig.finish();
         let taken_at = rig.activity("pg").last_backup.map(|it| it.taken_at);
-        assert_eq!(taken_at, Some(rig.world.now.before(5 * HOUR)));
+        assert_eq!(taken_at, Some(rig.world.now.wall(5 * HOUR)));
     }
 }
 
@@ -230,7 +230,7 @@ fn operation_of_a_user_replaces_a_scheduled_one_which_runs_afterwards() {
     assert_eq!(
         rig.activity("pg")
             .last_backup
-            .map(|it| it.taken_at >= rig.activity("pg").moved_from[0].moved_at),
+            .map(|it| it.taken_at >= rig.activity("pg").moved_from[0].moved_at.latest_wall()),
         Some(true)
     );
 }
@@ -305,7 +305,7 @@ fn backup_records_the_moment_that_it_shows() {
     rig.send(rig.nodes[0], id, &JobReport::Done(PhaseResult { age: 50 * SECOND, ..result }));
 
     let taken_at = rig.activity("pg").last_backup.map(|it| it.taken_at);
-    assert_eq!(taken_at, Some(started_at.after(10 * SECOND)));
+    assert_eq!(taken_at, Some(started_at.latest_wall().after(10 * SECOND)));
 }
 
 #[test]
@@ -357,7 +357,10 @@ fn forced_cluster_neither_backs_up_nor_prunes_until_its_lost_nodes_are_removed()
     (0..2).for_each(|node| rig.up(node));
     rig.wait(2 * HOUR);
     assert!(rig.kind("pg").is_none() && prune(&rig).is_err());
-    rig.world.change(Change::RemoveNode { node: rig.nodes[2], refuse_until: rig.world.now });
+    rig.world.change(Change::RemoveNode {
+        node: rig.nodes[2],
+        refuse_until: rig.world.now.latest_wall(),
+    });
     rig.run();
 
     assert_eq!((rig.kind("pg"), prune(&rig)), (Some(Backup), Ok(None)));

@@ -24,7 +24,8 @@ fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
         ("has a newer copy on", |rig, home| mark(rig, home, |it| it.generation += 4)),
         ("was removed", |rig, home| {
             let node = rig.nodes[home];
-            rig.world.change(Change::RemoveNode { node, refuse_until: rig.world.now });
+            rig.world
+                .change(Change::RemoveNode { node, refuse_until: rig.world.now.latest_wall() });
         }),
     ];
     for (cause, damage) in cases {
@@ -145,7 +146,7 @@ fn removal_of_the_node_with_data_from_before_leads_to_no_empty_start() {
     let db = rig.service("db", 1, &["pg"], |_| {});
     rig.run();
 
-    rig.world.change(Change::RemoveNode { node, refuse_until: rig.world.now });
+    rig.world.change(Change::RemoveNode { node, refuse_until: rig.world.now.latest_wall() });
     rig.run();
 
     assert!(rig.reason(db).starts_with("volume pg is lost: its node n0"), "{}", rig.reason(db));
@@ -160,7 +161,8 @@ fn restored_cluster_waits_for_the_reports_of_its_nodes_or_for_a_user() {
         (
             |rig, home| {
                 let node = rig.nodes[1 - home];
-                rig.world.change(Change::RemoveNode { node, refuse_until: rig.world.now });
+                rig.world
+                    .change(Change::RemoveNode { node, refuse_until: rig.world.now.latest_wall() });
             },
             None,
         ),

@@ -265,7 +265,10 @@ const LOSSES: [Loss; 3] = [
 ];
 
 fn remove_first_node(rig: &mut Rig) {
-    rig.world.change(Change::RemoveNode { node: rig.nodes[0], refuse_until: rig.world.now });
+    rig.world.change(Change::RemoveNode {
+        node: rig.nodes[0],
+        refuse_until: rig.world.now.latest_wall(),
+    });
     rig.run();
 }
 

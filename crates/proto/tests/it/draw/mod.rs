@@ -169,6 +169,12 @@ impl Draw for Duration {
     }
 }
 
+impl Draw for ClusterTime {
+    fn draw(from: &mut Choices) -> Self {
+        Self(from.draw())
+    }
+}
+
 impl Draw for Timestamp {
     fn draw(from: &mut Choices) -> Self {
         Self(from.draw())

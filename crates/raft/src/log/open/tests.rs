@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use openraft::EntryPayload;
 use rustix::fs::{FlockOperation, flock};
-use swarm_types::{Entry, LEVEL, Timestamp};
+use swarm_types::{ClusterTime, Entry, LEVEL, Timestamp};
 
 use super::*;
 use crate::Raft;
@@ -31,8 +31,13 @@ fn write_beyond(dir: &Path, level: u32) -> u64 {
     let last = manifest.get().last.unwrap();
     let log_id = LogId::new(last.id.leader_id, last.id.index + 1);
     let groups = vec![create("beyond", &LARGE)];
-    let entry =
-        Entry { level, at: Timestamp::now(), groups, check: None, clock_ahead: Default::default() };
+    let entry = Entry {
+        level,
+        at: ClusterTime::from_wall(Timestamp::now()),
+        groups,
+        check: None,
+        clock_ahead: Default::default(),
+    };
     let entry = LogEntry { log_id, payload: EntryPayload::Normal(EncodedEntry::new(entry)) };
     let mut puts = Vec::new();
     tree.put_entry(&mut puts, &entry, &last.tag.unwrap());

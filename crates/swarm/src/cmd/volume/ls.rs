@@ -211,6 +211,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::ClusterTime;
     use swarm_types::object::volume_operation::StandbyCopy;
 
     use super::*;
@@ -264,7 +265,7 @@ mod tests {
             node,
             name,
             spare,
-            taken_at: Timestamp::default(),
+            taken_at: ClusterTime::default(),
             clock_ahead: std::time::Duration::ZERO,
         };
         cluster.volumes[0].volume.activity.standby = Some(standby);

@@ -131,7 +131,7 @@ pub(super) fn old_host(wanted: &VolumeOperation, volumes: &[ClusterVolume]) -> O
 #[cfg(test)]
 mod tests {
     use swarm_types::object::volume_operation::OperationOutcome;
-    use swarm_types::{OperationId, Timestamp};
+    use swarm_types::{ClusterTime, OperationId};
 
     use super::*;
     use crate::view::volumes::tests::cluster;
@@ -140,7 +140,7 @@ mod tests {
         let outcome = OperationOutcome {
             id: OperationId::MIN,
             kind,
-            ended_at: Timestamp::default(),
+            ended_at: ClusterTime::default(),
             error: error.to_owned(),
             warning: String::new(),
             pause: Duration::from_micros(1_234_567),

@@ -12,7 +12,7 @@ use swarm_types::spec::task::{
     GenericResource, Limits, NetworkTarget, Placement, PlacementPreference, Resources, TaskSpec,
 };
 use swarm_types::text::{binary_size, format_duration};
-use swarm_types::{NetworkId, Service, Timestamp};
+use swarm_types::{ClusterTime, NetworkId, Service, Timestamp};
 
 use super::Lines;
 use crate::view::json::words;
@@ -85,7 +85,7 @@ fn update_status(
     now: Timestamp,
 ) {
     let format_age =
-        |at: Option<Timestamp>| at.map(|at| ago(meta.wall_time(at), now)).unwrap_or_default();
+        |at: Option<ClusterTime>| at.map(|at| ago(meta.wall_time(at), now)).unwrap_or_default();
     lines.line("UpdateStatus:");
     lines.line(format_args!(" State:\t\t{}", status.state.as_str()));
     lines.some(" Started:\t", format_age(status.started_at));

@@ -10,7 +10,7 @@ use swarm_types::convergence::{ConvergenceState, WaitCursor};
 use swarm_types::object::deployment::{DeployAction, DeploymentState};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::{Deployment, Service, ServiceId, TaskState, Timestamp};
+use swarm_types::{ClusterTime, Deployment, Service, ServiceId, TaskState};
 
 use super::healing::served_slots;
 use super::{Command, Guarantees, Intent, describe, image, mounted, replicas};
@@ -126,7 +126,7 @@ impl Guarantees {
     }
 
     /// Asks for the verdicts that `service update` and its siblings wait for.
-    pub(crate) fn check_waits(&mut self, view: &Snapshot, now: Timestamp) {
+    pub(crate) fn check_waits(&mut self, view: &Snapshot, now: ClusterTime) {
         for (id, (mut cursor, requested)) in std::mem::take(&mut self.releases.waits) {
             let Some(service) = view.service(&id) else { continue };
             match service_progress(view, service, &mut cursor, true, now).state {

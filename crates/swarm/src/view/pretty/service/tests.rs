@@ -50,8 +50,8 @@ fn full() -> Service {
     }
     web.update_status = Some(UpdateStatus {
         state: UpdateState::Completed,
-        started_at: Some(fixture::at(0)),
-        completed_at: Some(fixture::at(60)),
+        started_at: Some(fixture::cluster_time(0)),
+        completed_at: Some(fixture::cluster_time(60)),
         unplaced_tasks: 0,
         message: "update completed".to_owned(),
     });
