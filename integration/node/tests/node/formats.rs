@@ -2,18 +2,24 @@
 //!
 //! `integration/formats/VERSION/files.tar.gz` has them. `scripts/formats --record` writes it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use node_test::{Node, Ran, until};
+use prost::encoding::decode_key;
 use serde_json::{Map, Value, json};
+use swarm_crypto::backup::LockedBackup;
+use swarm_proto::{field, v1};
+use swarm_types::Sensitive;
 use testbed::Format;
 
 use crate::payloads::create;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats");
+const LEVELS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto/levels");
 
 const STACK: &str = "
 services:
@@ -79,6 +85,37 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
+/// The cases of `Record` that the level of the node's backup has, and that the backup lacks.
+fn missing_kinds(node: &Node) -> Vec<String> {
+    let passphrase = Sensitive::new(fs::read(node.dir().join("passphrase")).unwrap());
+    let backup = LockedBackup::read(fs::File::open(node.dir().join("backup")).unwrap()).unwrap();
+    let mut backup = backup.unlock(&passphrase).unwrap();
+    let (mut found, mut header) = (BTreeSet::new(), None);
+    while let Some(chunk) = backup.chunk().unwrap() {
+        let mut rest = chunk.expose();
+        while !rest.is_empty() {
+            let length = prost::decode_length_delimiter(&mut rest).unwrap();
+            let mut record = rest.split_off(..length).unwrap();
+            header = header.or(field::message::<v1::FirstRecord>(record, "record").unwrap().header);
+            found.insert(decode_key(&mut record).unwrap().0.to_string());
+        }
+    }
+    let fields = fs::read_to_string(format!("{LEVELS}/{}.txt", header.unwrap().level)).unwrap();
+    let cases = fields.lines().find_map(|line| line.strip_prefix("Record ")).unwrap();
+    let cases = cases.split(' ').map(|case| case.split_once('=').unwrap());
+    cases.filter(|(number, _)| !found.contains(*number)).map(|(_, name)| name.to_owned()).collect()
+}
+
+/// Makes backups until one has each kind of record.
+fn back_up_all_kinds(node: &Node) {
+    until("the fixture has these kinds: create them in `record`", || {
+        let _ = fs::remove_file(node.dir().join("backup"));
+        let _ = swarm(node, "backup --key-file DIR/passphrase DIR/backup").ok();
+        let missing = missing_kinds(node);
+        if missing.is_empty() { Ok(()) } else { Err(missing.join(", ")) }
+    });
+}
+
 #[test]
 #[ignore = "writes the fixture of a release: scripts/formats --record"]
 fn record() {
@@ -94,6 +131,11 @@ fn record() {
     let token = swarm(&node, "user create -q ann --role viewer --all-stacks");
     let _ = as_user(&node, &format!("context create prod --token {} 127.0.0.1", token.ok())).ok();
     let _ = as_user(&node, "context use prod").ok();
+    let _ = swarm(&node, "ui --print").ok();
+    // A route brings a certificate. No node runs the proxy, so the fixture needs no image of it.
+    let _ = swarm(&node, "update --proxy-constraint node.role==worker").ok();
+    let route = ["--label", "swarm.https=shop.internal", "--label", "swarm.https.port=80"];
+    node.serve("routed", &[&route[..], &["--replicas", "0"]].concat(), &["true"]);
     // A new key of the store causes a snapshot. What follows it is only in the log.
     let _ = swarm(&node, "update --autolock").ok();
     let _ = swarm(&node, "unlock-key --rotate").ok();
@@ -103,7 +145,10 @@ fn record() {
     });
     let _ = swarm(&node, "update --autolock=false").ok();
     create(&node, &["config", "create", "late", "-"], "after the snapshot");
-    let _ = swarm(&node, "backup --key-file DIR/passphrase DIR/backup").ok();
+    create(&node, &["secret", "create", "restic", "-"], "RESTIC_PASSWORD=secret");
+    fs::create_dir(node.dir().join("repository")).unwrap();
+    let _ = swarm(&node, "update --backup-repository DIR/repository --backup-secret restic").ok();
+    back_up_all_kinds(&node);
 
     let answers: Map<_, _> =
         QUESTIONS.map(|it| (it.into(), answer(&node, it))).into_iter().collect();
@@ -153,7 +198,7 @@ fn state_folder_and_context_of_each_release_are_read() {
             if read.stdout == "sealed configured stored\n" { Ok(()) } else { Err(read.to_string()) }
         });
         gives(&node, &answers);
-        assert_eq!(as_user(&node, "service ls --format {{.Name}}").ok(), "shop_web");
+        assert!(as_user(&node, "service ls --format {{.Name}}").ok().contains("shop_web"));
         assert!(
             swarm(&node, "run --name plain busybox:test true").stderr.contains("already in use")
         );
@@ -165,6 +210,7 @@ fn state_folder_and_context_of_each_release_are_read() {
 fn backup_of_each_release_is_restored() {
     for release in releases() {
         let (node, answers) = node_with(&release, &["backup", "passphrase"]);
+        assert_eq!(missing_kinds(&node), [""; 0], "{}", release.display());
 
         let _ = swarm(&node, "restore --key-file DIR/passphrase DIR/backup").ok();
 
