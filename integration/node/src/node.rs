@@ -289,6 +289,11 @@ impl Node {
         result.unwrap_or_else(|why| panic!("set the level: {why}"));
     }
 
+    /// Replaces the program of the commands, and of the daemon from its next start on.
+    pub fn set_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
+    }
+
     fn level(&self) -> PathBuf {
         self.dir().join("level")
     }

@@ -44,6 +44,7 @@ mod storms;
 mod story;
 mod stuck;
 mod tasks;
+mod upgrade;
 mod users;
 mod versions;
 mod volumes;

@@ -23,13 +23,16 @@ fn node() -> (Node, String) {
 }
 
 fn client(node: &Node) -> TasksClient<Channel> {
+    TasksClient::new(channel(node))
+}
+
+pub(crate) fn channel(node: &Node) -> Channel {
     let socket = node.socket();
     let connector = tower::service_fn(move |_| {
         let socket = socket.clone();
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }
     });
-    let channel = Endpoint::from_static("http://swarm").connect_with_connector_lazy(connector);
-    TasksClient::new(channel)
+    Endpoint::from_static("http://swarm").connect_with_connector_lazy(connector)
 }
 
 /// A command's call: what is asked of it, and what it tells.

@@ -6,8 +6,15 @@
 use std::thread;
 
 use node_test::{Node, switch, until};
+use swarm_proto::v1;
+use swarm_proto::version::{HEADER, Version};
+use swarm_types::spec::secret::ConfigSpec;
+use tonic::client::Grpc;
+use tonic_prost::ProstCodec;
 
 use crate::managers::{join, statuses, writes};
+use crate::tasks::channel;
+use crate::workers::joined;
 
 /// A version that lacks, among others, the setting `--election-timeout`.
 const OLDER: Option<u32> = Some(1);
@@ -71,4 +78,58 @@ fn managers_are_upgraded_one_by_one_and_back_until_all_are_new() {
     third.set_level(None);
     third.start_daemon();
     statuses(third, &["Leader", "Reachable", "Reachable"]);
+}
+
+#[test]
+fn task_with_a_newer_field_waits_for_the_upgrade_of_its_worker() {
+    let (manager, worker, _) = joined();
+    let restart = |level| {
+        assert!(worker.stop_daemon().success());
+        worker.set_level(level);
+        worker.start_daemon();
+    };
+    restart(OLDER);
+    let flags = ["--constraint", "node.role==worker", "--stop-after-disconnect", "10m"];
+
+    manager.serve("web", &flags, &["sleep", "100000"]);
+
+    until("explain names the version", || {
+        let ran = manager.swarm(&["explain", "web.1"]);
+        if ran.stdout.contains("(level 1) would ignore") { Ok(()) } else { Err(ran.to_string()) }
+    });
+    assert!(worker.containers().is_empty());
+    restart(None);
+    let _ = manager.running("web", 1);
+}
+
+/// `CreateConfigRequest` of a later version.
+#[derive(prost::Message)]
+struct NewerRequest {
+    #[prost(message, optional, tag = "2")]
+    spec: Option<v1::ConfigSpec>,
+    #[prost(bool, tag = "999")]
+    added: bool,
+}
+
+#[test]
+fn newer_client_is_refused_only_if_it_sets_an_unknown_field() {
+    let (node, runtime) = (Node::founded(), tokio::runtime::Runtime::new().unwrap());
+    let mut spec = ConfigSpec { data: b"text".to_vec(), ..ConfigSpec::default() };
+    spec.annotations.name = "site".to_owned();
+    let create = async |added| {
+        let mut request = tonic::Request::new(NewerRequest { spec: Some((&spec).into()), added });
+        request.metadata_mut().insert(HEADER, "77 9.1.0".parse().unwrap());
+        request.set_timeout(node_test::DEADLINE);
+        let mut client = Grpc::new(channel(&node));
+        client.ready().await.unwrap();
+        let path = "/swarm.v1.Control/CreateConfig".parse().unwrap();
+        client.unary(request, path, ProstCodec::<_, ()>::default()).await
+    };
+
+    let refusal = runtime.block_on(create(true)).unwrap_err();
+
+    for version in ["version 9.1.0 (level 77)", &Version::own().to_string()] {
+        assert!(refusal.message().contains(version), "{refusal}");
+    }
+    runtime.block_on(create(false)).expect("the name is still free");
 }
