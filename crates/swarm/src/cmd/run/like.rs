@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use swarm_client::{Client, Consistency, TaskFilter};
+use swarm_types::compose_labels::ENV_TEMPLATES;
 use swarm_types::labels::Kind;
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::{Placement, RestartCondition, RestartPolicy, TaskSpec};
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
-use swarm_types::{IdSource, ServiceId, Task, TaskId, TaskState};
+use swarm_types::{IdSource, ServiceId, Task, TaskId, TaskState, container_api};
 use tokio::time::sleep;
 
 use super::options::ProcessOptions;
@@ -81,8 +82,10 @@ fn job(
     let (name, labels) = (&service.annotations.name, &service.annotations.labels);
     let name: String = name.chars().take(MAX_NAME_PREFIX).collect();
     // A task finds the names of its own stack first. Other labels could bring it traffic of the service.
-    let stack =
-        labels.get(NAMESPACE_LABEL).map(|stack| (NAMESPACE_LABEL.to_owned(), stack.clone()));
+    // Without the label of its rights, a mounted socket would be an admin's.
+    let is_kept = |key: &String| [container_api::LABEL, ENV_TEMPLATES].contains(&key.as_str());
+    let mut labels = labels.clone();
+    labels.retain(|key, _| key == NAMESPACE_LABEL || is_kept(key));
     let restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     let Placement { constraints, platforms, .. } = service.task.placement.clone();
     let placement = Placement { constraints, platforms, ..Placement::default() };
@@ -92,7 +95,7 @@ fn job(
         annotations: Annotations::of(
             Kind::Service,
             format!("{name}-run-{}", id.get(..8).unwrap_or(id)),
-            stack.into_iter().collect(),
+            labels,
         ),
         mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         task,
@@ -104,7 +107,7 @@ fn job(
     }
     let it = container(&mut spec)?;
     it.attached = true;
-    it.labels.clear();
+    it.labels.retain(|key, _| is_kept(key));
     it.healthcheck =
         Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
     it.shutdown_delay = Duration::ZERO;
@@ -179,4 +182,26 @@ async fn attend(
         signals,
     };
     session.converse(streams, "follow the task", out).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_has_no_more_rights_than_its_service() {
+        let streams = Streams { interactive: false, tty: false, detach_keys: Default::default() };
+        let label = || [(container_api::LABEL.to_owned(), "read".to_owned())].into();
+        let [mut on_service, mut on_container]: [ServiceSpec; 2] = Default::default();
+        (on_service.annotations.labels, container(&mut on_container).unwrap().labels) =
+            (label(), label());
+        for service in [on_service, on_container] {
+            let mut job =
+                job(&service, "id", Vec::new(), &ProcessOptions::default(), &streams).unwrap();
+
+            swarm_types::labels::derive(&mut job);
+
+            assert_eq!(container(&mut job).unwrap().api_role, Some(swarm_types::Role::Viewer));
+        }
+    }
 }
