@@ -51,16 +51,14 @@ pub enum Action<'a> {
     UseVolume(&'a str, &'a Snapshot),
     /// To let nodes connect to the registry of this image.
     UseImage(&'a str),
-    /// To have managers restore an earlier spec of a service.
+    /// To have managers restore earlier specs of services.
     Restore {
         /// The state before.
         before: &'a Snapshot,
         /// The state after.
         after: &'a Snapshot,
-        /// The present spec; `None` for a removed service.
-        present: Option<&'a ServiceSpec>,
-        /// The earlier spec.
-        target: &'a ServiceSpec,
+        /// For each service its present spec, unless it was removed, and its earlier spec.
+        specs: &'a [(Option<&'a ServiceSpec>, &'a ServiceSpec)],
     },
     /// To write the state. `events` lead from `before` to `after`.
     Write {
@@ -105,8 +103,11 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         Action::Enter(task, state) => service::check_enter(&Ownership::new(caller, state), task),
         Action::UseVolume(name, state) => Ownership::new(caller, state).check_volume_data(name),
         Action::UseImage(image) => registry::check(caller, image),
-        Action::Restore { before, after, present, target } => {
-            service::check_restore(&Ownership::new(caller, before), after, present, target)
+        Action::Restore { before, after, specs } => {
+            let own = Ownership::new(caller, before);
+            specs.iter().try_for_each(|(present, target)| {
+                service::check_restore(&own, after, *present, target)
+            })
         }
         Action::Write { before, after, events } => {
             write::check(&Ownership::new(caller, before), after, events)

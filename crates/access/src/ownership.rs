@@ -13,7 +13,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{derived_prefix, original};
+use swarm_types::volume_names::{SLOT, derived_prefix, original};
 use swarm_types::{Object, ObjectId, Principal, Role};
 
 use crate::denied::{ADMIN, Grant};
@@ -21,8 +21,6 @@ use crate::{Caller, Denied};
 
 /// Begins a placeholder in the name of a volume.
 const PLACEHOLDER: &str = "{{";
-/// The only placeholder that a deployer may use. Others could expand to the name of a reserved volume.
-const SLOT: &str = "{{.Task.Slot}}";
 
 /// Whether the caller is a deployer of the stack. Objects without a stack are no deployer's.
 pub(crate) fn deploys(caller: &Caller, stack: &str) -> bool {
@@ -232,7 +230,9 @@ impl<'a> Ownership<'a> {
         is_new: bool,
     ) -> Result<(), Denied> {
         self.check_unreserved(source)?;
-        for volume in self.state.volumes().filter(|it| overlap(source, it.name())) {
+        let prefix = source.split(PLACEHOLDER).next().unwrap_or_default().trim_end();
+        for volume in self.state.volumes_with_prefix(prefix).filter(|it| overlap(source, it.name()))
+        {
             check_owner(self.caller, "volume", volume.name(), &volume.stack)?;
         }
         if is_new && self.state.volume_by_name(source).is_none() {
@@ -243,7 +243,9 @@ impl<'a> Ownership<'a> {
             return Err(self.caller.deny(format!("use volume {source}"), Grant::Advice(&advice)));
         }
         for node in self.state.nodes() {
-            let mut copies = node.volumes.iter().filter(|it| overlap(source, &it.name));
+            let first = node.volumes.partition_point(|it| it.name.as_str() < prefix);
+            let copies = node.volumes[first..].iter().take_while(|it| it.name.starts_with(prefix));
+            let mut copies = copies.filter(|it| overlap(source, &it.name));
             let is_unknown = |name| is_new && self.state.volume_by_name(name).is_none();
             if let Some(copy) = copies.find(|it| it.is_unmanaged || is_unknown(&it.name)) {
                 let (name, host) = (&copy.name, &node.description.hostname);

@@ -2,7 +2,9 @@
 //!
 //! Only growth is refused. So a stack beyond its quota can always be scaled down and removed.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
 use swarm_proto::records::spec_len;
@@ -10,7 +12,8 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::{Cluster, Network, Object, ObjectId, Refusal};
+use swarm_types::volume_names::{SLOT, anonymous_name};
+use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service};
 
 use crate::index::Tables;
 use crate::{Event, Snapshot};
@@ -56,10 +59,16 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str) -> StackQuota {
     let files =
         secrets.map(|it| ObjectId::Secret(it.id)).chain(configs.map(|it| ObjectId::Config(it.id)));
     let files = Vec::from_iter(files.map(|id| file_bytes(tables, id)));
-    // An automatic rollback may restore the previous spec, and no quota refuses that.
+    let specs = possible_specs(tables, stack, &services);
     let of_services = |amount: &dyn Fn(&ServiceSpec) -> u64| {
-        sum(services.iter().map(|it| amount(&it.spec).max(it.previous_in_use().map_or(0, amount))))
+        sum(specs.values().filter_map(|specs| specs.iter().map(|it| amount(it)).max()))
     };
+    // A volume outlives its mount. Names are looked up only if their number is small.
+    let mut volumes = of_services(&mounts);
+    if volumes <= cluster.spec.stack_quota.volumes {
+        let stored = tables.volumes.values().filter(|it| it.stack == stack).count() as u64;
+        volumes = volumes.max(stored + of_services(&|spec| new_volumes(tables, spec)));
+    }
     let task_bytes = of_services(&|spec| {
         let files = sum(spec.task.payloads().map(|id| file_bytes(tables, id)));
         (files + spec_len(spec) as u64).saturating_mul(tasks(spec).max(1))
@@ -68,15 +77,48 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str) -> StackQuota {
     let pooled =
         sum(networks.iter().map(|it| addresses(cluster, it, |subnet| pooled(cluster, subnet))));
     StackQuota {
-        services: services.len() as u64,
+        services: specs.len() as u64,
         tasks: of_services(&tasks),
-        volumes: of_services(&volumes),
+        volumes,
         files: files.len() as u64,
         megabytes: sum(files.into_iter().chain([task_bytes])).div_ceil(1 << 20),
         networks: networks.len() as u64,
         addresses: sum(networks.iter().map(|it| addresses(cluster, it, size))),
         pool_percent: pooled.saturating_mul(100).checked_div(pools).unwrap_or(0),
     }
+}
+
+/// The specs of each service by name: the present one, and those that an automatic rollback may restore.
+fn possible_specs<'t>(
+    tables: &'t Tables,
+    stack: &str,
+    services: &[&'t Arc<Service>],
+) -> BTreeMap<&'t str, Vec<Cow<'t, ServiceSpec>>> {
+    let mut all = BTreeMap::<&str, Vec<Cow<'_, ServiceSpec>>>::new();
+    for service in services {
+        let specs = [&service.spec].into_iter().chain(service.previous_in_use());
+        all.insert(&service.spec.annotations.name, specs.map(Cow::Borrowed).collect());
+    }
+    let running = tables.deployments_of(stack).filter(|it| it.status.state.is_active());
+    for before in running.flat_map(|it| &it.services).filter_map(|it| it.before.as_ref()) {
+        let specs = all.entry(&before.annotations.name).or_default();
+        // The rollback keeps a number of replicas that was set by hand.
+        let scaled = specs.first().map(|it| ServiceSpec { mode: it.mode, ..before.clone() });
+        specs.extend(scaled.map(Cow::Owned).into_iter().chain([Cow::Borrowed(before)]));
+    }
+    all
+}
+
+/// The number of volumes that the tasks of a deployer's spec will add to the state.
+fn new_volumes(tables: &Tables, spec: &ServiceSpec) -> u64 {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    let names = mounts.filter(|it| it.kind == MountKind::Volume).flat_map(|mount| {
+        (1..=slots(spec, mount)).map(move |slot| match mount.source.as_str() {
+            "" => anonymous_name(&spec.annotations.name, slot, &mount.target),
+            source => source.replace(SLOT, &slot.to_string()),
+        })
+    });
+    names.filter(|name| tables.volume_by_name(name).is_none()).count() as u64
 }
 
 fn sum(amounts: impl Iterator<Item = u64>) -> u64 {
@@ -93,11 +135,14 @@ fn tasks(spec: &ServiceSpec) -> u64 {
     }
 }
 
-fn volumes(spec: &ServiceSpec) -> u64 {
+fn mounts(spec: &ServiceSpec) -> u64 {
     let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    let is_per_slot = |it: &Mount| it.source.is_empty() || it.source.contains("{{");
-    let volumes = mounts.filter(|it| it.kind == MountKind::Volume);
-    sum(volumes.map(|it| if is_per_slot(it) { tasks(spec).max(1) } else { 1 }))
+    sum(mounts.filter(|it| it.kind == MountKind::Volume).map(|it| slots(spec, it)))
+}
+
+/// The number of volumes that a mount stands for.
+fn slots(spec: &ServiceSpec, mount: &Mount) -> u64 {
+    if mount.source.is_empty() || mount.source.contains("{{") { tasks(spec).max(1) } else { 1 }
 }
 
 /// The bytes of a secret or config, with its labels.

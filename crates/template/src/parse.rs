@@ -7,6 +7,8 @@ use crate::lex::{Piece, Token, Word, error, lex};
 
 /// Deepest nesting of blocks, and of parentheses.
 const MAX_DEPTH: usize = 64;
+/// Longest name of a variable: each pass of a loop copies it.
+const MAX_NAME_LEN: usize = 64;
 /// Most variables in scope: each use looks through them.
 const MAX_NAMES: usize = 256;
 
@@ -175,6 +177,12 @@ impl Parser {
             if matches!(later.0[0], Operand::Constant(_) | Operand::Dot) {
                 return Err(error(self.line, "a later part of a pipeline must be a function"));
             }
+        }
+        if names.iter().any(|name| name.len() > MAX_NAME_LEN) {
+            return Err(error(
+                self.line,
+                format!("the name of a variable has more than {MAX_NAME_LEN} bytes"),
+            ));
         }
         if !assigns {
             self.names.extend(names.iter().cloned());

@@ -5,6 +5,10 @@
 use crate::OperationId;
 use crate::object::volume_operation::OperationKind;
 
+/// The only placeholder that a deployer may use in the name of a volume. Others could expand to the name of
+/// a reserved volume.
+pub const SLOT: &str = "{{.Task.Slot}}";
+
 /// Characters of a name that a derived name keeps. A name has at most 255.
 const MAX_STEM: usize = 230;
 /// Maximum number of characters of a path in the name of its anonymous volume.

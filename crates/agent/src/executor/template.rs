@@ -31,7 +31,7 @@ pub(crate) struct PayloadTemplate<'a> {
 
 /// What the functions of a [`PayloadTemplate`] read.
 struct Sources<'a> {
-    env: &'a [String],
+    env: BTreeMap<&'a str, &'a str>,
     /// Contents by kind and target file.
     payloads: &'a BTreeMap<(&'static str, &'a str), &'a Sensitive>,
 }
@@ -43,6 +43,7 @@ impl<'a> PayloadTemplate<'a> {
         payloads: &'a BTreeMap<(&'static str, &'a str), &'a Sensitive>,
     ) -> Self {
         let env = task.spec().container().map_or(&[][..], |spec| &spec.env);
+        let env = env.iter().filter_map(|pair| pair.split_once('=')).collect();
         Self {
             placeholders: Placeholders::within(Budget::FILES, task, node),
             sources: Sources { env, payloads },
@@ -91,8 +92,7 @@ impl Sources<'_> {
 
     fn variable(&self, args: &[Value]) -> Result<Value, String> {
         let [Value::String(name)] = args else { return Err("wants a name".to_owned()) };
-        let mut pairs = self.env.iter().rev().filter_map(|pair| pair.split_once('='));
-        Ok(pairs.find(|(key, _)| key == name).map(|(_, value)| value).unwrap_or_default().into())
+        Ok(self.env.get(name.as_str()).copied().unwrap_or_default().into())
     }
 }
 

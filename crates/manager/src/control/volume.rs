@@ -102,16 +102,14 @@ impl Control {
         request: RequestId,
         id: VolumeId,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
-        self.change_volume(request, id, |snapshot, volume| {
-            match status(snapshot, id).and_then(|it| it.services.into_iter().next()) {
-                None => Ok(vec![Change::RemoveVolume(id)]),
-                Some(service) => Err(format!(
-                    "volume {} is in use by service {service}: remove the service first",
-                    volume.name()
-                )),
-            }
-        })
-        .await
+        let mut warnings = Vec::new();
+        let forgotten = self.change_volume(request, id, |snapshot, volume| {
+            warnings = swarm_planner::forget_volume(snapshot, volume)?;
+            Ok(vec![Change::RemoveVolume(id)])
+        });
+        let mut response = forgotten.await?;
+        response.warnings.extend(warnings);
+        Ok(response)
     }
 
     /// Commits the changes that `decide` returns for a volume. Its error is a failed precondition.

@@ -1,6 +1,6 @@
 //! The one list of checks of a changed spec against the state and the hosts.
 //!
-//! A fault that the old spec also has is no conflict. So a service can always be scaled down.
+//! A fault that the old spec also has is no conflict, and a scale-down gets only warnings.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec,
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
+use super::spec::is_scaled_down;
 use super::{Effect, hosts};
 use crate::orchestrate::check_scheduled_job;
 use crate::sidecars::review_sidecars;
@@ -53,7 +54,11 @@ pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, R
         review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
     }
     for (old, new) in effect.services() {
+        let known = review.conflicts.len();
         review.service(old, new, ports)?;
+        if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
+            review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
+        }
     }
     Ok(review)
 }

@@ -38,10 +38,11 @@ use swarm_types::{
 pub use conflicts::{HostPorts, check_heartbeat};
 pub(crate) use effect::Effect;
 pub use rights::authorize_write;
+pub(crate) use sizes::check_volume_labels;
 pub use spec::{Submitted, admit_spec};
 
 use crate::deployment::{
-    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, plan_rollback,
+    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
     update_status,
 };
 use crate::rollback_target::update_service;
@@ -132,16 +133,11 @@ fn plan(
             screen(cx, &draft.changes())?;
             return Ok(draft.finish(origin, cx.ports)?);
         }
-        // Its specs have passed the steps before, so planning them is cheap.
         Submission::RollBackStack(stack, target, deadline, origin) => {
-            return Ok(plan_rollback(
-                cx.view,
-                (&stack, target, deadline),
-                origin,
-                cx.ports,
-                ids,
-                cx.now,
-            )?);
+            let (release, header) =
+                draft_rollback(cx.view, (&stack, target, deadline), origin, ids, cx.now)?;
+            screen(cx, &release.all_changes())?;
+            return Ok(release.finish(header, cx.ports)?);
         }
         Submission::CreateNetwork(id, spec) => {
             let change = Change::CreateNetwork(Box::new(Network::new(id, spec)));

@@ -55,7 +55,7 @@ pub(crate) fn check_rollback(effect: &Effect<'_>, deployment: &Deployment) -> Re
     }
     let name = user.map_or_else(|| id.to_string(), |it| it.name().to_owned());
     let caller = Caller { principal: Principal::User(id), name, rights };
-    effect.services().try_for_each(|(present, restored)| {
-        authorize(&caller, Action::Restore { before, after, present, target: &restored.spec })
-    })
+    let specs =
+        Vec::from_iter(effect.services().map(|(present, restored)| (present, &restored.spec)));
+    authorize(&caller, Action::Restore { before, after, specs: &specs })
 }

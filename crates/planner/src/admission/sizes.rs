@@ -3,10 +3,12 @@
 //! The check walks the protocol's description of the spec. So a new field has the default bounds without a
 //! line here.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use prost::Message;
 use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, Value};
+use swarm_proto::v1;
 
 /// Bytes of one spec, without the data of a secret or config.
 const MAX_SPEC: usize = 256 << 10;
@@ -16,8 +18,13 @@ const MAX_TEXT: usize = 4096;
 const MAX_ARGUMENT: usize = (128 << 10) - 1;
 /// Bytes of the value of a label or option.
 const MAX_VALUE: usize = 64 << 10;
+/// Bytes of the labels and options of a volume. The volume of each slot has a copy.
+const MAX_VOLUME: usize = 16 << 10;
 /// Items of a list by default.
 const MAX_ITEMS: usize = 1000;
+
+/// The control characters of a text with several lines.
+const LINES: &[&str] = &["\t", "\n", "\r\n"];
 
 static SCHEMA: LazyLock<Result<DescriptorPool, DescriptorError>> =
     LazyLock::new(|| DescriptorPool::decode(swarm_proto::SPEC_DESCRIPTORS));
@@ -54,11 +61,20 @@ pub(super) fn check(name: &str, message: &impl Message) -> Result<(), String> {
     checked.map_err(|fault| format!("invalid spec: {}", fault.trim_start_matches('.')))
 }
 
+/// The bounds of a mount, for the labels of `volume update`.
+pub(crate) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
+    let volume = Some(v1::VolumeOptions { labels: labels.clone(), ..Default::default() });
+    check("swarm.v1.Mount", &v1::Mount { volume, ..Default::default() })
+}
+
 /// The error is the rest of the path, and the fault.
 fn check_value(field: &str, value: &Value) -> Result<(), String> {
     match value {
         // Admission replaces these by what the labels say.
         Value::Message(_) if field == "fields" => Ok(()),
+        Value::Message(it) if field == "volume" && it.encoded_len() > MAX_VOLUME => {
+            Err(format!(" has more than {MAX_VOLUME} bytes of labels and options"))
+        }
         Value::Message(message) => message.fields().try_for_each(|(field, value)| {
             check_value(field.name(), value).map_err(|fault| format!(".{}{fault}", field.name()))
         }),
@@ -69,18 +85,15 @@ fn check_value(field: &str, value: &Value) -> Result<(), String> {
         Value::Map(entries) => {
             check_count(field, entries.len())?;
             entries.iter().try_for_each(|(key, value)| {
-                check_text(key.as_str().unwrap_or_default(), MAX_TEXT, |_| false)?;
+                check_text(key.as_str().unwrap_or_default(), MAX_TEXT, &[])?;
                 check_value("value", value)
             })
         }
         Value::String(text) => match field {
-            // Docker's clients print these as they are, so they have no escape sequences.
-            "env" | "command" | "args" | "test" => {
-                check_text(text, MAX_ARGUMENT, |it| it.is_ascii() && it != '\x1b')
-            }
-            "value" => check_text(text, MAX_VALUE, |it| "\n\t".contains(it)),
-            "aliases" => check_text(text, 255, |_| false),
-            _ => check_text(text, MAX_TEXT, |_| false),
+            "env" | "command" | "args" | "test" => check_text(text, MAX_ARGUMENT, LINES),
+            "value" => check_text(text, MAX_VALUE, LINES),
+            "aliases" => check_text(text, 255, &[]),
+            _ => check_text(text, MAX_TEXT, &[]),
         },
         _ => Ok(()),
     }
@@ -91,11 +104,12 @@ pub(super) fn check_count(field: &str, count: usize) -> Result<(), String> {
     if count > max { Err(format!(" has {count} items, and the limit is {max}")) } else { Ok(()) }
 }
 
-/// `allows` chooses among the control characters.
-fn check_text(text: &str, max: usize, allows: fn(char) -> bool) -> Result<(), String> {
+/// Refuses control characters that begin none of `allowed`, because Docker's clients print texts as they are.
+fn check_text(text: &str, max: usize, allowed: &[&str]) -> Result<(), String> {
     if text.len() > max {
         return Err(format!(" has a text of {} bytes, and the limit is {max}", text.len()));
     }
-    let control = text.chars().find(|it| it.is_control() && !allows(*it));
-    control.map_or(Ok(()), |it| Err(format!(" has the control character {it:?}; remove it")))
+    let is_allowed = |at: usize| allowed.iter().any(|it| text[at..].starts_with(it));
+    let control = text.char_indices().find(|(at, it)| it.is_control() && !is_allowed(*at));
+    control.map_or(Ok(()), |(_, it)| Err(format!(" has the control character {it:?}; remove it")))
 }

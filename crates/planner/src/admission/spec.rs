@@ -97,7 +97,7 @@ fn service(
     Ok(warnings)
 }
 
-fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
+pub(super) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
     use swarm_types::spec::service::ServiceMode::Replicated;
     matches!((stored.mode, spec.mode), (Replicated { replicas: old }, Replicated { replicas: new }) if new < old)
         && {

@@ -1,6 +1,6 @@
 //! Deployments: a release of a stack completes as a whole, or is rolled back as a whole.
 //!
-//! [`DeployDraft`] and [`plan_rollback`] turn a request into one group of changes, by way of a
+//! [`DeployDraft`] and [`draft_rollback`] turn a request into one group of changes, by way of a
 //! [`release::Release`]. From then on [`drive`] compares the deployment with the [`health`] of its
 //! services in each round, and completes it, stops it or rolls it back. The rolling update of each
 //! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends.
@@ -34,7 +34,7 @@ pub(crate) use deploy::DeployDraft;
 pub(crate) use health::no_suitable_node;
 pub use objects::upload_payload;
 pub(crate) use release::update_status;
-pub(crate) use rollback::plan_rollback;
+pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
 pub use view::deployment_view;
 

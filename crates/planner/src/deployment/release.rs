@@ -26,7 +26,7 @@ use crate::orchestrate::replaced_tasks;
 use crate::sidecars::chain;
 
 /// The changes of one stack that will be written together.
-pub(super) struct Release<'v> {
+pub(crate) struct Release<'v> {
     /// The state before the changes.
     pub(super) view: &'v Snapshot,
     pub(super) stack: &'v str,
@@ -38,7 +38,7 @@ pub(super) struct Release<'v> {
 }
 
 /// The parts of a new deployment that do not follow from its changes.
-pub(super) struct Header {
+pub(crate) struct Header {
     pub(super) origin: DeploymentOrigin,
     /// `Some` for a rollback; see [`Deployment::target_revision`].
     pub(super) target_revision: Option<u64>,
@@ -132,7 +132,7 @@ impl<'v> Release<'v> {
         self.record(entry, Some(service));
     }
 
-    pub(super) fn all_changes(&self) -> Vec<Change> {
+    pub(crate) fn all_changes(&self) -> Vec<Change> {
         [&self.objects.changes[..], &self.changes[..]].concat()
     }
 
@@ -155,7 +155,7 @@ impl<'v> Release<'v> {
 
     /// The whole plan. It has no deployment if nothing changes and the last one completed. A rollback
     /// needs none either if the automatic one has done its work.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         mut self,
         header: Header,
         ports: &HostPorts,

@@ -49,19 +49,18 @@ pub struct EarlierSpec {
     pub keeps_scale: bool,
 }
 
-/// Plans the rollback that a user orders. A failure of it is not rolled back.
+/// Collects the changes of the rollback that a user orders. A failure of it is not rolled back.
 ///
 /// # Errors
 ///
 /// There is no such target, or the cluster would refuse its specs.
-pub(crate) fn plan_rollback(
-    view: &Snapshot,
-    (stack, target, progress_deadline): (&str, RollbackTarget, Duration),
+pub(crate) fn draft_rollback<'v>(
+    view: &'v Snapshot,
+    (stack, target, progress_deadline): (&'v str, RollbackTarget, Duration),
     origin: DeploymentOrigin,
-    ports: &HostPorts,
     ids: &mut IdSource,
     now: ClusterTime,
-) -> Result<DeployPlan, DeployError> {
+) -> Result<(Release<'v>, Header), DeployError> {
     let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
         .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()));
@@ -107,7 +106,7 @@ pub(crate) fn plan_rollback(
         };
         release.record(entry, present);
     }
-    release.finish(Header { origin, target_revision: Some(revision), progress_deadline }, ports)
+    Ok((release, Header { origin, target_revision: Some(revision), progress_deadline }))
 }
 
 /// Plans the rollback of a deployment that has failed, and updates the states of its services.

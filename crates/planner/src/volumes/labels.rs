@@ -12,6 +12,7 @@ use swarm_types::{Change, ServiceId, Volume};
 
 use super::mounts::{Mounter, options};
 use super::operations::{NO_REPOSITORY, VolumeDecision};
+use crate::admission::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
 
@@ -34,6 +35,7 @@ pub fn update_labels(
         labels.remove(key).ok_or_else(|| format!("volume {name} has no label {key}"))?;
     }
     labels.extend(set.clone());
+    check_volume_labels(&labels)?;
     let mut warnings = check(Kind::Volume, &labels)?;
     let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
     check_scope(name, volume.scope, set)?;
@@ -61,8 +63,7 @@ pub(super) fn follow_spec(
     let mut changes = Vec::new();
     for volume in view.volumes().filter(|_| has_options(new) || old.is_some_and(has_options)) {
         let of = |spec: &ServiceSpec| {
-            let mounts = Mounter::of_spec(id, spec).of_spec_in(volume.slot).into_iter();
-            let mounts: Vec<_> = mounts.filter(|mount| mount.name == volume.name()).collect();
+            let mounts = Mounter::of_spec(id, spec).mounts_of(volume.name(), volume.slot);
             let all = mounts.iter().flat_map(|mount| options(&mount.labels));
             (!mounts.is_empty()).then(|| Labels::from_iter(all))
         };

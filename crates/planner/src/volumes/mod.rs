@@ -29,7 +29,7 @@ pub use operations::{
     check_orphaned_writer, moved_copies, report_job, start_operation, volume_jobs,
 };
 pub use placement::image_volumes;
-pub use release::release_volume;
+pub use release::{forget_volume, release_volume};
 pub use review::{VolumeReview, review_volumes, scope_change};
 
 /// The name by which commands find the node.

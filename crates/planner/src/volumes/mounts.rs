@@ -16,7 +16,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{anonymous_name, anonymous_prefix};
+use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
 use swarm_types::{Node, Service, ServiceId, Template};
 
 /// A tracked volume of a task.
@@ -88,8 +88,25 @@ impl<'s> Mounter<'s> {
 
     /// The tracked volumes that the spec mounts in a slot.
     pub(crate) fn of_spec_in(&self, slot: u64) -> Vec<TrackedMount> {
+        self.tracked(slot, |_| true)
+    }
+
+    /// The same for one volume. It copies no labels of other mounts.
+    pub(crate) fn mounts_of(&self, volume: &str, slot: u64) -> Vec<TrackedMount> {
+        self.tracked(slot, |name| name == volume)
+    }
+
+    /// Whether [`Self::in_slot`] has that volume.
+    pub(crate) fn has_volume(&self, view: &Snapshot, volume: &str, slot: u64) -> bool {
+        !self.mounts_of(volume, slot).is_empty()
+            || self.inherited(view, slot).iter().any(|it| it.name == volume)
+    }
+
+    fn tracked(&self, slot: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<TrackedMount> {
         let tracked = |mount: &Mount| {
-            let name = self.tracked_name(mount, slot).filter(|_| !is_unmanaged(mount))?;
+            let name = self
+                .tracked_name(mount, slot)
+                .filter(|it| is_wanted(it) && !is_unmanaged(mount))?;
             // The node rejects the task with the reason.
             is_volume_name(&name).then_some(())?;
             Some(TrackedMount {
@@ -104,11 +121,15 @@ impl<'s> Mounter<'s> {
         self.volume_mounts().filter_map(tracked).collect()
     }
 
-    /// The same, and the anonymous volumes that the slot has from before. Without a mount in the spec,
+    /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before. Without a mount,
     /// the node mounts one if the image declares it. They stay with a service that loses the rules
     /// of Compose, because `docker stack deploy` removes that label.
     pub(crate) fn in_slot(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
-        let mut mounts = self.of_spec_in(slot);
+        self.of_spec_in(slot).into_iter().chain(self.inherited(view, slot)).collect()
+    }
+
+    fn inherited(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        let mut mounts = Vec::new();
         for path in self.anonymous_paths(view, slot) {
             let tracked = match self.mount_at(path) {
                 None => self.anonymous(path, slot),
@@ -162,7 +183,7 @@ impl<'s> Mounter<'s> {
             return Some(mount.source.clone());
         }
         // A deployer may use no other placeholder. Without the template engine, its names cost no time.
-        let by_slot = mount.source.replace("{{.Task.Slot}}", &slot.to_string());
+        let by_slot = mount.source.replace(SLOT, &slot.to_string());
         if !by_slot.contains("{{") {
             return (!self.is_global).then_some(by_slot);
         }
@@ -173,20 +194,20 @@ impl<'s> Mounter<'s> {
 
     /// True if the spec mounts a volume with that name on the node, tracked or not.
     pub(crate) fn names_on(&self, node: &Node, name: &str, slot: u64) -> bool {
+        let task_slot = if self.is_global { node.id.to_string() } else { slot.to_string() };
         self.volume_mounts().any(|mount| {
-            if !mount.source.contains("{{") {
-                return mount.source == name;
+            let by_slot = mount.source.replace(SLOT, &task_slot);
+            if !by_slot.contains("{{") {
+                return by_slot == name;
             }
-            let mut values = Placeholders {
+            let values = Placeholders {
+                task_slot: task_slot.clone(),
                 node_id: node.id.to_string(),
                 node_hostname: node.description.hostname.clone(),
                 node_os: node.description.platform.os.clone(),
                 node_architecture: node.description.platform.architecture.clone(),
                 ..self.placeholders(slot, "a")
             };
-            if self.is_global {
-                values.task_slot.clone_from(&values.node_id);
-            }
             values.fill(&mount.source).is_ok_and(|filled| filled == name)
         })
     }
@@ -221,13 +242,13 @@ pub(crate) const fn concurrency(spec: &ServiceSpec) -> Option<u64> {
 
 /// True if all slots of a service mount the volume of that name.
 pub(crate) fn is_shared_by_slots(mounter: &Mounter<'_>, name: &str) -> bool {
-    [1, 2].into_iter().all(|slot| mounter.of_spec_in(slot).iter().any(|it| it.name == name))
+    [1, 2].into_iter().all(|slot| !mounter.mounts_of(name, slot).is_empty())
 }
 
 /// The services that mount the volume of that name in a slot.
 pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v Service> {
     let mut users = view.possible_users(name);
-    users.retain(|it| Mounter::of_service(it).in_slot(view, slot).iter().any(|it| it.name == name));
+    users.retain(|it| Mounter::of_service(it).has_volume(view, name, slot));
     users
 }
 

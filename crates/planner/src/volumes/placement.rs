@@ -285,7 +285,7 @@ pub(crate) fn initial_scope<'s>(
 ) -> VolumeScope {
     let name = &mount.name;
     let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
-    let of_users = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
+    let of_users = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
     let mut same = of_users.filter(|it| it.name == *name);
     let chosen = mount
         .fields
@@ -313,8 +313,8 @@ pub(crate) fn new_volume(
 ) -> Volume {
     let users = users_of(view, &mount.name, slot);
     let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
-    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.of_spec_in(slot));
-    let same: Vec<TrackedMount> = all_mounts.filter(|it| it.name == mount.name).collect();
+    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
+    let same: Vec<TrackedMount> = all_mounts.collect();
     let of_others = same.iter().flat_map(|it| options(&it.labels));
     // A service that mounts the anonymous volume of another one may start first.
     let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
@@ -382,6 +382,11 @@ pub fn image_volumes(
         if node.as_ref().is_ok_and(|node| node.is_none() || *node == task.node) {
             mounts.push(mount.mount());
         }
+    }
+    if view.service(&mounter.id).is_some_and(|it| !it.deployer.is_empty()) {
+        let checked =
+            view.effects(&changes).and_then(|(after, events)| view.check_quota(&after, &events));
+        checked.map_err(|refusal| refusal.to_string())?;
     }
     if mounts.len() == paths.len() {
         changes.push(Change::AddTaskVolumes(task.id, mounts));

@@ -42,9 +42,7 @@ pub fn release_volume(
     });
     let volume = adopter.or_else(|| view.volume_by_name(name)).map(AsRef::as_ref);
     let is_current = volume.is_some_and(|it| adopter.is_some() || is_current(view, it, node, copy));
-    let referrers =
-        view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
-    let checked = removal.check(&format!("volume {name}"), referrers);
+    let checked = check_referrers(view, Some(node), name, volume, removal);
     let is_needed = checked.is_err();
     // After a restore, or on a host that has joined again, the data waits for an adoption.
     let has_data = volume.zip(copy.mark).is_some_and(|(volume, mark)| {
@@ -52,11 +50,7 @@ pub fn release_volume(
     });
     let warnings = match checked {
         _ if !is_current && !has_data && removal == Removal::Named => Vec::new(),
-        Ok(warnings) => warnings,
-        Err(user @ Referrer::Service(_)) => {
-            return Err(format!("volume {name} is in use by {user}: remove the service first"));
-        }
-        Err(user) => return Err(format!("volume {name} is in use by {user}")),
+        checked => checked?,
     };
     let is_stale = match volume {
         Some(volume) => volume.scope == VolumeScope::Single && !is_current,
@@ -76,6 +70,32 @@ pub fn release_volume(
     Ok((forgotten.map(|it| Change::RemoveVolume(it.id)), warnings))
 }
 
+/// Decides whether the managers may forget a volume whose data no node can delete. Returns warnings.
+///
+/// # Errors
+///
+/// A message for the user if a service or a rollback needs the volume.
+pub fn forget_volume(view: &Snapshot, volume: &Volume) -> Result<Vec<String>, String> {
+    check_referrers(view, None, volume.name(), Some(volume), Removal::Named)
+}
+
+fn check_referrers(
+    view: &Snapshot,
+    node: Option<&Node>,
+    name: &str,
+    volume: Option<&Volume>,
+    removal: Removal,
+) -> Result<Vec<String>, String> {
+    let referrers =
+        view.referrers().filter(|it| is_mounted(view, *it, node, name, volume, removal));
+    removal.check(&format!("volume {name}"), referrers).map_err(|user| match user {
+        Referrer::Service(_) => {
+            format!("volume {name} is in use by {user}: remove the service first")
+        }
+        _ => format!("volume {name} is in use by {user}"),
+    })
+}
+
 /// True if the copy has the data of a `single` volume.
 fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolume) -> bool {
     match view.volume_node(volume) {
@@ -93,7 +113,7 @@ fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolu
 fn is_mounted(
     view: &Snapshot,
     referrer: Referrer<'_>,
-    node: &Node,
+    node: Option<&Node>,
     name: &str,
     volume: Option<&Volume>,
     removal: Removal,
@@ -111,12 +131,13 @@ fn is_mounted(
     };
     let (tracked_name, slot) = volume.map_or((name, 1), |it| (it.name(), it.slot));
     mounter.is_some_and(|mounter| {
-        let mounts = match removal {
-            Removal::Named => mounter.of_spec_in(slot),
-            Removal::Prune => mounter.in_slot(view, slot),
+        let is_tracked = match removal {
+            Removal::Named => !mounter.mounts_of(tracked_name, slot).is_empty(),
+            Removal::Prune => mounter.has_volume(view, tracked_name, slot),
         };
-        mounts.iter().any(|it| it.name == tracked_name)
-            || slots_in(name).any(|slot| mounter.names_on(node, name, slot))
+        is_tracked
+            || node
+                .is_some_and(|node| slots_in(name).any(|slot| mounter.names_on(node, name, slot)))
     })
 }
 

@@ -80,8 +80,8 @@ fn changed_scopes<'v>(
     }
     let changed = |volume: &'v Volume| {
         let label = |spec: &ServiceSpec| {
-            let mounts = Mounter::of_spec(id, spec).of_spec_in(volume.slot).into_iter();
-            let mut mounts = mounts.filter(|mount| mount.name == volume.name());
+            let mut mounts =
+                Mounter::of_spec(id, spec).mounts_of(volume.name(), volume.slot).into_iter();
             mounts.find_map(|mount| mount.fields.scope)
         };
         let scope =

@@ -7,7 +7,7 @@ pub struct StackQuota {
     pub services: u64,
     /// Replicas, and completions of jobs. A global service counts once.
     pub tasks: u64,
-    /// Mounts of volumes. A volume for each slot counts for each task.
+    /// Volumes, also those that tasks will create; at least the number of their mounts.
     pub volumes: u64,
     /// Secrets and configs, with their older versions.
     pub files: u64,
@@ -27,7 +27,7 @@ impl Default for StackQuota {
         Self {
             services: 200,
             tasks: 1000,
-            volumes: 1000,
+            volumes: 500,
             files: 1000,
             megabytes: 256,
             networks: 50,

@@ -98,6 +98,12 @@ pub fn start_operation(
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
+    let is_invalid = |text: &&String| text.len() > 255 || text.contains(char::is_control);
+    if [&request.snapshot, &request.new_volume, &request.copy].iter().any(is_invalid) {
+        return Err(
+            "invalid name of a snapshot or volume: use at most 255 printable bytes".to_owned()
+        );
+    }
     let Some(volume) = view.volume_by_name(&request.volume) else {
         return start_on_new_volume(view, request, ids, now);
     };

@@ -217,6 +217,22 @@ fn quota_refuses_only_growth_and_an_admin_can_raise_it() {
 }
 
 #[test]
+fn quota_counts_unused_volumes_and_what_a_rollback_restores() {
+    let mut rig = as_deployer(cluster());
+    set_cluster(&mut rig, |it| (it.stack_quota.volumes, it.stack_quota.tasks) = (1, 4));
+    let mount =
+        |it: &mut ServiceSpec, name| container(it).mounts = vec![crate::volumes::mount(name)];
+    rig.deploy(&web(|it| mount(it, "s_one")));
+
+    assert_refused([rig.plan_update("s_web", |it| mount(it, "s_two"))], "volumes=2");
+    rig.submit(
+        &stack([service("s_api", "api:1")]),
+        DeployOptions { prune: true, ..Default::default() },
+    );
+    assert_refused([create(&mut rig, |_| {})], "tasks=6");
+}
+
+#[test]
 fn requests_that_race_cannot_pass_the_quota_together() {
     let mut rig = as_deployer(cluster());
     let groups = ["s_a", "s_b"].map(|name| {
