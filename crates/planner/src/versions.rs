@@ -54,11 +54,11 @@ pub fn rotation<I: Copy + PartialEq>(
 /// Name and labels of a version that loses its name.
 pub(crate) fn older<I>(present: &Annotations, all: &[Version<'_, I>]) -> Annotations {
     let versions = all.iter().filter(|it| it.annotations.version_of() == Some(&present.name));
-    let number = |it: &Version<'_, I>| it.annotations.name.rsplit_once(".v")?.1.parse::<u64>().ok();
+    let number = |it: &Version<'_, I>| it.annotations.name.rsplit_once(".v")?.1.parse::<u32>().ok();
     let last = versions.filter_map(number).max().unwrap_or(0);
     let is_free =
         |name: &String| all.iter().all(|it| !it.annotations.name.eq_ignore_ascii_case(name));
-    let mut names = (last.saturating_add(1)..).map(|number| {
+    let mut names = (u64::from(last) + 1..).map(|number| {
         let ending = format!(".v{number}");
         let begin = present.name.chars().take(MAX_NAME_LEN - ending.len());
         begin.collect::<String>() + &ending

@@ -130,6 +130,19 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         },
     },
     Rule {
+        id: "ipam-ipv4-special",
+        field: "IPAM.Config.Subnet",
+        says: "an IPv4 subnet must not be in 0.0.0.0/8, 127.0.0.0/8, 224.0.0.0/4 or 255.0.0.0/8",
+        found: |spec| {
+            let is_special = |it: &IpNetwork| matches!(it, IpNetwork::V4(it) if matches!(it.network().octets()[0], 0 | 127 | 224..240 | 255));
+            Some(spec.subnets().iter().map(|it| it.subnet).find(is_special)?.to_string())
+        },
+        breaks: |spec| {
+            let subnet = IpNetwork::V4(std::net::Ipv4Addr::BROADCAST.into());
+            spec.ipam = one(IpamConfig { subnet, ..plain() });
+        },
+    },
+    Rule {
         id: "ipam-ipv6-special",
         field: "IPAM.Config.Subnet",
         says: "an IPv6 subnet must be a /126 or larger, without addresses of a special use",
