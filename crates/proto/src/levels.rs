@@ -68,7 +68,7 @@ pub fn erased<T: Leveled>(level: u32, old: &T, new: &T) -> Option<String> {
 
 /// A group as managers of that level read it.
 ///
-/// Reports of nodes lose the fields that the level does not know, and a group loses its origin. `None` if
+/// Reports of nodes and the group's origin lose the fields that the level does not know. `None` if
 /// any other change has such fields: without them it would mean something else.
 #[must_use]
 pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
@@ -81,14 +81,12 @@ pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
             continue;
         }
         is_same = false;
-        if matches!(change, Change::Origin(_)) {
-            continue;
-        }
-        if !is_report(change) {
-            return None;
-        }
         let known = schema.reduce("Change", &bytes)?;
-        changes.push(v1::Change::decode(known.as_slice()).ok()?.try_into().ok()?);
+        let known = Change::try_from(v1::Change::decode(known.as_slice()).ok()?).ok();
+        match change {
+            Change::Origin(_) => changes.extend(known),
+            _ => changes.push(known.filter(|_| is_report(change))?),
+        }
     }
     if is_same {
         return Some(group);

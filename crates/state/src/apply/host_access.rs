@@ -3,6 +3,8 @@
 //! A sidecar reaches the files, processes or ports of its primary. The gate refuses a deployer that attaches to a
 //! service with host access. This check refuses the other order, and two such requests that race.
 
+use std::collections::BTreeSet;
+
 use swarm_types::host_access::service_host_access;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
@@ -24,6 +26,7 @@ impl Txn {
 
     /// Checks the result of a group, whose events begin at `first`.
     pub(super) fn check_host_access(&self, first: usize) -> Result<(), Refusal> {
+        let mut checked = BTreeSet::new();
         for event in self.events.iter().skip(first) {
             let Some(Object::Service(new)) = event.after() else { continue };
             let (old, had_deployer) = match event.before() {
@@ -37,11 +40,12 @@ impl Txn {
                 if joins || access.iter().any(|it| !known.contains(it)) {
                     self.need_no_deployer(new, old.filter(|_| known.is_empty()))?;
                 }
-            } else if self.deployer.is_some()
-                && !new.deployer.is_empty()
-                && (joins || !had_deployer)
+            } else if !checked.contains(&new.id)
+                && (joins && joined(&new.spec).is_some()
+                    || !had_deployer && !new.deployer.is_empty())
             {
                 for other in self.family(new) {
+                    checked.insert(other.id);
                     self.need_no_deployer(other, None)?;
                 }
             }
@@ -57,7 +61,8 @@ impl Txn {
         confined: Option<&ServiceSpec>,
     ) -> Result<(), Refusal> {
         let spec = &service.spec;
-        let Some(access) = service_host_access(spec).into_iter().next() else { return Ok(()) };
+        let all = service_host_access(spec);
+        let Some(access) = all.first() else { return Ok(()) };
         let family = self.family(service);
         self.need_no_pruned_sidecar(&family)?;
         let joins_pid = spec.task.container().is_some_and(|it| service_of(&it.pid).is_some());
@@ -69,7 +74,11 @@ impl Txn {
         };
         let mut attached = Vec::new();
         for other in self.all_services() {
-            if other.deployer.is_empty() || !service_host_access(&other.spec).is_empty() {
+            let has_all = |own: Vec<_>| all.iter().all(|it| own.contains(it));
+            if other.deployer.is_empty()
+                || other.id == service.id
+                || has_all(service_host_access(&other.spec))
+            {
                 continue;
             }
             let how = if family.iter().any(|it| it.id == other.id) && !is_chosen(other) {
@@ -179,6 +188,7 @@ mod tests {
                 Some(("pid", name)) => container.pid = format!("service:{name}"),
                 Some(("ipc", name)) => container.ipc = format!("service:{name}"),
                 Some(("net", name)) => container.network_mode = format!("service:{name}"),
+                Some(("cap", name)) => container.capability_add.push(format!("CAP_{name}")),
                 Some(("env", value)) => container.env.push(value.to_owned()),
                 Some((_, name)) => container.mounts.push(Mount {
                     kind: MountKind::Volume,
@@ -215,6 +225,9 @@ mod tests {
             ("root app, dora spy pid=app, root spy pid=app env=a, root app host", true),
             ("root app, root spy pid=app, dora spy pid=app env=a, root app host", true),
             ("root app, root spy pid=app, dora spy pid=app, root app host", false),
+            ("root app host, root mid, dora spy pid=mid, root mid pid=app", true),
+            ("root app host, dora spy, root spy pid=app", true),
+            ("root app, dora spy pid=app, root spy pid=app cap=NET_ADMIN, root app host", true),
             ("root app, dora spy, root app host", false),
             ("dora spy, root vpn net=spy host", false),
             ("dora spy volume=v, root backup volume=v host", false),
