@@ -74,11 +74,12 @@ pub fn service_host_access(spec: &ServiceSpec) -> Vec<HostAccess> {
     host_access(task).into_iter().chain(ports).collect()
 }
 
-/// Whether `new` has host access and `old` has none. Such a service must not keep the image that `old`
-/// resolved to, because a deployer may have chosen that image.
+/// Whether `new` has host access and `old` has none, or joins a service that may have some. Such a
+/// service must not keep the image that `old` resolved to, because a deployer may have chosen that image.
 #[must_use]
 pub fn gains_host_access(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     service_host_access(old).is_empty() && !service_host_access(new).is_empty()
+        || new.task.primary().is_some_and(|it| !old.task.is_sidecar_of(it))
 }
 
 /// The settings that give a task or container host access.

@@ -115,6 +115,7 @@ async fn spec(
         read::Networks::default()
     };
     let mut spec = read::service(spec, &known)?;
+    swarm_types::labels::derive(&mut spec);
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
         container.pull.registry_auth = auth;
     }

@@ -11,7 +11,7 @@ use std::process::Stdio;
 use anyhow::{Context, bail};
 use swarm_client::{BUILD_LABEL, Client, Image};
 use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
-use swarm_types::host_access::service_host_access;
+use swarm_types::host_access::{gains_host_access, service_host_access};
 use swarm_types::image::ImageRef;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -113,8 +113,9 @@ pub(super) async fn mark(
         };
         let name = &service.spec.annotations.name;
         let own = rows.iter().find(|row| row.service.spec.annotations.name == *name);
-        // A new sidecar has the host access of its primary.
-        let others = rows.iter().filter(|_| own.is_none() && service.spec.task.primary().is_none());
+        // An admin's image comes first. A new sidecar has the host access of its primary.
+        let is_open = own.is_none() && digest(&images, &build.image).is_none();
+        let others = rows.iter().filter(|_| is_open && service.spec.task.primary().is_none());
         let pinned = match &untagged {
             Some(built) => built.get(&build.image).map(String::as_str),
             None => {
@@ -153,6 +154,7 @@ fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a
     if !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
         || service.networks.iter().any(|it| it.network == "host")
         || !service_host_access(&service.spec).is_empty()
+        || gains_host_access(stored, &service.spec)
     {
         return None;
     }
