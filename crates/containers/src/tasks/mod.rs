@@ -244,7 +244,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let permit = self.execs.take(&request)?;
+        let (permit, owner) = (self.execs.take(&request)?, permits::owner_to_relay(&request));
         let mut requests = request.into_inner();
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
@@ -254,7 +254,8 @@ impl tasks_server::Tasks for Tasks {
             port => self.audit("PortForward", &format_args!("{task}:{port}")),
         }
         if let Some(node) = elsewhere {
-            let remote = Remote::find(&self.local, node).await?;
+            let mut remote = Remote::find(&self.local, node).await?;
+            remote.owner = owner;
             return Ok(Response::new(self.local.answer(|sender| async move {
                 let _permit = permit;
                 remote.exec(start, requests, sender).await

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use swarm_access::Caller;
 use swarm_runtime::{Permit, Pool};
 use swarm_types::{Role, Stacks};
+use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Status};
+
+/// Metadata of a command that a manager relays for a deployer: its [`owner`]. A detached command outlives the
+/// call, so only its node can count it.
+pub(super) const OWNER: &str = "swarm-owner-bin";
 
 /// The calls of one kind that may still begin.
 #[derive(Debug)]
@@ -28,6 +33,7 @@ impl Permits {
     pub(crate) fn take<T>(&self, request: &Request<T>) -> Result<Permit, Status> {
         let caller = request.extensions().get::<Arc<Caller>>();
         let pool = match caller.map(|it| (it.rights.role, &it.rights.stacks)) {
+            None if relayed_owner(request).is_some() => &self.of_others,
             None | Some((Role::Admin, _)) => &self.of_admins,
             Some((Role::Viewer, Stacks::All)) => &self.of_monitors,
             Some(_) => &self.of_others,
@@ -40,11 +46,23 @@ impl Permits {
 
 /// Whose share a call uses. Callers with the same stacks have one, so more containers get no more permits.
 pub(crate) fn owner<T>(request: &Request<T>) -> String {
-    let Some(caller) = request.extensions().get::<Arc<Caller>>() else { return String::new() };
+    let Some(caller) = request.extensions().get::<Arc<Caller>>() else {
+        return relayed_owner(request).unwrap_or_default();
+    };
     match &caller.rights.stacks {
         Stacks::All => caller.to_string(),
         Stacks::Only(stacks) => Vec::from_iter(stacks.iter().map(String::as_str)).join(","),
     }
+}
+
+/// The value of [`OWNER`] for a call that is relayed; `None` for an admin.
+pub(super) fn owner_to_relay<T>(request: &Request<T>) -> Option<BinaryMetadataValue> {
+    let is_limited = !request.extensions().get::<Arc<Caller>>()?.is_admin();
+    is_limited.then(|| BinaryMetadataValue::from_bytes(owner(request).as_bytes()))
+}
+
+fn relayed_owner<T>(request: &Request<T>) -> Option<String> {
+    String::from_utf8(request.metadata().get_bin(OWNER)?.to_bytes().ok()?.into()).ok()
 }
 
 #[cfg(test)]
@@ -66,5 +84,8 @@ mod tests {
 
         assert_eq!(held.each_ref().map(Vec::len), [2, 0, 2, 2, 2, 0]);
         assert_eq!(take_all(Role::Admin, "").len(), 8);
+        let mut relayed = Request::new(());
+        relayed.metadata_mut().insert_bin(OWNER, BinaryMetadataValue::from_bytes(b"a"));
+        assert!(permits.take(&relayed).is_err());
     }
 }

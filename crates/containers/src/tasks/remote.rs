@@ -10,7 +10,7 @@ use swarm_types::{NodeId, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{BinaryMetadataValue, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use v1::exec_request::Part as RequestPart;
@@ -18,6 +18,7 @@ use v1::exec_response::Part as ResponsePart;
 use v1::tasks_client::TasksClient;
 
 use super::flow_control::FlowControl;
+use super::permits::OWNER;
 use super::{Sender, WAITING};
 use crate::LocalNode;
 
@@ -37,6 +38,8 @@ pub(super) struct Remote {
     channel: Channel,
     raft: Raft,
     session: Option<Vec<u8>>,
+    /// See [`OWNER`].
+    pub(super) owner: Option<BinaryMetadataValue>,
 }
 
 impl Remote {
@@ -53,7 +56,7 @@ impl Remote {
             None => Err(Status::unavailable("it is down")),
         };
         match channel {
-            Ok(channel) => Ok(Self { node, name, channel, raft, session }),
+            Ok(channel) => Ok(Self { node, name, channel, raft, session, owner: None }),
             Err(status) => Err(named(&name, &status)),
         }
     }
@@ -118,6 +121,9 @@ impl Remote {
         let node = MetadataValue::try_from(self.node.as_str());
         let node = node.map_err(|error| Status::internal(error.to_string()))?;
         request.metadata_mut().insert(swarm_manager::FOR_NODE, node);
+        if let Some(owner) = &self.owner {
+            request.metadata_mut().insert_bin(OWNER, owner.clone());
+        }
         Version::own().write(request.metadata_mut().as_mut());
         Ok(request)
     }
