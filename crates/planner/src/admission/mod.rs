@@ -31,8 +31,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::update::may_update;
 use swarm_types::{
-    Change, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Refusal, Service, ServiceId,
-    ClusterTime,
+    Change, ClusterTime, Expect, Expected, IdSource, Network, NetworkId, ObjectId, Origin, Refusal,
+    Service, ServiceId,
 };
 
 pub use conflicts::{HostPorts, check_heartbeat};
@@ -116,8 +116,6 @@ pub fn admit(
 ) -> Result<DeployPlan, Rejection> {
     let mut warnings = spec::complete(cx, &mut submission, ids)?;
     let mut plan = plan(cx, submission, ids)?;
-    // The plan has further changes of volumes and deployments.
-    authorize_write(cx.view, cx.caller, &plan.changes)?;
     warnings.append(&mut plan.warnings);
     Ok(DeployPlan { warnings, ..plan })
 }
@@ -131,13 +129,13 @@ fn plan(
         Submission::Deploy(stack, options, origin) => {
             let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
             screen(cx, &draft.changes())?;
-            return Ok(draft.finish(origin, cx.ports)?);
+            return check_deployment(cx, draft.finish(origin, cx.ports)?);
         }
         Submission::RollBackStack(stack, target, deadline, origin) => {
             let (release, header) =
                 draft_rollback(cx.view, (&stack, target, deadline), origin, ids, cx.now)?;
             screen(cx, &release.all_changes())?;
-            return Ok(release.finish(header, cx.ports)?);
+            return check_deployment(cx, release.finish(header, cx.ports)?);
         }
         Submission::CreateNetwork(id, spec) => {
             let change = Change::CreateNetwork(Box::new(Network::new(id, spec)));
@@ -180,6 +178,15 @@ fn screen<'v>(cx: AdmissionContext<'v>, changes: &[Change]) -> Result<Effect<'v>
     rights::check(&effect, cx.caller)?;
     templates::check(effect.services().map(|(_, new)| &new.spec)).map_err(Rejection::Invalid)?;
     Ok(effect)
+}
+
+/// Checks a plan as its proposal will be checked, so that a dry run gets the same answer. The state has
+/// rules that apply only to the groups of users.
+fn check_deployment(cx: AdmissionContext<'_>, plan: DeployPlan) -> Result<DeployPlan, Rejection> {
+    let (caller, is_deployer) = (cx.caller.to_string(), !cx.caller.is_admin());
+    let origin = Change::Origin(Box::new(Origin { caller, is_deployer, ..Origin::default() }));
+    rights::check(&Effect::of(cx.view, &[&[origin], &plan.changes[..]].concat())?, cx.caller)?;
+    Ok(plan)
 }
 
 fn service_at(view: &Snapshot, id: ServiceId, expected: u64) -> Result<&Service, Refusal> {

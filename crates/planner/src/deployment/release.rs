@@ -209,8 +209,6 @@ impl<'v> Release<'v> {
         changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
         let unused = remove_unused_versions(&after.after(&changes)?, stack);
         plan.changes.extend(changes.into_iter().chain(unused));
-        // The state checks container names only together with the deployment.
-        view.after(&plan.changes)?;
         Ok(plan)
     }
 

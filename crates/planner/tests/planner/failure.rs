@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use swarm_planner::Scope;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::service::PortConfig;
 use swarm_types::spec::service::{EndpointSpec, FailureAction, UpdateConfig, UpdateOrder};
-use swarm_types::spec::task::ResourceReference;
 use swarm_types::{Change, ClusterTime, Task, TaskState};
 
 use crate::networks::publish;
@@ -235,17 +235,19 @@ fn going_back_while_start_first_is_under_way_keeps_the_old_task() {
 }
 
 #[test]
-fn rollback_is_impossible_without_secret_of_previous_spec() {
+fn rollback_is_impossible_after_another_service_took_the_port() {
     let failure_action = FailureAction::Rollback;
     let (mut world, web) = running(2, UpdateConfig { failure_action, ..UpdateConfig::default() });
-    let secret = world.secret();
-    world.update(web, |spec| spec.task.references = vec![ResourceReference::Secret(secret)]);
+    world.found_as(Default::default());
+    world.network(|spec| spec.ingress = true);
+    let port = PortConfig { target: 80, published: 8080, ..PortConfig::default() };
+    world.update(web, |spec| spec.endpoint.ports = vec![port.clone()]);
     assert_eq!(world.finish(web), Some(UpdateState::Completed));
     world.update(web, |spec| {
-        spec.task.references.clear();
+        spec.endpoint.ports.clear();
         image(spec, "web:2");
     });
-    world.change(Change::RemoveSecret(secret));
+    world.service_of(0, |spec| spec.endpoint.ports = vec![port]);
 
     assert_eq!(world.finish_failing(web, "web:2", 1), Some(UpdateState::Paused));
 }

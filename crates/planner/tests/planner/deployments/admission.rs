@@ -259,7 +259,7 @@ fn subnets_of_a_deployer_leave_room_for_other_stacks() {
         ("10.1.0.0/16", None, None),
         ("10.128.0.0/9", None, Some("addresses=")),
         ("10.128.0.0/9", Some(u64::MAX), Some("pool-percent=50")),
-        ("fd00::/8", None, Some("addresses=")),
+        ("2000::/3", None, Some("addresses=")),
     ] {
         let mut rig = as_deployer(cluster());
         set_cluster(&mut rig, |it| {

@@ -34,11 +34,13 @@ fn rig_with_mesh() -> Rig {
     rig
 }
 
+const PINNED: &str = "a:1@sha256:1111111111111111111111111111111111111111111111111111111111111111";
+
 #[test]
 fn service_that_gets_host_access_keeps_no_digest() {
-    for (was_privileged, expected) in [(false, "a:1"), (true, "a:1@sha256:1")] {
+    for (was_privileged, expected) in [(false, "a:1"), (true, PINNED)] {
         let mut rig = Rig::new(1);
-        let mut files = stack([service("a", "a:1@sha256:1")]);
+        let mut files = stack([service("a", PINNED)]);
         container(&mut files.services[0].spec).privileged = was_privileged;
         rig.deploy(&files);
         let mut files = stack([service("a", "a:1")]);
@@ -54,7 +56,7 @@ fn service_that_gets_host_access_keeps_no_digest() {
 fn unchanged_stack_writes_nothing_and_keeps_digest_scale_and_forced_restart() {
     let mut rig = Rig::new(1);
     assert_eq!(actions(&mut rig, &stack([service("a", "a:1")])), [Create]);
-    rig.deploy(&stack([service("a", "a:1@sha256:1")]));
+    rig.deploy(&stack([service("a", PINNED)]));
     rig.world.update(rig.service("a").id, |spec| {
         (spec.mode, spec.task.force_update) = (ServiceMode::Replicated { replicas: 4 }, 3);
     });

@@ -18,6 +18,7 @@ fn new_writer_is_refused_only_beside_a_left_over_writer() {
     let db = |source| writer("db", "db:1", source);
     let with_mode = |mode| {
         let mut it = writer("db", "db:ends", "pg");
+        (it.spec.update, it.spec.rollback) = (None, None);
         (it.spec.mode, it.spec.task.restart.condition) = (mode, RestartCondition::None);
         stack([it])
     };

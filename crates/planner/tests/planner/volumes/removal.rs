@@ -19,7 +19,12 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
     use Outcome::{Deleted, Forgotten, Stays};
     type Setup = fn(&mut Rig, ServiceId);
     let stopped: Setup = |rig, db| rig.world.scale(db, 0);
-    let unmounted: Setup = |rig, db| rig.world.update(db, |spec| mounts_of(spec).clear());
+    let updating: Setup = |rig, db| rig.world.update(db, |spec| mounts_of(spec).clear());
+    let unmounted: Setup = |rig, db| {
+        rig.world.update(db, |spec| mounts_of(spec).clear());
+        rig.run();
+        rig.world.pass(std::time::Duration::from_secs(60));
+    };
     let removed: Setup = |rig, db| rig.world.change(Change::RemoveService(db));
     let reset: Setup = |rig, db| {
         rig.world.change(Change::RemoveService(db));
@@ -53,6 +58,7 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
     // Source of the mount; the volume and the node that is asked; result of prune and of rm.
     for (source, setup, (name, node), expected) in [
         ("pg", stopped, ("pg", 0), [Stays, Stays]),
+        ("pg", updating, ("pg", 0), [Stays, Stays]),
         ("pg", unmounted, ("pg", 0), [Stays, Forgotten]),
         ("pg", removed, ("pg", 0), [Forgotten, Forgotten]),
         ("pg", removed, ("pg", 1), [Stays, Deleted]),
