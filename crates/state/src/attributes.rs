@@ -104,6 +104,14 @@ impl Tables {
         })
     }
 
+    /// See [`Snapshot::followers`].
+    pub(crate) fn followers<'t>(
+        &'t self,
+        name: &str,
+    ) -> impl Iterator<Item = &'t Service> + use<'t> {
+        self.services_having(Attribute::Follows(name.to_ascii_lowercase()))
+    }
+
     /// See [`Snapshot::tasks_mounting`].
     pub(crate) fn tasks_mounting<'t>(
         &'t self,
@@ -143,7 +151,7 @@ impl Snapshot {
 
     /// The sidecars of the service with that name, and the services that depend on it.
     pub fn followers<'s>(&'s self, name: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
-        self.tables().services_having(Attribute::Follows(name.to_ascii_lowercase()))
+        self.tables().followers(name)
     }
 
     /// The services that may mount a volume of that name in some slot: by that name, by a name with

@@ -33,6 +33,9 @@ impl Txn {
                 Some(Object::Service(old)) => (Some(&old.spec), !old.deployer.is_empty()),
                 _ => (None, false),
             };
+            if old.is_none_or(|old| old.annotations.stack() != new.spec.annotations.stack()) {
+                self.need_no_foreign_sidecar(new)?;
+            }
             let joins = old.and_then(joined) != joined(&new.spec);
             let access = service_host_access(&new.spec);
             if !access.is_empty() {
@@ -51,6 +54,25 @@ impl Txn {
             }
         }
         Ok(())
+    }
+
+    /// A sidecar outlives its primary, and would join the next service with that name.
+    fn need_no_foreign_sidecar(&self, primary: &Service) -> Result<(), Refusal> {
+        let is_foreign = |it: &&Service| {
+            !it.deployer.is_empty()
+                && it.spec.annotations.stack() != primary.spec.annotations.stack()
+                && may_join(it, primary)
+        };
+        let Some(sidecar) = self.tables.followers(name(primary)).find(is_foreign) else {
+            return Ok(());
+        };
+        invalid(format!(
+            "a sidecar of another stack would join service {}: service {} (by {}); choose another name, \
+             or remove that service",
+            name(primary),
+            name(sidecar),
+            sidecar.deployer
+        ))
     }
 
     /// Refuses a service with host access that a deployer's service reaches. `confined` is its last spec, if
@@ -189,6 +211,7 @@ mod tests {
                 Some(("ipc", name)) => container.ipc = format!("service:{name}"),
                 Some(("net", name)) => container.network_mode = format!("service:{name}"),
                 Some(("cap", name)) => container.capability_add.push(format!("CAP_{name}")),
+                Some(("stack", name)) => spec.annotations.fields.stack = name.to_owned(),
                 Some(("env", value)) => container.env.push(value.to_owned()),
                 Some((_, name)) => container.mounts.push(Mount {
                     kind: MountKind::Volume,
@@ -228,6 +251,7 @@ mod tests {
             ("root app host, root mid, dora spy pid=mid, root mid pid=app", true),
             ("root app host, dora spy, root spy pid=app", true),
             ("root app, dora spy pid=app, root spy pid=app cap=NET_ADMIN, root app host", true),
+            ("dora spy pid=app, root app stack=bank", true),
             ("root app, dora spy, root app host", false),
             ("dora spy, root vpn net=spy host", false),
             ("dora spy volume=v, root backup volume=v host", false),
