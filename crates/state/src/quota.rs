@@ -13,7 +13,7 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::volume_names::{SLOT, anonymous_name};
-use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service};
+use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service, TaskState};
 
 use crate::index::Tables;
 use crate::{Event, Snapshot};
@@ -78,7 +78,7 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str) -> StackQuota {
         sum(networks.iter().map(|it| addresses(cluster, it, |subnet| pooled(cluster, subnet))));
     StackQuota {
         services: specs.len() as u64,
-        tasks: of_services(&tasks),
+        tasks: of_services(&tasks).saturating_add(stopping_tasks(tables, stack)),
         volumes,
         files: files.len() as u64,
         megabytes: sum(files.into_iter().chain([task_bytes])).div_ceil(1 << 20),
@@ -119,6 +119,18 @@ fn new_volumes(tables: &Tables, spec: &ServiceSpec) -> u64 {
         })
     });
     names.filter(|name| tables.volume_by_name(name).is_none()).count() as u64
+}
+
+/// A long grace period keeps a task on its node after a scale-down, and after the removal of its service.
+fn stopping_tasks(tables: &Tables, stack: &str) -> u64 {
+    let own = tables
+        .templates
+        .into_iter()
+        .filter(|(_, it)| it.template.service_annotations.stack() == stack);
+    let services = BTreeSet::from_iter(own.map(|((service, _), _)| *service));
+    let tasks =
+        services.into_iter().flat_map(|it| tables.tasks.at_rows(tables.in_slots(it, 0, u64::MAX)));
+    tasks.filter(|task| task.may_run() && task.desired == TaskState::Remove).count() as u64
 }
 
 fn sum(amounts: impl Iterator<Item = u64>) -> u64 {

@@ -233,6 +233,19 @@ fn quota_counts_unused_volumes_and_what_a_rollback_restores() {
 }
 
 #[test]
+fn quota_counts_removed_tasks_until_they_have_stopped() {
+    let mut rig = as_deployer(cluster());
+    set_cluster(&mut rig, |it| it.stack_quota.tasks = 2);
+    rig.deploy(&web(|_| {}));
+    rig.world.change(Change::RemoveService(rig.service("s_web").id));
+    rig.world.settle();
+
+    assert_refused([create(&mut rig, |_| {})], "tasks=4");
+    rig.pass(5);
+    create(&mut rig, |_| {}).unwrap();
+}
+
+#[test]
 fn requests_that_race_cannot_pass_the_quota_together() {
     let mut rig = as_deployer(cluster());
     let groups = ["s_a", "s_b"].map(|name| {
