@@ -2,7 +2,7 @@
 //! once with sample values, to refuse invalid ones.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use swarm_types::Task;
@@ -33,10 +33,19 @@ impl Expander {
     /// A message for users: the template is malformed, a value that it uses does not exist, or the budget
     /// is spent.
     pub fn fill(&self, text: &str) -> Result<String, String> {
-        self.fill_with(text, &Functions::placeholders())
+        let filled = self.fill_with(text, &Functions::placeholders())?;
+        // Admission refuses these in a spec, and `printf "%c"` can make them.
+        let is_new = |it: &char| !"\t\n".contains(*it) && !text.contains(*it);
+        match BTreeSet::from_iter(filled.chars().filter(|it| it.is_control()))
+            .into_iter()
+            .find(is_new)
+        {
+            Some(it) => Err(format!("template: the result has the control character {it:?}")),
+            None => Ok(filled),
+        }
     }
 
-    /// The same with other functions than a spec may call.
+    /// The same for a file, which has more functions, and may have control characters.
     ///
     /// # Errors
     ///

@@ -165,7 +165,7 @@ fn range_over_labels(spec: &mut ServiceSpec) {
 
 #[test]
 fn spec_beyond_a_bound_is_refused_with_that_bound() {
-    let cases: [(Edit, &str); 12] = [
+    let cases: [(Edit, &str); 13] = [
         (|it| container(it).hostname = "h".repeat(1 << 20), "spec is too large"),
         (|it| container(it).hostname = "h".repeat(254), "the limit is 253"),
         (|it| container(it).hostname = "{{printf \"%999d\" 1}}".to_owned(), "too long"),
@@ -174,6 +174,7 @@ fn spec_beyond_a_bound_is_refused_with_that_bound() {
         (|it| label(it, "note", "\x1b[2J"), "labels has the control character"),
         (|it| container(it).dir = "/\u{9b}2J".to_owned(), "dir has the control character"),
         (|it| container(it).env = vec!["A=\x1b[2J".to_owned()], "env has the control character"),
+        (|it| container(it).hostname = "{{printf `%c` 27}}".to_owned(), "control character"),
         (range_over_labels, "loops too often"),
         (|it| scale(it, 100_000_000), "--stack-quota tasks="),
         (
