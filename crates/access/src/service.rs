@@ -123,7 +123,7 @@ pub(crate) fn check_rollback_target(
     })
 }
 
-/// Checks what a service gains if it returns from its `present` spec to `target`.
+/// Checks the rights that a rollback from the `present` spec to `target` needs.
 pub(crate) fn check_restore(
     own: &Ownership<'_>,
     after: &Snapshot,

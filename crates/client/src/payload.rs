@@ -36,7 +36,7 @@ pub trait PayloadApi: Payload {
     fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()>;
     /// Removes one, and returns warnings. Refused if a service uses it, or if it does not exist.
     fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>>;
-    /// Removes one that no user has named. Also refused if the previous spec of a service needs it.
+    /// Like [`Self::remove`], but also refused if the previous spec of a service needs the object.
     fn prune(client: &Client, id: Self::Id) -> Call<'_, ()>;
     /// Name and id of each reference of a container to this kind.
     fn references(container: &ContainerSpec) -> Vec<(&str, Self::Id)>;

@@ -48,7 +48,7 @@ pub enum InvalidKeyPair {
     /// The key is that of another certificate.
     #[error("the key does not belong to the first certificate of the chain")]
     Mismatch,
-    /// A proxy could read this name as another one: in lower case, U+212A is `k`.
+    /// A proxy could match this name to a different host: in lower case, U+212A is `k`.
     #[error(
         "the certificate has the invalid name \"{0}\": use ASCII, and the form xn--... for international names"
     )]

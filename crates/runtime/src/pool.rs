@@ -26,7 +26,7 @@ impl Pool {
         Self { all: Arc::new(Semaphore::new(total)), share, by_owner: Mutex::default() }
     }
 
-    /// Waits as long as needed, so callers set a deadline.
+    /// Waits without a deadline for a permit.
     pub async fn acquire(&self, owner: &str) -> Permit {
         // The semaphores are never closed.
         let own = self.share_of(owner).acquire_owned().await.ok();

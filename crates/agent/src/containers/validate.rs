@@ -241,7 +241,7 @@ pub(super) fn discard_unsupported(
     lacking.into_iter().map(|it| format!("Your kernel does not support {it} discarded.")).collect()
 }
 
-/// Applies the rules of services about the label `swarm.api`, and no others.
+/// Validates only the label `swarm.api`, by the rules for services.
 fn swarm_labels(spec: &TaskSpec) -> Checked {
     let service = ServiceSpec { task: spec.clone(), ..ServiceSpec::default() };
     let Err(invalid) = validate(service, &mut IdSource::system()) else { return Ok(()) };

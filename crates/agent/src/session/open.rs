@@ -14,7 +14,7 @@ use crate::assignment::AppliedIndex;
 
 /// How long a manager may take to open the session. The leader has to commit it.
 const OPEN_DEADLINE: Duration = Duration::from_secs(3);
-/// A COMPLETE assignment has the tasks of all stacks, so with any limit one stack could block the others. The
+/// A COMPLETE assignment has the tasks of all stacks, so with any limit one stack could block all stacks. The
 /// manager is trusted, and has the same data in its memory.
 const MESSAGE_LIMIT: usize = usize::MAX;
 /// Bounds for the heartbeat period that a manager sets.

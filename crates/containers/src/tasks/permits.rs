@@ -44,7 +44,7 @@ impl Permits {
     }
 }
 
-/// Whose share a call uses. Callers with the same stacks have one, so more containers get no more permits.
+/// The key of the caller's share. Callers with the same stacks have the same key, and so share their permits.
 pub(crate) fn owner<T>(request: &Request<T>) -> String {
     let Some(caller) = request.extensions().get::<Arc<Caller>>() else {
         return relayed_owner(request).unwrap_or_default();

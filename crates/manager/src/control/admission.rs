@@ -19,7 +19,7 @@ impl Control {
         ports: &HostPorts,
     ) -> Result<Vec<String>, Status> {
         let decide = |view: &Snapshot, submission| match view.request(&request) {
-            // The state answers as it did the first time.
+            // A retry gets the stored outcome.
             Some(_) => Ok(DeployPlan::default()),
             None => self.admit(view, submission, ports),
         };
@@ -61,8 +61,8 @@ impl Control {
             false => self.view(false).await?.snapshot,
         };
         if state.request(&group.request).is_some() {
-            // The state answers as it did the first time. If it forgets the request meanwhile, it must
-            // find no unchecked changes.
+            // A retry gets the stored outcome. That outcome may expire before `apply`, so the group
+            // must have no unchecked changes.
             group.changes.clear();
         }
         match authorize_write(&state, &self.principal, &group.changes) {

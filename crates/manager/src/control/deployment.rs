@@ -1,7 +1,7 @@
 //! The control API for stacks and their deployments.
 //!
 //! The planner decides what a request changes. This file proposes the plan as one
-//! group, and plans again if the state has changed meanwhile.
+//! group, and plans again if another write came first.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Removes a network, secret or config that nothing needs.
+//! Removes an unreferenced network, secret or config.
 
 use swarm_state::{Removal, Snapshot};
 use swarm_types::{Change, ObjectId, RequestId};
@@ -7,7 +7,7 @@ use tonic::Status;
 use super::Control;
 use crate::errors;
 
-/// The removal that the field `prune` of a request stands for.
+/// Converts the field `prune` of a request.
 pub(super) const fn removal(prune: bool) -> Removal {
     if prune { Removal::Prune } else { Removal::Named }
 }

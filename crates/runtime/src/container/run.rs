@@ -73,7 +73,7 @@ impl Runtime {
             // starts.
             let extension = list::extension(&record);
             self.mount_subpaths(id, &extension).await?;
-            // Each of those before is bounded in time, so this wait is.
+            // Each earlier start has a deadline, so this wait ends.
             let permit = self.starts.acquire(&extension.stack).await;
             let (runtime, id) = (self.clone(), id.to_owned());
             let begun = async move {

@@ -4,7 +4,7 @@
 //! [`progress`] redraws lines on a terminal.
 //!
 //! Texts come from the specs and images of other users, so their control characters are escaped. Only
-//! [`Printer::bytes`] and [`Printer::error_bytes`] pass them on.
+//! [`Printer::bytes`], [`Printer::error_bytes`] and [`Printer::keep_content`] pass them on.
 
 mod columns;
 mod format;

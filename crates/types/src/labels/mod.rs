@@ -120,11 +120,11 @@ pub trait Labeled {
     fn read_labels(&mut self, parser: &mut Parser);
 }
 
-/// Sets the fields of a spec from its labels, and returns warnings. A second call changes nothing.
+/// Sets the fields of a spec from its labels, and returns warnings. The call is idempotent.
 ///
 /// # Errors
 ///
-/// Invalid values, and unknown labels below a prefix of Swarm. The other labels have set their fields.
+/// Invalid values, and unknown labels below a prefix of Swarm. Valid labels still set their fields.
 pub fn parse(spec: &mut impl Labeled) -> Result<Vec<String>, Invalid> {
     let mut parser = Parser::default();
     spec.read_labels(&mut parser);
