@@ -3,7 +3,7 @@
 //! This file names each field of each struct in a spec, so a new field does not compile until it is listed:
 //!
 //! - `carried`: `swarm_docker_json` shows the field and reads it back, or managers derive it from labels.
-//! - `kept`: an update takes the field from the stored spec.
+//! - `retained`: an update takes the field from the stored spec.
 //! - `by_hand`: the code below the list decides.
 
 use swarm_types::apparmor;
@@ -23,12 +23,12 @@ use swarm_types::spec::task::{
 };
 use swarm_types::spec::{Annotations, Driver};
 
-/// Destructures the stored struct without `..`, and copies its `kept` fields to the new one.
+/// Destructures the stored struct without `..`, and copies its `retained` fields to the new one.
 macro_rules! keep {
     ($name:ident: $stored:expr => $new:expr;
-        kept: $($kept:ident)*; $(by_hand: $($by_hand:ident)*;)? carried: $($carried:ident)*) => {
-        let $name { $($kept,)* $($($by_hand: _,)*)? $($carried: _,)* } = &$stored;
-        $($new.$kept.clone_from($kept);)*
+        retained: $($retained:ident)*; $(by_hand: $($by_hand:ident)*;)? carried: $($carried:ident)*) => {
+        let $name { $($retained,)* $($($by_hand: _,)*)? $($carried: _,)* } = &$stored;
+        $($new.$retained.clone_from($retained);)*
     };
 }
 
@@ -74,12 +74,12 @@ carried! {
 
 pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {
     keep! { ClusterSpec: stored => new;
-        kept: node_stop_grace https network_key_period rebalance backup stack_quota;
+        retained: node_stop_grace https network_key_period rebalance backup stack_quota;
         by_hand: raft;
         carried: annotations task_history_limit heartbeat_period ca default_log_driver autolock
     }
     keep! { RaftConfig: stored.raft => new.raft;
-        kept: election_timeout;
+        retained: election_timeout;
         carried: snapshot_interval keep_old_snapshots log_entries_for_slow_followers election_tick
             heartbeat_tick
     }
@@ -87,7 +87,7 @@ pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {
 
 pub(super) fn service(new: &mut ServiceSpec, stored: &ServiceSpec) {
     keep! { ServiceSpec: stored => new;
-        kept: depends_on;
+        retained: depends_on;
         by_hand: task endpoint;
         carried: annotations mode update rollback
     }
@@ -98,7 +98,7 @@ pub(super) fn service(new: &mut ServiceSpec, stored: &ServiceSpec) {
         let key = |it: &PortConfig| (it.protocol, it.target, it.published, it.mode);
         let Some(index) = unmatched.iter().position(|it| key(it) == key(port)) else { continue };
         keep! { PortConfig: unmatched.remove(index) => port;
-            kept: host_ip;
+            retained: host_ip;
             carried: name protocol target published mode
         }
     }
@@ -106,12 +106,12 @@ pub(super) fn service(new: &mut ServiceSpec, stored: &ServiceSpec) {
 
 fn task(new: &mut TaskSpec, stored: &TaskSpec) {
     keep! { TaskSpec: stored => new;
-        kept: references;
+        retained: references;
         by_hand: runtime restart networks;
         carried: resources placement log_driver force_update
     }
     keep! { RestartPolicy: stored.restart => new.restart;
-        kept: replace_lost;
+        retained: replace_lost;
         carried: condition delay max_attempts window
     }
     for network in &mut new.networks {
@@ -119,7 +119,7 @@ fn task(new: &mut TaskSpec, stored: &TaskSpec) {
             continue;
         };
         keep! { NetworkAttachmentConfig: same => network;
-            kept: addresses;
+            retained: addresses;
             carried: target aliases driver_options
         }
     }
@@ -130,7 +130,7 @@ fn task(new: &mut TaskSpec, stored: &TaskSpec) {
 
 fn container(new: &mut ContainerSpec, stored: &ContainerSpec) {
     keep! { ContainerSpec: stored => new;
-        kept: shutdown_delay stop_after_disconnect privileged devices device_requests network_mode ipc
+        retained: shutdown_delay stop_after_disconnect privileged devices device_requests network_mode ipc
             pid userns_mode shm_size_bytes domain_name attached;
         by_hand: privileges;
         carried: image labels command args hostname env dir user groups init stop_signal tty open_stdin
@@ -141,7 +141,7 @@ fn container(new: &mut ContainerSpec, stored: &ContainerSpec) {
     let is_hidden = ![apparmor::DEFAULT, apparmor::UNCONFINED].contains(&profile);
     if is_hidden && new.privileges.apparmor_profile.is_empty() {
         keep! { Privileges: stored.privileges => new.privileges;
-            kept: apparmor_profile;
+            retained: apparmor_profile;
             carried: credential_spec selinux seccomp no_new_privileges
         }
     }
