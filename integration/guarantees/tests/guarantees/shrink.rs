@@ -1,41 +1,67 @@
 //! Makes a failing script shorter, by delta debugging.
 
+use std::thread;
 use std::time::Instant;
 
 use crate::judge::Finding;
-use crate::script::Script;
+use crate::script::{Script, Step};
+
+/// Clusters at once. A run mostly waits, such as for 75 s before a service counts as down.
+const PARALLEL_RUNS: usize = 3;
 
 /// Returns the shortest part of the script that still `fails`, as far as it gets until the deadline.
 pub(crate) fn shrink(
     script: &Script,
     finding: &Finding,
     deadline: Instant,
-    fails: impl Fn(&Script) -> bool,
+    fails: impl Fn(&Script) -> bool + Sync,
 ) -> Script {
-    let mut best = script.clone();
-    best.steps.truncate(finding.position + 1);
-    let attempt = |best: &mut Script, keep: &dyn Fn(usize, Option<&str>) -> bool| {
-        let kept = best.steps.iter().enumerate().filter(|(index, it)| keep(*index, it.stack()));
-        let shorter = Script { shape: best.shape, steps: kept.map(|it| it.1.clone()).collect() };
+    let shortest = |best: Script, candidates: Vec<Script>| {
+        let len = best.steps.len();
+        let is_in_time = || Instant::now() < deadline;
+        // A command that the deadline interrupts looks like one that hangs.
         let is_better =
-            shorter.steps.len() < best.steps.len() && Instant::now() < deadline && fails(&shorter);
-        if is_better {
-            *best = shorter;
-        }
-        is_better
+            |it: &Script| it.steps.len() < len && is_in_time() && fails(it) && is_in_time();
+        thread::scope(|scope| {
+            let start = |it| scope.spawn(|| Some(it).filter(is_better));
+            let runs: Vec<_> = candidates.into_iter().map(start).collect();
+            let failed = runs.into_iter().filter_map(|it| it.join().unwrap());
+            failed.min_by_key(|it| it.steps.len()).unwrap_or(best)
+        })
     };
-    // Most violations need neither the other stacks nor the faults.
-    let own = finding.stack.as_deref();
-    let _ = attempt(&mut best, &|_, stack| stack == own)
-        || attempt(&mut best, &|_, stack| stack == own || stack.is_none());
-    let mut size = best.steps.len();
-    while size > 1 {
-        size = size.div_ceil(2);
-        for start in (0..best.steps.len()).step_by(size).rev() {
-            attempt(&mut best, &|index, _| !(start..start + size).contains(&index));
+    let whole = subset(script, |index, _| index <= finding.position);
+    // Most violations need no other stack. Some need the node that the first deploys of the others
+    // leave for a task.
+    let is_own = |step: &Step| step.stack() == finding.stack.as_deref();
+    let has_deployed = |index, step: &Step| {
+        whole.steps[..index].iter().any(|it| it.stack() == step.stack() && it.command().is_some())
+    };
+    let guesses = vec![
+        subset(&whole, |_, it| is_own(it)),
+        subset(&whole, |_, it| is_own(it) || it.stack().is_none()),
+        subset(&whole, |index, it| is_own(it) || it.stack().is_none() || !has_deployed(index, it)),
+    ];
+    let mut best = shortest(whole, guesses);
+    let mut size = best.steps.len().div_ceil(PARALLEL_RUNS);
+    while size > 0 {
+        let before = best.steps.len();
+        let starts: Vec<_> = (0..before).step_by(size).collect();
+        for starts in starts.rchunks(PARALLEL_RUNS) {
+            let without =
+                |&start| subset(&best, |index, _| !(start..start + size).contains(&index));
+            let candidates = starts.iter().map(without).collect();
+            best = shortest(best, candidates);
+        }
+        if size > 1 || best.steps.len() == before {
+            size /= 2;
         }
     }
     best
+}
+
+fn subset(script: &Script, keep: impl Fn(usize, &Step) -> bool) -> Script {
+    let steps = script.steps.iter().enumerate().filter(|(index, it)| keep(*index, it));
+    Script { shape: script.shape, steps: steps.map(|it| it.1.clone()).collect() }
 }
 
 #[test]
